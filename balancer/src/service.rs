@@ -4,6 +4,8 @@
 //! The loop makes no decisions. It waits only for the network, because a balancer stores nothing on
 //! disk but its identity.
 
+use std::collections::BTreeMap;
+
 use node::daemon::{self, Daemon, DaemonError};
 use node::logic::network::{Greeting, NetworkEffect, NetworkEvent};
 use node::logic::updates::AlertLevel;
@@ -19,6 +21,9 @@ use crate::logic::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};
 
 /// The interval at which the status is published if nothing important changes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The most sick workers that a status lists.
+const SHOWN_WORKERS: usize = 100;
 
 /// The status that a balancer publishes as telemetry.
 #[derive(Debug, PartialEq, Serialize)]
@@ -36,12 +41,15 @@ struct Status {
     done: Counters,
     #[serde(rename = "auxiliary_in_step")]
     has_auxiliary: bool,
+    /// The reason why each sick worker is sick, by its UUID.
+    #[serde(rename = "sick_nodes")]
+    sick_workers: BTreeMap<String, String>,
 }
 
 impl Status {
     fn of(logic: &Balancer, now: Instant) -> Status {
         let (group, epoch) = logic.group().unwrap_or_default();
-        let jobs = logic.tasks().jobs();
+        let (jobs, sick) = (logic.tasks().jobs(), logic.sick_workers(now).into_iter());
         let (job_count, pending_count, busy_count) =
             jobs.fold((0, 0u64, 0u64), |(jobs, pending, busy), (_, job)| {
                 let pending = pending.saturating_add(job.pending_count());
@@ -59,6 +67,10 @@ impl Status {
             slot_count: logic.slot_count(),
             done: logic.counters(),
             has_auxiliary: logic.has_auxiliary(),
+            sick_workers: sick
+                .take(SHOWN_WORKERS)
+                .map(|it| (it.worker.to_string(), it.text))
+                .collect(),
         }
     }
 }
@@ -78,6 +90,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
         masters: daemon::masters(&settings)?,
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
+        worker_timeout: balancer.worker_timeout(),
         zone: balancer.zone,
     };
     let logic = Balancer::new(setting, daemon::generator()?);
@@ -96,6 +109,7 @@ struct PublishedStatus {
     epoch: u64,
     is_primary: bool,
     has_auxiliary: bool,
+    sick_workers: BTreeMap<String, String>,
 }
 
 struct Service {
@@ -163,14 +177,21 @@ impl Service {
                 "the primary {verb} auxiliary"
             );
         }
+        for (worker, text) in status.sick_workers.iter().filter(|_| status.is_primary) {
+            if self.shown.sick_workers.get(worker) != Some(text) {
+                tracing::warn!(worker, "{text}");
+                self.daemon.publisher.alert(AlertLevel::Act, &format!("worker {worker}: {text}"));
+            }
+        }
         self.shown = PublishedStatus {
+            sick_workers: status.sick_workers.clone(),
             has_auxiliary: status.has_auxiliary,
             due: now + STATUS_INTERVAL,
             epoch: status.epoch,
             is_primary: status.is_primary,
         };
         match serde_json::to_string(&status) {
-            Ok(json) => self.daemon.publish(&json),
+            Ok(json) => self.daemon.publish(&json, Vec::new()),
             Err(error) => tracing::warn!(%error, "the status has no JSON form"),
         }
     }

@@ -235,6 +235,7 @@ impl Inputs {
         let description =
             JobDescription { inputs, ..JobDescription::new(Runtime::Noop(Default::default())) };
         let spec = JobSpec {
+            may_hand_back: false,
             job,
             task_count: 1,
             program: Vec::new(),

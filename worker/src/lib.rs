@@ -16,6 +16,7 @@
 
 mod allocation;
 pub mod cgroup;
+pub mod checks;
 pub mod config;
 mod crash_reports;
 mod disk_space;

@@ -3,33 +3,43 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::logic::Tenure;
 use crate::logic::capacity::{GPU, Offer, Resource};
 
 const NVIDIA: &str = "CUDA_VISIBLE_DEVICES";
 const AMD: &str = "ROCR_VISIBLE_DEVICES";
 
 /// Returns the resources of this machine. A `gpu` entry in the configuration turns off GPU
-/// detection.
-pub(crate) fn find(configured: &BTreeMap<String, Resource>) -> Offer {
-    find_in(configured, Path::new("/dev"), |name| std::env::var(name).ok())
+/// detection. The worker never offers a GPU that it was not given.
+pub(crate) fn find(configured: &BTreeMap<String, Resource>, tenure: Tenure) -> Offer {
+    find_in((configured, tenure), Path::new("/dev"), |name| std::env::var(name).ok())
 }
 
 fn find_in(
-    configured: &BTreeMap<String, Resource>,
+    (configured, tenure): (&BTreeMap<String, Resource>, Tenure),
     dev: &Path,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Offer {
     // Slurm sets both variables, regardless of which cards the machine has.
     let is_amd = dev.join("kfd").exists() && !dev.join("nvidiactl").exists();
     let gpu_variable = if is_amd { AMD } else { NVIDIA };
+    // A batch system sets no variable for an allocation without GPUs.
+    let given = variable(gpu_variable).map(|visible| listed(&visible));
+    let given = given.or((tenure == Tenure::Allocation).then(Vec::new));
+    let hides_gpus = configured.contains_key(GPU) || given.as_ref().is_some_and(Vec::is_empty);
     let mut resources = configured.clone();
-    let hides_gpus = resources.contains_key(GPU);
-    let gpus = match (resources.get(GPU), variable(gpu_variable)) {
-        (Some(Resource::Amount(count)), _) => numbered((*count).min(1_024) as usize),
-        (Some(_), _) => Vec::new(),
-        (None, Some(visible)) => listed(&visible),
+    let gpus = match (resources.remove(GPU), given) {
+        (Some(Resource::Amount(count)), given) => {
+            let count = count.min(1_024) as usize;
+            given.unwrap_or_else(|| numbered(count)).into_iter().take(count).collect()
+        }
+        (Some(Resource::Devices(mut devices)), given) => {
+            devices.retain(|device| given.as_ref().is_none_or(|given| given.contains(device)));
+            devices
+        }
+        (Some(Resource::Label(_)), _) => Vec::new(),
         // CUDA numbers the cards that it sees from 0, also in a container that has only nvidia3.
-        (None, None) => numbered(nvidia_count(dev)),
+        (None, given) => given.unwrap_or_else(|| numbered(nvidia_count(dev))),
     };
     if !gpus.is_empty() {
         resources.insert(GPU.to_owned(), Resource::Devices(gpus));
@@ -64,7 +74,7 @@ mod tests {
         let dev = tempfile::tempdir().unwrap();
         files.iter().for_each(|name| std::fs::write(dev.path().join(name), "").unwrap());
         let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
-        let offer = find_in(&BTreeMap::new(), dev.path(), variable);
+        let offer = find_in((&BTreeMap::new(), Tenure::Own), dev.path(), variable);
         match offer.resources.get(GPU) {
             Some(Resource::Devices(devices)) => (offer.gpu_variable, devices.join(" ")),
             _ => (offer.gpu_variable, String::new()),

@@ -27,16 +27,18 @@ use serde_json::json;
 
 use crate::allocation::{Allocation, working_time};
 use crate::cgroup::{Cgroups, ProcessLimit};
+use crate::checks;
 use crate::config::{Config, TASK_PROCESSES, WorkerConfig};
 use crate::crash_reports::CrashReports;
 use crate::disk_space;
 use crate::inputs::Inputs;
 use crate::inputs::locality::Locator;
 use crate::live;
-use crate::logic::{Effect, Event, Worker, WorkerParams};
+use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::running::Running;
 use crate::runtime::{Pool, RuntimeContext, task_of};
 use crate::slots::Slots;
+use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
 
 /// The interval between status publications.
@@ -88,10 +90,15 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();
     let left = worker.time_left().into_iter().chain(allocation.left).min();
+    if allocation.tenure == Tenure::Allocation && left.is_none() {
+        tracing::warn!("the end of this allocation is unknown: if it has one, pass --until");
+    }
     let clock = Clock::start();
     let masters = daemon::masters(&settings)?;
     let folder = daemon::open_folder_below_masters(&settings, Role::Worker)?;
-    let daemon = Daemon::listen(&settings, Role::Worker, folder, stop)?;
+    let mut daemon = Daemon::listen(&settings, Role::Worker, folder, stop)?;
+    daemon.introduction.is_temporary = stay == FolderLifetime::Once;
+    daemon.network.introduce(daemon.introduction.clone());
     let folder = &daemon.folder;
     let setting = WorkerParams {
         node: folder.node(),
@@ -110,6 +117,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     if let Some(user) = user {
         tracing::info!(uid = user.uid, gid = user.gid, "tasks run as another user");
     }
+    disown_tasks_of_other_copy(folder.path(), folder.copy())
+        .map_err(system("remove the tasks of another copy of the data folder"))?;
     // Must precede `Spawner::open`, which removes the folders that show what was running.
     let crashed =
         left_running(folder.path()).map_err(system("find what ran when the worker died"))?;
@@ -119,7 +128,9 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let spawner = Spawner::open(folder.path(), HelperProgram::this_one(user));
     let spawner = spawner.map_err(system("clear what an earlier start left running"))?;
     let limit = process_limit(&worker, setting.slot_count);
-    let cgroups = Cgroups::open(setting.node).with_process_limit(setting.node, limit);
+    // A worker clears the cgroups with its name, so a clone must have another.
+    let owner = NodeId(folder.copy());
+    let cgroups = Cgroups::open(owner).with_process_limit(owner, limit);
     let (spawner, memory_limits) = (spawner.with_cgroups(cgroups.clone()), cgroups.way());
     let waker = daemon.network.waker();
     let client = Client::connect_as(masters.clone(), daemon.credentials.clone(), setting.machine);
@@ -143,6 +154,9 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let (running, inputs) = (context.running.clone(), context.inputs.clone());
     let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;
+    let checked = context.clone();
+    daemon.checks.of_tier =
+        Some(Arc::new(move |input, length| checks::while_running(&checked, input, length)));
     let random = daemon::generator()?;
     let slot_count = setting.slot_count;
     let logic = Worker::new(setting, random);
@@ -168,7 +182,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         tracing::info!(%left, slot_count, "the worker leaves before its time ends");
     }
     let is_due = service.run(stop)?;
-    if is_due || left.is_some() || stay == FolderLifetime::Once {
+    // A dismissed clone must not sign off for its original.
+    if (is_due || left.is_some() || stay == FolderLifetime::Once) && stop.dismissal().is_none() {
         drop(context);
         sign_off(&settings, identity);
     }
@@ -224,7 +239,8 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
             0 => machine_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
             bytes => bytes,
         },
-        offer: crate::resources::find(&worker.resources),
+        offer: crate::resources::find(&worker.resources, allocation.tenure),
+        tenure: allocation.tenure,
         zone: worker.zone.clone(),
         machine: Default::default(),
         node: Default::default(),
@@ -283,10 +299,14 @@ impl Service {
             tracing::warn!(count = tasks.len(), "the worker died with tasks the last time");
             self.logic.handle(self.daemon.clock.now(), Event::Crashed { tasks }, &mut effects);
         }
-        while !self.logic.is_finished(self.daemon.clock.now()) {
+        // The cluster takes nothing from a dismissed worker, so it has nothing to deliver.
+        while !self.logic.is_finished(self.daemon.clock.now()) && stop.dismissal().is_none() {
             is_due |= !is_stopping && self.is_due_to_leave();
             if (is_due || stop.is_requested()) && !is_stopping {
                 is_stopping = true;
+                if stop.signal().is_some() {
+                    self.logic.handle(self.daemon.clock.now(), Event::Signalled, &mut effects);
+                }
                 self.slots.stop();
                 tracing::info!("the worker gives back what it has not begun");
                 self.logic.handle(self.daemon.clock.now(), Event::Stop, &mut effects);
@@ -371,16 +391,18 @@ impl Service {
             return;
         }
         self.status_due = now + STATUS_INTERVAL;
-        let is_short = disk_space::is_short(self.daemon.folder.path(), self.is_short_of_room);
+        let is_full = disk_space::is_short(self.daemon.folder.path(), self.is_short_of_room);
+        let is_short = is_full || self.daemon.folder.write_error().is_some();
         if is_short != self.is_short_of_room {
             self.is_short_of_room = is_short;
             self.logic.handle(now, Event::Room { is_short }, effects);
         }
         self.interpreters.end_idle(now);
-        self.publish();
+        let full = "the disk of the data folder is full: no tasks are begun until there is room";
+        self.publish(is_full.then(|| full.to_owned()).into_iter().collect());
     }
 
-    fn publish(&mut self) {
+    fn publish(&mut self, faults: Vec<String>) {
         let inputs = self.inputs.status();
         let status = json!({
             "slots": self.slot_count,
@@ -395,9 +417,10 @@ impl Service {
             "inputs_bytes_limit": inputs.limit,
             "resources": self.logic.resources(),
             "memory_limits": self.memory_limits,
+            "drained": self.logic.is_drained(),
             "explanation": self.logic.explain(),
         });
-        self.daemon.publish(&status.to_string());
+        self.daemon.publish(&status.to_string(), faults);
     }
 }
 

@@ -413,6 +413,7 @@ mod tests {
 
     fn spec(runtime: Runtime) -> Arc<JobSpec> {
         Arc::new(JobSpec {
+            may_hand_back: false,
             options: Default::default(),
             job: JobId(1),
             task_count: 1_000_000,

@@ -31,18 +31,18 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown};
 use rustix::process::{
-    Pid, PidfdFlags, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process, pidfd_open,
-    setrlimit, waitid,
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process, setrlimit, waitid,
 };
 
 use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
+use node::process::ProcessHandle;
 use processes::PID_FILE;
 pub use processes::children;
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
 pub use user::TaskUser;
-pub(crate) use wire::{Answer, Command};
+pub(crate) use wire::{Answer, Blame, Command};
 use wire::{Incoming, Request, encode, send_with};
 
 /// The first argument that makes the worker's program act as a helper. The program must then call
@@ -52,8 +52,11 @@ pub const ENTRY: &str = "--spawn-helper";
 /// The name of the folder that holds all task folders, in a worker's data folder.
 const TASKS: &str = "tasks";
 
+/// The file in the data folder that names the copy of the folder in which the last tasks ran.
+const COPY: &str = "copy";
+
 /// How long an exiting helper may take to kill its processes before it is killed itself.
-const TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a helper may take to report the exit of a process that it must kill. This is longer
 /// than the helper tries to kill leftover processes.
@@ -93,6 +96,17 @@ impl HelperProgram {
         let arguments = std::iter::once(ENTRY.into()).chain(soft_limit).collect();
         HelperProgram { program: "/proc/self/exe".into(), arguments, user }
     }
+}
+
+/// Removes the tasks' folders without killing the processes that they name, if the data folder is not
+/// the copy that made them. Those processes have ended in a reboot, or belong to the original.
+pub(crate) fn disown_tasks_of_other_copy(data: &Path, copy: u128) -> io::Result<()> {
+    let (path, own) = (data.join(COPY), format!("{copy:032x}\n"));
+    let found = fs::read_to_string(&path).ok();
+    if found.as_ref().is_some_and(|found| *found != own) && data.join(TASKS).exists() {
+        crate::runtime::remove_folder(&data.join(TASKS))?;
+    }
+    if found == Some(own.clone()) { Ok(()) } else { fs::write(path, own) }
 }
 
 /// Starts processes through helpers, one helper per running process.
@@ -562,21 +576,20 @@ impl Helper {
         // Tasks can read the environment of their helper.
         command.env_remove("REMUDA_NODE_JOIN");
         if let Some(user) = program.user {
-            match person.clone() {
-                // When root sets the user, the standard library also drops supplementary groups.
-                None => command.uid(user.uid).gid(user.gid),
-                // SAFETY: between fork and exec, the closure makes three system calls with valid
-                // arguments and allocates nothing.
-                Some(person) => unsafe {
-                    command.pre_exec(move || {
-                        let (TaskUser { uid, gid }, groups) = &*person;
-                        let has_failed = libc::setgroups(groups.len(), groups.as_ptr()) != 0
-                            || libc::setgid(*gid) != 0
-                            || libc::setuid(*uid) != 0;
-                        if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
-                    })
-                },
+            let person = person.clone().unwrap_or_else(|| Arc::new((user, user.groups())));
+            let become_user = move || {
+                let (TaskUser { uid, gid }, groups) = &*person;
+                // SAFETY: the pointer and the length are those of one vector.
+                let has_failed = unsafe {
+                    libc::setgroups(groups.len(), groups.as_ptr()) != 0
+                        || libc::setgid(*gid) != 0
+                        || libc::setuid(*uid) != 0
+                };
+                if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
             };
+            // SAFETY: between fork and exec, the closure makes three system calls and allocates
+            // nothing.
+            unsafe { command.pre_exec(become_user) };
             if let Some(most) = pids_cgroups.together() {
                 // Without cgroups, processes can only be limited per user.
                 let bound = move || {
@@ -608,11 +621,7 @@ impl Drop for Helper {
     fn drop(&mut self) {
         // The helper exits when its socket is closed.
         let _ = shutdown(&self.stream, Shutdown::Both);
-        let ending = pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty());
-        let has_ended = ending.is_ok_and(|ending| {
-            poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT)).is_ok_and(|it| it > 0)
-        });
-        if !has_ended {
+        if !ProcessHandle::open(Pid::from_child(&self.child)).is_ok_and(|it| it.wait(TIMEOUT)) {
             let _ = self.child.kill();
         }
         // A traced process cannot be reaped until its tracer exits, which may never happen.
@@ -661,7 +670,7 @@ mod tests {
 
     fn wait(running: &mut Running) -> Result<Option<Answer>, HelperDied> {
         let (wake, _other) = UnixStream::pair().unwrap();
-        running.wait(TIMEOUT, std::os::fd::AsFd::as_fd(&wake))
+        running.wait(Timespec { tv_sec: 5, tv_nsec: 0 }, std::os::fd::AsFd::as_fd(&wake))
     }
 
     #[test]
@@ -670,7 +679,7 @@ mod tests {
             let (exit_code, cpu_us, peak_memory_bytes) = (0, 1, 1);
             Answer::Ended { id: 7, exit_code, cpu_us, peak_memory_bytes, left_no_processes }
         };
-        let refused = Answer::NotStarted { id: 7, reason: String::new(), is_of_machine: false };
+        let refused = Answer::NotStarted { id: 7, reason: String::new(), blame: wire::Blame::Task };
         for (answer, is_used) in [(ended(true), true), (ended(false), false), (refused, true)] {
             let (mut running, shared) = running(&[answer]);
             assert!(matches!(wait(&mut running), Ok(Some(_))));

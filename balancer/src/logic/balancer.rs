@@ -5,16 +5,17 @@ use node::logic::masters::Masters;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
 use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
 use proto::messages::job::ExplainQuery;
-use proto::messages::node::{LeaseRenew, NodeRegister, WorkersSilent};
+use proto::messages::node::{HeardList, HeardQuery, LeaseRenew, NodeRegister, WorkersSilent};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::TaskRun;
 use proto::record::{Message, Record, RecordError, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
-use proto::wire::bytes_of;
+use proto::wire::{WireUuid, bytes_of, items_of};
 use serde::Serialize;
 
 use super::feed::Feed;
+use super::fitness::Streaks;
 use super::group_role::GroupRole;
 use super::outcome_query::OutcomeQuery;
 use super::tasks::Tasks;
@@ -44,6 +45,8 @@ pub struct BalancerParams {
     pub telemetry_address: String,
     /// The balancer's failure zone.
     pub zone: String,
+    /// How long a worker may send nothing before its tasks are dispatched again.
+    pub worker_timeout: Duration,
 }
 
 /// An input to the state machine.
@@ -78,6 +81,7 @@ pub struct Balancer {
     pub(super) feed: Feed,
     pub(super) tasks: Tasks,
     pub(super) workers: Workers,
+    pub(super) streaks: Streaks,
     pub(super) lost: OutcomeQuery,
     /// True if the last lease reply made this balancer the primary and named an auxiliary.
     pub(super) has_auxiliary: bool,
@@ -130,6 +134,8 @@ impl Balancer {
     pub fn new(setting: BalancerParams, random: Rng) -> Balancer {
         let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
         Balancer {
+            workers: Workers::new(setting.worker_timeout),
+            streaks: Streaks::default(),
             setting,
             masters,
             registering: Registering::Due(Instant(0)),
@@ -137,7 +143,6 @@ impl Balancer {
             role: None,
             feed: Feed::default(),
             tasks: Tasks::default(),
-            workers: Workers::default(),
             lost: OutcomeQuery::default(),
             has_auxiliary: false,
             attempt_sequence: 0,
@@ -153,6 +158,7 @@ impl Balancer {
 
     /// Handles one event and appends the resulting effects.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<NetworkEffect>) {
+        self.workers.excuse_lag(now);
         if let Event::Network(event) = event {
             self.on_network(now, event, effects);
         }
@@ -324,6 +330,15 @@ impl Balancer {
             }
             Peer::Inbound(_) if record.message_type() == ExplainQuery::TYPE => {
                 let reply = self.explain_reply(now, record)?;
+                effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
+                Ok(())
+            }
+            Peer::Inbound(_) if record.message_type() == HeardQuery::TYPE => {
+                let (_, [asked]) = record.open::<HeardQuery, 1>()?;
+                let mut heard = items_of::<WireUuid>(asked).unwrap_or_default().to_vec();
+                heard.retain(|worker| self.workers.is_heard(now, (*worker).into()));
+                let mut reply = encode(&HeardList::default(), &[bytes_of(&heard)]);
+                set_request_id(&mut reply, record.request_id());
                 effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
                 Ok(())
             }

@@ -61,7 +61,7 @@ impl Balancer {
                 let workers = self.views(&nodes);
                 let jobs = self.planned_jobs(now, &workers, only);
                 for dispatch in plan(&workers, &jobs) {
-                    self.send_dispatch(&dispatch, effects);
+                    self.send_dispatch(now, &dispatch, effects);
                 }
             }
         }
@@ -150,21 +150,22 @@ impl Balancer {
             until.is_some()
         };
         let waiting = self.tasks.waiting();
-        let is_refused = |job: &JobTasks| {
-            workers.iter().all(|it| job.refused_by.contains(&it.worker) || !it.serves(job.owner))
-        };
-        let planned =
-            waiting.filter(|(_, job)| fits(&job.needs) && !is_refused(job) && !is_held(job));
+        let planned = waiting.filter(|(_, job)| fits(&job.needs));
+        let planned = planned.map(|(id, job)| (id, job, self.barred(now, job)));
+        let planned = planned.filter(|(_, job, barred)| {
+            workers.iter().any(|it| it.serves(job.owner) && !barred.contains(&it.worker))
+                && !is_held(job)
+        });
         // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
-        let planned = planned.filter_map(|(id, job)| {
+        let planned = planned.filter_map(|(id, job, barred)| {
             let count = job.open_count().min(usage.room(job));
             usage.add(job, count);
-            (count > 0).then_some((id, job, count))
+            (count > 0).then_some((id, job, count, barred))
         });
         let planned = planned
             .take(PLANNED_JOBS)
-            .map(|(id, job, pending_count)| JobView {
+            .map(|(id, job, pending_count, refused_by)| JobView {
                 job: id,
                 owner: self.tasks.owners.view(job.owner),
                 rank: self.tasks.rank(id, job),
@@ -177,7 +178,7 @@ impl Balancer {
                 // Do not prefetch limited tasks: one that waits at a worker would keep another from
                 // running.
                 mean_us: job.mean_us().filter(|_| job.at_most.is_empty()),
-                refused_by: job.refused_by.clone(),
+                refused_by,
             })
             .collect();
         self.locality_due = locality_due;
@@ -186,14 +187,20 @@ impl Balancer {
 
     fn send_dispatch(
         &mut self,
+        now: Instant,
         dispatch: &super::plan::Dispatch,
         effects: &mut Vec<NetworkEffect>,
     ) {
         let sequence = self.attempt_sequence();
         let Some(role) = &self.role else { return };
+        let Some(job) = self.tasks.job(dispatch.job) else { return };
+        let may_hand_back = self.may_hand_back(now, job, dispatch.worker);
+        let shunned = Some(dispatch.worker).filter(|worker| {
+            job.trials.failed_on.contains_key(worker) && self.has_other_taker(now, job, *worker)
+        });
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
-        let meant =
-            PlacementPreference { machine: worker.machine, is_only_near: dispatch.is_only_near };
+        let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);
+        let meant = PlacementPreference { machine, is_only_near, shunned };
         let mut left = dispatch.task_count;
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this
@@ -229,6 +236,7 @@ impl Balancer {
                 worker_incarnation: worker.incarnation.0,
                 assignment: worker.assignment,
                 group: role.group,
+                may_hand_back: may_hand_back.into(),
                 ..WorkerRequest::default()
             };
             if let Some(record) = request_of(&job.record, request) {
@@ -268,8 +276,11 @@ impl Balancer {
         held.retain(|(job, _, dispatched)| {
             // A task that fits no idle worker would only return to the same worker.
             let Some(job) = self.tasks.job(*job) else { return false };
+            let avoided = self.avoided(now, job);
             let takes = |view: &&WorkerView| {
-                let is_fit = view.room.holds(&job.needs) && !job.refused_by.contains(&view.worker);
+                let is_fit = view.room.holds(&job.needs)
+                    && !job.refused_by.contains(&view.worker)
+                    && !avoided.contains_key(&view.worker);
                 is_fit && view.serves(job.owner) && view.startable_count(&job.needs) > 0
             };
             dispatched.stage == DispatchState::Busy && idle.iter().any(takes)

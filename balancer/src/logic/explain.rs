@@ -22,6 +22,9 @@ use super::locality::Locality;
 use super::plan::Resources;
 use super::workers::WorkerState;
 
+/// The most avoided workers that an explanation names.
+const NAMED_WORKERS: usize = 8;
+
 impl Balancer {
     /// Returns the other jobs with dispatchable tasks that fit at least one worker, each with how
     /// its priority compares to that of `own`.
@@ -128,7 +131,12 @@ impl Balancer {
                 all.extend(self.explain_waiting(now, id, job, is_in_doubt, &next));
             }
         }
-        all.extend(reasons);
+        let avoided = self.avoided(now, job).into_iter().map(|(subject, why)| TaskReason {
+            subject,
+            text: why.to_string(),
+            ..TaskReason::new(Reason::Avoided, 0, 0)
+        });
+        all.extend(avoided.take(NAMED_WORKERS).chain(reasons));
         all
     }
 
@@ -171,12 +179,13 @@ impl Balancer {
                 ..with(Reason::AtMost)
             }];
         }
-        self.explain_workers(role, id, job, next)
+        self.explain_workers(now, role, id, job, next)
     }
 
     /// Explains why no worker can take the waiting tasks.
     fn explain_workers(
         &self,
+        now: Instant,
         role: &GroupRole,
         id: JobId,
         job: &JobTasks,
@@ -219,6 +228,8 @@ impl Balancer {
         if large.is_empty() {
             return vec![TaskReason { number, ..with(Reason::NoFolder) }];
         }
+        let barred = self.barred(now, job);
+        large.retain(|(node, _)| !barred.contains(node));
         let mut reasons = Vec::new();
         let mut full =
             large.iter().filter(|(_, it)| *it == WorkerState::Full).map(|(node, _)| *node);
@@ -231,7 +242,8 @@ impl Balancer {
         let views: Vec<_> = views.collect();
         if views.is_empty() {
             if reasons.is_empty() {
-                let text = "those that are large enough stop or were cut off".to_owned();
+                let text =
+                    "those that are large enough stop, are drained or were cut off".to_owned();
                 reasons.push(TaskReason { text, ..with(Reason::NoWorker) });
             }
             return reasons;

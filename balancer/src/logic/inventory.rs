@@ -23,12 +23,17 @@ use super::balancer::{Balancer, Replan, refuse};
 use super::locality::Locality;
 use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
+use super::trials::RunEnd;
 use super::workers::HeartbeatOrigin;
 use super::{DispatchState, DispatchedRun};
 
 /// The maximum number of kill orders in one reply (about 64 KiB). The reply to the next heartbeat
 /// carries the rest.
 const ORDERS: usize = 1_000;
+
+/// The number of failures from which failed tasks count for a job's mean time. The quick failures of
+/// a sick worker would make it prefetch, and fail, many more.
+const MEASURED_FAILURES: u64 = 100;
 
 impl Balancer {
     pub(super) fn on_worker_record(
@@ -56,7 +61,7 @@ impl Balancer {
             }
             TaskFree::TYPE => {
                 let (free, [runs]) = record.open::<TaskFree, 1>()?;
-                self.on_free(worker, &free, items_of(runs).unwrap_or_default());
+                self.on_free(now, worker, &free, items_of(runs).unwrap_or_default());
             }
             TaskSettled::TYPE => {
                 let (_, [runs]) = record.open::<TaskSettled, 1>()?;
@@ -65,7 +70,7 @@ impl Balancer {
                         Some(Verdict::Final) => {
                             self.tasks.settle_final(run.job_uuid.into(), &range_of(run));
                         }
-                        Some(Verdict::Again) => self.on_again(run),
+                        Some(Verdict::Again) => self.on_retry(worker, run),
                         None => {}
                     }
                 }
@@ -99,9 +104,22 @@ impl Balancer {
         Ok(())
     }
 
-    fn on_again(&mut self, run: &TaskRun) {
-        if self.tasks.again(run.job_uuid.into(), &range_of(run), run.attempt) {
+    /// Requeues a run. Returns false if another attempt has taken its place.
+    fn on_again(&mut self, run: &TaskRun) -> bool {
+        let is_requeued = self.tasks.again(run.job_uuid.into(), &range_of(run), run.attempt);
+        if is_requeued {
             self.requeued(run.task_count);
+        }
+        is_requeued
+    }
+
+    /// Requeues a run whose attempt has ended, for another worker than this one.
+    fn on_retry(&mut self, worker: NodeId, run: &TaskRun) {
+        if self.on_again(run)
+            && !self.workers.is_leaving(worker)
+            && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
+        {
+            job.trials.failed_on.entry(worker).or_default().insert(range_of(run));
         }
     }
 
@@ -121,7 +139,10 @@ impl Balancer {
             HeartbeatOrigin::Known => {}
             // No message from the previous connection can arrive after this heartbeat.
             HeartbeatOrigin::NewConnection => self.tasks.reset_dispatch_numbers(worker),
-            HeartbeatOrigin::Restarted => self.give_up(worker),
+            HeartbeatOrigin::Restarted => {
+                self.give_up(worker);
+                self.pardon(worker);
+            }
         }
         self.replan = self.replan.and_worker(worker);
         // Ignore the inventory of another group's worker, and do not send it this group's epoch.
@@ -192,7 +213,9 @@ impl Balancer {
                     stage,
                     locality: Locality::Any,
                 };
-                superseded.append(&mut self.tasks.adopt(job, &piece, held));
+                let rest = self.tasks.adopt(job, &piece, (held, TaskState::from_wire(run.state)));
+                superseded.extend(rest.superseded);
+                others.extend(rest.twins.iter().map(|tasks| run_of(job, tasks, attempt)));
             }
             // Do not kill ended tasks: the masters decide which outcome came first.
             if may_order && stage == DispatchState::Busy && orders.len() < ORDERS {
@@ -241,20 +264,30 @@ impl Balancer {
         }
     }
 
-    fn on_free(&mut self, worker: NodeId, free: &TaskFree, runs: &[TaskRun]) {
+    fn on_free(&mut self, now: Instant, worker: NodeId, free: &TaskFree, runs: &[TaskRun]) {
         let total = runs.iter().fold(0u64, |sum, run| sum.saturating_add(run.task_count));
         self.replan = self.replan.and_worker(worker);
-        let mut is_measure = total > 0;
+        let mut is_measure = false;
         for run in runs {
-            let freed = self.tasks.free(run.job_uuid.into(), &range_of(run), run.attempt);
+            let id = run.job_uuid.into();
+            let freed = self.tasks.free(id, &range_of(run), run.attempt);
             if freed < run.task_count {
                 self.workers.foreign_ended(worker, run);
             }
-            if run.state == TaskState::Returned.to_wire()
-                && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
-            {
-                job.refused_by.insert(worker);
-                is_measure = false;
+            let Some(job) = self.tasks.jobs.get_mut(&id) else { continue };
+            let end = match TaskState::from_wire(run.state) {
+                Some(TaskState::Done) => RunEnd::Done,
+                Some(TaskState::Returned) if free.cannot_start == 1 => RunEnd::NotStarted,
+                Some(TaskState::Returned) => {
+                    job.refused_by.insert(worker);
+                    continue;
+                }
+                _ => RunEnd::Failed,
+            };
+            is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
+            // An attempt that was killed, or that a stop interrupted, says nothing about its worker.
+            if freed > 0 && (end == RunEnd::Done || !self.workers.is_leaving(worker)) {
+                self.record_end(now, (worker, id), end, freed);
             }
         }
         // All runs in one record belong to the same job.

@@ -13,6 +13,7 @@ use super::moved::Moves;
 use super::owners::Place;
 use super::plan::Resources;
 use super::ranges::Ranges;
+use super::trials::Trials;
 use super::waiting::Waiting;
 
 /// The job data that comes with a grant.
@@ -82,6 +83,8 @@ pub struct JobTasks {
     pub(super) at_most: Vec<(String, u64)>,
     /// The workers that cannot access the folder in which the tasks start.
     pub(super) refused_by: BTreeSet<NodeId>,
+    /// How each worker fares with the job.
+    pub(super) trials: Trials,
 }
 
 /// The state of one task.
@@ -119,6 +122,7 @@ impl JobTasks {
             mean_us: None,
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
+            trials: Trials::default(),
         }
     }
 
@@ -185,8 +189,25 @@ impl JobTasks {
         limit: u64,
         from: PlacementPreference,
     ) -> Option<(Range<u64>, Locality)> {
+        let failed = from.shunned.and_then(|worker| self.trials.failed_on.get(&worker));
+        let hidden = failed.map(|tasks| self.waiting.take_open(tasks)).unwrap_or_default();
+        let taken = self.take_nearest(limit, from);
+        hidden.into_iter().for_each(|tasks| self.waiting.open(tasks));
+        let (tasks, _) = taken.as_ref()?;
+        self.trials.failed_on.retain(|_, failed| {
+            failed.remove(tasks.clone());
+            !failed.is_empty()
+        });
+        taken
+    }
+
+    fn take_nearest(
+        &mut self,
+        limit: u64,
+        from: PlacementPreference,
+    ) -> Option<(Range<u64>, Locality)> {
         let (near, waiting) = (&mut self.near, &mut self.waiting);
-        let PlacementPreference { machine, is_only_near } = from;
+        let PlacementPreference { machine, is_only_near, .. } = from;
         let here = near.take_here(machine, waiting, limit).map(|it| (it, Locality::Here));
         if here.is_some() || is_only_near {
             return here;
@@ -219,6 +240,8 @@ pub(super) struct PlacementPreference {
     pub(super) machine: MachineId,
     /// True if only tasks that are local to `machine` may be dispatched.
     pub(super) is_only_near: bool,
+    /// The worker, if it must not get the tasks that last failed on it.
+    pub(super) shunned: Option<NodeId>,
 }
 
 impl JobTasks {

@@ -13,6 +13,7 @@ mod dispatched_runs;
 mod dispatching;
 pub mod explain;
 mod feed;
+mod fitness;
 mod group_role;
 mod inventory;
 pub mod job_tasks;
@@ -27,10 +28,12 @@ pub mod ranges;
 pub mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
+mod trials;
 mod waiting;
 mod workers;
 
 pub use self::balancer::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};
 pub use self::dispatched_runs::{DispatchState, DispatchedRun};
+pub use self::fitness::SickWorker;
 pub use self::group_role::RENEW_INTERVAL;
 pub use self::workers::WORKER_TIMEOUT;

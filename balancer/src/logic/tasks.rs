@@ -95,6 +95,15 @@ impl Dispatching<'_> {
     }
 }
 
+/// The parts of a listed run that the balancer does not track for its worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unadopted {
+    /// The tasks that are finished or dispatched elsewhere, which the worker need not run.
+    pub superseded: Vec<Range<u64>>,
+    /// The tasks that go on beside a younger attempt.
+    pub twins: Vec<Range<u64>>,
+}
+
 /// All jobs of the group.
 #[derive(Clone, Debug, Default)]
 pub struct Tasks {
@@ -254,13 +263,21 @@ impl Tasks {
     /// Records a run from a worker's inventory. The run either confirms a dispatch, or is new to
     /// this balancer because it restarted or is the auxiliary.
     ///
-    /// Returns the parts that are finished or dispatched elsewhere, which the worker need not run.
-    pub fn adopt(&mut self, id: JobId, range: &Range<u64>, held: DispatchedRun) -> Vec<Range<u64>> {
+    /// A running attempt is never given up for a younger one: both go on, and the first outcome
+    /// counts. If `--at-most` forbids two, the younger one gives way.
+    pub fn adopt(
+        &mut self,
+        id: JobId,
+        range: &Range<u64>,
+        (held, state): (DispatchedRun, Option<TaskState>),
+    ) -> Unadopted {
         let Some(mut dispatching) = self.dispatching(id) else {
-            return vec![range.clone()];
+            return Unadopted { superseded: vec![range.clone()], twins: Vec::new() };
         };
         let range = dispatching.job.clip(range);
-        let mut superseded = Vec::new();
+        let (is_running, is_limited) =
+            (state == Some(TaskState::Running), !dispatching.job.at_most.is_empty());
+        let (mut superseded, mut twins) = (Vec::new(), Vec::new());
         let mut unknown = Ranges::default();
         unknown.insert(range.clone());
         for (piece, known) in dispatching.job.overlaps(&range) {
@@ -269,14 +286,21 @@ impl Tasks {
                 if known.stage != held.stage {
                     dispatching.set_stage(&piece, held.stage);
                 }
-            } else if known.attempt >= held.attempt {
-                // If the recorded worker lost the tasks, let this worker keep its older attempt.
-                if !matches!(known.stage, DispatchState::Asked(_)) {
-                    superseded.push(piece);
-                }
-            } else {
+                continue;
+            }
+            let is_older = held.attempt < known.attempt;
+            let is_one_too_many = is_limited && known.stage == DispatchState::Busy;
+            let replaces = match held.attempt > known.attempt {
+                true => !is_one_too_many || held.stage != DispatchState::Busy,
+                false => is_older && is_running && is_one_too_many,
+            };
+            if replaces {
                 dispatching.take_piece(&piece);
                 dispatching.put_joined(piece.start, DispatchedRun { end: piece.end, ..held });
+            } else if is_older && is_running {
+                twins.push(piece);
+            } else if !matches!(known.stage, DispatchState::Asked(_)) {
+                superseded.push(piece);
             }
         }
         for piece in unknown.iter() {
@@ -293,7 +317,7 @@ impl Tasks {
             superseded.extend(settled.iter());
         }
         self.note_waiting(id);
-        superseded
+        Unadopted { superseded, twins }
     }
 
     /// Splits a range into the parts that were granted here and the parts that were not.
@@ -344,10 +368,13 @@ impl Tasks {
         self.note_waiting(id);
     }
 
-    /// Requeues tasks of this attempt, unless they have a later attempt or an outcome. Returns true
-    /// if any task was requeued.
+    /// Requeues tasks of this attempt, unless they have a later attempt, a busy older one, or an
+    /// outcome. Returns true if any task was requeued.
     pub fn again(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
-        self.requeue(id, range, |dispatched| dispatched.attempt <= attempt)
+        self.requeue(id, range, |dispatched| {
+            dispatched.attempt == attempt
+                || dispatched.attempt < attempt && dispatched.stage != DispatchState::Busy
+        })
     }
 
     /// Requeues tasks of this attempt for which the masters reported no outcome. Skips tasks that a

@@ -114,7 +114,8 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     // dispatched elsewhere.
     scene.heartbeat(&silent, 2, 0, &[run(JOB, 0..2, first.attempt)]);
     let orders = scene.orders(&silent);
-    assert_eq!(orders.iter().map(|order| order.task_count).sum::<u64>(), 2, "{orders:?}");
+    let killed: Vec<_> = orders.iter().map(|it| (it.first_task, it.task_count)).collect();
+    assert_eq!(killed, [(0, 1)], "the unfinished one goes on");
 }
 
 #[test]
@@ -154,9 +155,7 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
     assert!(scene.orders(&first).is_empty());
     scene.outcomes(request, &runs);
     scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
-    let orders = scene.orders(&first);
-    let third = scene.dispatches();
-    assert_eq!(orders.len(), third.len(), "superseded only by what is dispatched");
+    assert!(scene.orders(&first).is_empty());
 }
 
 #[test]

@@ -66,6 +66,18 @@ impl Waiting {
         self.open.take_first(limit)
     }
 
+    /// Returns how many of these tasks may be dispatched.
+    pub(super) fn open_count_in(&self, tasks: &Ranges) -> u64 {
+        tasks.iter().flat_map(|it| self.open.within(&it)).map(|it| it.end - it.start).sum()
+    }
+
+    /// Removes and returns those of the tasks that may be dispatched.
+    pub(super) fn take_open(&mut self, tasks: &Ranges) -> Vec<Range<u64>> {
+        let pieces: Vec<Range<u64>> = tasks.iter().flat_map(|it| self.open.within(&it)).collect();
+        pieces.iter().for_each(|piece| self.open.remove(piece.clone()));
+        pieces
+    }
+
     /// Puts the waiting tasks in `range` in doubt.
     pub(super) fn doubt_waiting(&mut self, range: &Range<u64>) {
         for piece in self.within(range) {

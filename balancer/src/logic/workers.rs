@@ -1,6 +1,7 @@
 //! Tracks the group's workers from their heartbeats.
 
 mod gone;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,15 +17,14 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::amounts::Amounts;
+use super::job_tasks::JobTasks;
 use super::other_group::OtherGroupTasks;
 use super::plan::{Resources, WINDOW, WorkerView};
 use super::tasks::Tasks;
 
-/// How long a worker may send nothing before its tasks are dispatched again.
+/// The default for how long a worker may send nothing before its tasks are dispatched again. It is
+/// also how long a new primary waits for the workers' inventories.
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long an unresponsive worker is remembered and counted as unreachable.
-const FORGET: Duration = Duration::from_secs(600);
 
 /// The maximum number of known workers. It matches the network layer's limit on peers.
 const WORKERS: usize = 20_000;
@@ -43,7 +43,7 @@ pub(super) enum WorkerState {
     Takes,
     /// The worker has reached its limit of unacknowledged results.
     Full,
-    /// The worker is shutting down.
+    /// The worker is shutting down, or drained.
     Leaves,
     /// The worker was moved to another group and is finishing its tasks from this group.
     Moved,
@@ -78,7 +78,8 @@ pub(super) struct Worker {
     room: Resources,
     /// The number of tasks that lend their slots, and their needs.
     lent: (u32, Resources),
-    /// The worker's tasks from other groups, which occupy slots too.
+    /// The worker's tasks from other groups, and its attempts that have a younger twin. They occupy
+    /// slots too.
     foreign: OtherGroupTasks,
     pub(super) standing: WorkerState,
     /// The sequence number of the last dispatch on this connection.
@@ -119,6 +120,10 @@ pub(super) enum HeartbeatOrigin {
 /// All recently seen workers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workers {
+    /// The worker timeout.
+    timeout: Duration,
+    /// The time of the last event.
+    awake_at: Instant,
     /// This balancer's group.
     group: u64,
     workers: BTreeMap<NodeId, Worker>,
@@ -137,6 +142,28 @@ pub(super) struct Workers {
 }
 
 impl Workers {
+    pub(super) fn new(timeout: Duration) -> Workers {
+        Workers { timeout, ..Workers::default() }
+    }
+
+    /// Returns the workers that are large enough for the job and serve its owner, each with true if
+    /// it is present: neither unresponsive, nor stopping, nor drained.
+    pub(super) fn fitting(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+    ) -> impl Iterator<Item = (NodeId, bool)> {
+        let fits = move |worker: &Worker| {
+            worker.slot_count > 0
+                && worker.room.holds(&job.needs)
+                && [OwnerId::NONE, job.owner].contains(&worker.owner)
+                && !self.is_gone(now, worker)
+        };
+        let away = [WorkerState::Silent, WorkerState::Leaves];
+        let fitting = self.of_group().filter(move |(_, worker)| fits(worker));
+        fitting.map(move |(node, worker)| (node, !away.contains(&worker.standing)))
+    }
+
     /// Sets this balancer's group. If the seat is new, no worker counts as a member until it
     /// reports its group again. Dispatch sequence numbers continue.
     pub(super) fn set_group(&mut self, group: u64, is_new_group: bool) {
@@ -174,6 +201,11 @@ impl Workers {
     pub(super) fn is_ours(&self, worker: NodeId) -> bool {
         let is_moved = |worker: &Worker| worker.standing == WorkerState::Moved;
         self.knows_group(worker) && !self.workers.get(&worker).is_some_and(is_moved)
+    }
+
+    /// Returns true if the worker is stopping or drained.
+    pub(super) fn is_leaving(&self, worker: NodeId) -> bool {
+        self.workers.get(&worker).is_some_and(|worker| worker.standing == WorkerState::Leaves)
     }
 
     /// Returns the availability and total resources of each reachable worker.
@@ -255,7 +287,7 @@ impl Workers {
         }
         self.workers.insert(node, worker);
         self.unasked.remove(&node);
-        let silent_at = now + WORKER_TIMEOUT;
+        let silent_at = now + self.timeout;
         self.check_at = Some(self.check_at.map_or(silent_at, |at| at.min(silent_at)));
         heard
     }
@@ -381,44 +413,6 @@ impl Workers {
         {
             worker.standing = standing;
         }
-    }
-
-    /// Marks the workers that have timed out as unresponsive, and returns them.
-    pub(super) fn expire_unresponsive(&mut self, now: Instant) -> Vec<NodeId> {
-        if self.check_at.is_none_or(|at| now < at) {
-            return Vec::new();
-        }
-        let mut silent = Vec::new();
-        self.check_at = None;
-        for (&node, worker) in &mut self.workers {
-            let until = match worker.standing {
-                WorkerState::Silent => worker.last_contact + FORGET,
-                _ => worker.last_contact + WORKER_TIMEOUT,
-            };
-            if worker.standing != WorkerState::Silent && now >= until {
-                if worker.standing == WorkerState::Moved {
-                    // The worker belongs to another group and was only finishing its tasks here.
-                    worker.group = 0;
-                }
-                worker.standing = WorkerState::Silent;
-                worker.foreign.drop_questions();
-                self.unasked.remove(&node);
-                silent.push(node);
-            }
-            let next = match worker.standing {
-                WorkerState::Silent => worker.last_contact + FORGET,
-                _ => until,
-            };
-            self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
-        }
-        self.workers.retain(|_, worker| {
-            worker.standing != WorkerState::Silent || now < worker.last_contact + FORGET
-        });
-        silent
-    }
-
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.check_at
     }
 
     /// Increments a worker's dispatch sequence number and returns the worker.
@@ -572,7 +566,7 @@ mod tests {
 
     /// Returns an idle worker with two slots and the given round-trip time.
     fn away(round_trip: Duration) -> WorkerView {
-        let mut workers = Workers::default();
+        let mut workers = Workers::new(WORKER_TIMEOUT);
         workers.set_group(1, true);
         let heartbeat = WorkerHeartbeat {
             worker_incarnation: 1,

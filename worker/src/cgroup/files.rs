@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use node::process::ProcessHandle;
 use proto::ids::NodeId;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use proto::time::Duration;
+use rustix::process::{Pid, Signal};
 
 /// The number of attempts to remove a cgroup. Each waits up to [`TIMEOUT`] for a killed process to
 /// exit.
 const ROUNDS: usize = 50;
 
-const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The delay before retrying to remove a cgroup that is empty but still busy because its last
 /// process has just left (estimated).
-const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// The number of processes killed per batch. Each needs a file descriptor.
 const CHUNK: usize = 128;
@@ -51,27 +51,26 @@ pub(super) fn processes(cgroup: &Path) -> Vec<Pid> {
     text.lines().filter_map(|line| line.parse().ok()).filter_map(Pid::from_raw).collect()
 }
 
-/// Kills all processes in a cgroup. Returns a pidfd to wait for one of them, or `None` if the
+/// Kills all processes in a cgroup. Returns a handle to wait for one of them, or `None` if the
 /// cgroup was empty.
-pub(super) fn kill_all(cgroup: &Path) -> Option<OwnedFd> {
+pub(super) fn kill_all(cgroup: &Path) -> Option<ProcessHandle> {
     // Kills all at once with version 2 since Linux 5.14. The next line kills any that remain.
     let _ = set(&cgroup.join("cgroup.kill"), "1");
     kill_but(cgroup, None)
 }
 
 /// Like `kill_all`, but spares one process.
-pub(super) fn kill_but(cgroup: &Path, spared: Option<Pid>) -> Option<OwnedFd> {
+pub(super) fn kill_but(cgroup: &Path, spared: Option<Pid>) -> Option<ProcessHandle> {
     let mut first = None;
     for pids in processes(cgroup).chunks(CHUNK) {
-        let open = |&pid: &Pid| Some((pid, pidfd_open(pid, PidfdFlags::empty()).ok()?));
-        let opened: Vec<(Pid, OwnedFd)> = pids.iter().filter_map(open).collect();
+        let opened: Vec<_> = pids.iter().filter_map(|&pid| ProcessHandle::open(pid).ok()).collect();
         // The process IDs may have been reused since they were read, so read them again.
         let number = |pid: Pid| pid.as_raw_nonzero().get();
         let there: BTreeSet<i32> = processes(cgroup).into_iter().map(number).collect();
-        for (pid, process) in opened {
-            if there.contains(&number(pid)) && Some(pid) != spared {
+        for process in opened {
+            if there.contains(&number(process.pid())) && Some(process.pid()) != spared {
                 // The process may have exited in the meantime.
-                let _ = pidfd_send_signal(&process, Signal::KILL);
+                let _ = process.signal(Signal::KILL);
                 first.get_or_insert(process);
             }
         }
@@ -87,11 +86,10 @@ pub(super) fn remove(cgroup: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             removed => return removed,
         }
-        // If the wait is interrupted, the next round continues it.
-        let _ = match kill_all(cgroup) {
-            Some(ending) => poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT)),
-            None => poll(&mut [], Some(&PAUSE)),
-        };
+        match kill_all(cgroup) {
+            Some(process) => drop(process.wait(TIMEOUT)),
+            None => std::thread::park_timeout(PAUSE.to_std()),
+        }
     }
     fs::remove_dir(cgroup)
 }

@@ -6,6 +6,9 @@ use std::{fs, io};
 
 use super::files::set;
 
+/// The name of the cgroup into which a worker moves itself.
+const LEAF: &str = "worker";
+
 /// The version of the cgroup interface that a controller uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
@@ -31,10 +34,15 @@ pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> 
 
 /// Returns a version 2 cgroup whose children can use `controller`.
 ///
-/// This is the worker's own cgroup, or its parent if systemd delegated the parent and put the
-/// worker into a child (`Delegate` with `DelegateSubgroup`). A cgroup that contains processes
-/// cannot enable controllers for its children, unless it is the root.
+/// This is the worker's own cgroup, or its parent if systemd delegated the parent. A cgroup that
+/// contains processes cannot enable controllers for its children, unless it is the root. A worker
+/// that is alone in a delegated cgroup therefore moves into a child first.
 fn parent_with_controller(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
+    let pid = std::process::id().to_string();
+    if is_delegated(&own) && fs::read_to_string(own.join("cgroup.procs"))?.trim() == pid {
+        fs::create_dir_all(own.join(LEAF))?;
+        set(&own.join(LEAF).join("cgroup.procs"), &pid)?;
+    }
     match hand_on(&own, controller) {
         Ok(()) => Ok(own),
         Err(error) => match own.parent() {

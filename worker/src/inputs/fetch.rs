@@ -418,6 +418,7 @@ mod tests {
         let mut description = JobDescription::new(runtime);
         description.memory_bytes = 7;
         JobSpec {
+            may_hand_back: false,
             options: Default::default(),
             job: JobId(1),
             task_count: 1,

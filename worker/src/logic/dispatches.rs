@@ -78,7 +78,7 @@ impl Worker {
                 let (attempt, assignment) = (request.attempt, request.assignment);
                 self.held.add_ended(job, tasks.clone(), attempt, assignment);
                 let freed = TaskRun { state: state.to_wire(), ..run };
-                self.freed.entry(job).or_default().1.push(freed);
+                self.freed.entry(job).or_default().runs.push(freed);
                 self.results.add(Outcome {
                     job,
                     tasks,

@@ -15,7 +15,7 @@ use proto::wire::bytes_of;
 use super::inventory::{Started, WaitingRun, task_run};
 use super::packing::Written;
 use super::results::Outcome;
-use super::worker::{CrashedTask, Effect, MEANS, TaskAverages, TaskEnd, Worker};
+use super::worker::{CrashedTask, Effect, Freed, MEANS, TaskAverages, TaskEnd, Worker};
 
 /// The target duration of a piece, the batch of short tasks that a slot gets at once. It is long
 /// enough to make the hand-over cheap, and short enough for a recall to still find unstarted tasks.
@@ -40,8 +40,14 @@ const PIECE_BYTES: f64 = (1 << 20) as f64;
 const MEAN_WEIGHT: f64 = 0.1;
 
 impl Worker {
-    pub(super) fn on_end(&mut self, now: Instant, end: TaskEnd) {
+    pub(super) fn on_end(&mut self, now: Instant, mut end: TaskEnd) {
         let Some(started) = self.held.started(end.slot) else { return };
+        let cannot_start = (end.state, end.cause) == (TaskState::Returned, Cause::NotStarted);
+        if cannot_start && started.spec.may_hand_back {
+            end.outputs.clear();
+        } else if cannot_start {
+            end.state = TaskState::Failed;
+        }
         let (job, attempt, task) = (started.spec.job, started.attempt, started.tasks.start);
         let job_task_count = started.spec.task_count;
         let description = &started.spec.description;
@@ -50,6 +56,10 @@ impl Worker {
         let is_internal =
             matches!(description.runtime, Runtime::Fold { .. } | Runtime::Mark { .. });
         let is_call = matches!(description.runtime, Runtime::Calls(_));
+        // A noop task has no process. In an allocation it acts as one, for the simulator's sake.
+        let is_noop = matches!(description.runtime, Runtime::Noop(_));
+        let has_process =
+            !is_internal && (!is_noop || self.setting.tenure == super::Tenure::Allocation);
         let is_shutdown = end.state == TaskState::Lost && self.stop_at.is_some();
         let wall_us = end.wall.as_micros();
         let entry = AccountingEntry {
@@ -74,14 +84,14 @@ impl Worker {
             replica_count: description.output_replicas(),
             entries: if is_internal { Vec::new() } else { vec![entry] },
         };
-        if end.outputs.is_empty() {
-            self.results.add(outcome);
-        } else {
-            let outputs = end.outputs;
-            let since = || self.means.get(&job).map_or(now, |means| means.since);
-            let job_age = is_call.then(|| now.since(since()));
-            self.packing.add(Written { outcome, outputs, job_task_count, job_age });
-        }
+        let since = || self.means.get(&job).map_or(now, |means| means.since);
+        let job_age = is_call.then(|| now.since(since()));
+        let written = Written { outcome, outputs: end.outputs, job_task_count, job_age };
+        let due = match has_process {
+            true => self.interruptions.hold(now, (end.wall, self.setting.tenure), written),
+            false => Some(written),
+        };
+        due.into_iter().for_each(|written| self.report(written));
         self.ended_count += 1;
         if matches!(end.state, TaskState::Done | TaskState::Failed) {
             let newest = TaskAverages {
@@ -93,8 +103,10 @@ impl Worker {
             means.wall_us += MEAN_WEIGHT * (newest.wall_us - means.wall_us);
             means.output_bytes += MEAN_WEIGHT * (newest.output_bytes - means.output_bytes);
         }
-        let (busy_us, runs) = self.freed.entry(job).or_default();
-        *busy_us += wall_us;
+        let freed = self.freed.entry(job).or_default();
+        freed.busy_us += wall_us;
+        freed.cannot_start |= cannot_start;
+        let runs = &mut freed.runs;
         let state = end.state.to_wire();
         match runs.last_mut() {
             Some(last)
@@ -107,6 +119,15 @@ impl Worker {
         }
         if self.held.end(end.slot) {
             self.capacity.release(end.slot);
+        }
+    }
+
+    /// Queues an outcome for the masters, behind the storing of its outputs if it has any.
+    pub(super) fn report(&mut self, written: Written) {
+        if written.outputs.is_empty() {
+            self.results.add(written.outcome);
+        } else {
+            self.packing.add(written);
         }
     }
 
@@ -166,14 +187,14 @@ impl Worker {
     }
 
     /// Requeues the `wanted` tasks that a slot did not start. Returns them to the balancers instead
-    /// if the worker is stopping or its disk is full.
+    /// if the worker is stopping or drained, or its disk is full.
     fn wait_again(
         &mut self,
         started: &Started,
         wanted: Vec<Range<u64>>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        if self.stop_at.is_some() || self.is_short_of_room {
+        if self.is_leaving() || self.is_short_of_room {
             let job = started.spec.job;
             let run = |tasks| task_run(job, tasks, started.attempt, 0);
             let returned: Vec<_> = wanted.iter().map(run).collect();
@@ -224,7 +245,7 @@ impl Worker {
         }
         let due = *self.free_due.get_or_insert(now + GATHERING);
         let freed: u64 =
-            self.freed.values().flat_map(|(_, runs)| runs).map(|run| run.task_count).sum();
+            self.freed.values().flat_map(|it| &it.runs).map(|run| run.task_count).sum();
         // Enough means as many tasks as have finished, on top of those about to start.
         let wanted = freed + u64::from(self.free_slot_count()) + u64::from(self.setting.slot_count);
         let is_busy = self.held.waiting_count() >= wanted;
@@ -237,10 +258,11 @@ impl Worker {
 
     /// Notifies the balancers of finished tasks immediately, so that they can dispatch more.
     pub(super) fn send_completions(&mut self, network: &mut Vec<NetworkEffect>) {
-        for (_, (busy_us, runs)) in std::mem::take(&mut self.freed) {
+        for Freed { busy_us, runs, cannot_start } in std::mem::take(&mut self.freed).into_values() {
             let free = TaskFree {
                 worker_incarnation: self.setting.incarnation.0,
                 busy_us,
+                cannot_start: cannot_start.into(),
                 ..TaskFree::default()
             };
             self.balancers.send_all(&encode(&free, &[bytes_of(&runs)]), network);

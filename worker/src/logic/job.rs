@@ -23,6 +23,8 @@ pub struct JobSpec {
     pub description: JobDescription,
     /// The options of the description.
     pub options: Options,
+    /// True if another worker may take the tasks that this one cannot start.
+    pub may_hand_back: bool,
 }
 
 /// The reason why a dispatch cannot be executed.
@@ -68,6 +70,7 @@ impl JobSpec {
             program: program.to_vec(),
             input_files: input_files.iter().map(|&file| file.into()).collect(),
             options: full.options(),
+            may_hand_back: request.may_hand_back == 1,
             description: full.description,
         }))
     }

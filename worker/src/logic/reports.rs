@@ -49,6 +49,10 @@ impl Worker {
     ) {
         self.is_register_pending = false;
         self.last_refusal = None;
+        self.is_drained = registered.is_drained == 1;
+        if self.is_drained {
+            self.return_waiting(network);
+        }
         let is_moved = registered.index > self.membership.assignment;
         let (group, assignment) = (registered.group, registered.index);
         let epoch = Epoch(registered.epoch);

@@ -401,6 +401,7 @@ fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
     let mut fixture = Fixture::registered();
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
+        may_hand_back: false,
         options: Default::default(),
         job: JobId(5),
         task_count: 1,

@@ -24,6 +24,7 @@ use super::accounting::Accounting;
 use super::balancers::{Balancers, Heartbeat, Membership};
 use super::capacity;
 use super::capacity::{Capacity, DeviceVariables, Offer};
+use super::interruptions::{Interruptions, Tenure};
 use super::inventory::TaskInventory;
 use super::job::JobSpec;
 use super::packing::{OUTPUT_BYTES, OutputPacker};
@@ -69,6 +70,8 @@ pub struct WorkerParams {
     pub memory_bytes: u64,
     /// The named resources.
     pub offer: Offer,
+    /// The setting in which the worker runs.
+    pub tenure: Tenure,
 }
 
 /// The result of one execution of a task.
@@ -78,7 +81,9 @@ pub struct TaskEnd {
     pub slot: u32,
     /// The task.
     pub task: TaskIndex,
-    /// Done, failed or lost; or returned, if this worker cannot see the folder of `--in-place`.
+    /// Done, failed or lost. Returned means that another worker may do better: with the cause
+    /// `not_started` this one cannot start the program, and without a cause it does not see the
+    /// folder of `--in-place`.
     pub state: TaskState,
     /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
@@ -142,9 +147,9 @@ pub enum Event<'a> {
         /// The tasks, in any order.
         tasks: Vec<CrashedTask>,
     },
-    /// The disk became too full to start tasks, or has room again.
+    /// The disk became too full to start tasks or read-only, or can be used again.
     Room {
-        /// True if the disk is too full.
+        /// True if the disk cannot be used.
         is_short: bool,
     },
     /// The worker has a scheduled stop.
@@ -154,6 +159,9 @@ pub enum Event<'a> {
     },
     /// A deadline has passed.
     Tick,
+    /// The worker has got a stop signal, which may have reached its tasks too. [`Event::Stop`]
+    /// follows.
+    Signalled,
     /// The operator stops the worker. Unstarted tasks are returned, and running tasks are lost.
     Stop,
 }
@@ -201,6 +209,16 @@ pub(super) struct TaskAverages {
     pub(super) since: Instant,
 }
 
+/// The ended tasks of one job that the balancers do not know of yet.
+#[derive(Debug, Default)]
+pub(super) struct Freed {
+    /// Their total run time in microseconds.
+    pub(super) busy_us: u64,
+    pub(super) runs: Vec<TaskRun>,
+    /// True if the worker could not start one of them.
+    pub(super) cannot_start: bool,
+}
+
 /// The state of a worker.
 #[derive(Debug)]
 pub struct Worker {
@@ -227,8 +245,8 @@ pub struct Worker {
     pub(super) accounting: Accounting,
     pub(super) packing: OutputPacker,
     pub(super) storing: SegmentUploads,
-    /// The finished tasks not yet reported to the balancers, by job, with their total run time.
-    pub(super) freed: BTreeMap<JobId, (u64, Vec<TaskRun>)>,
+    pub(super) interruptions: Interruptions,
+    pub(super) freed: BTreeMap<JobId, Freed>,
     /// The deadline for reporting `freed`; `None` if it is empty.
     pub(super) free_due: Option<Instant>,
     /// The value of `refusing` that the balancers last got.
@@ -236,8 +254,10 @@ pub struct Worker {
     last_request: RequestId,
     /// The text of the last refusal from a master.
     pub(super) last_refusal: Option<String>,
-    /// True if the disk is too full to start tasks.
+    /// True if the disk is too full to start tasks, or read-only.
     pub(super) is_short_of_room: bool,
+    /// True if an admin has drained the worker.
+    pub(super) is_drained: bool,
     /// The number of tasks that have ended here.
     pub(super) ended_count: u64,
     /// The time when a stopping worker gives up delivering its results.
@@ -277,6 +297,8 @@ impl Worker {
             last_request: RequestId(0),
             last_refusal: None,
             is_short_of_room: false,
+            is_drained: false,
+            interruptions: Interruptions::default(),
             ended_count: 0,
             stop_at: None,
             leaves_at: None,
@@ -305,7 +327,11 @@ impl Worker {
             Event::Room { is_short } => self.on_room(is_short, effects, &mut network),
             Event::Leaves { at } => self.leaves_at = Some(at),
             Event::Tick => {}
+            Event::Signalled => self.interruptions.signalled(),
             Event::Stop => self.stop(now, effects, &mut network),
+        }
+        while let Some(written) = self.interruptions.take_due(now) {
+            self.report(written);
         }
         if !self.capacity.is_busy() {
             self.stop_at = self.stop_at.map(|at| at.min(now + STOP_TIMEOUT));
@@ -339,7 +365,8 @@ impl Worker {
             [self.accounting.next_deadline(), self.packing.next_deadline(self.idle_since), storing];
         let stop_at = self.stop_at.filter(|&stop_at| stop_at > now);
         let masters = self.masters.next_deadline();
-        let all = [masters, register, frame, balancers, stop_at, self.free_due];
+        let outcomes = self.interruptions.next_deadline();
+        let all = [masters, register, frame, balancers, stop_at, self.free_due, outcomes];
         all.into_iter().chain(segments).flatten().min()
     }
 
@@ -347,6 +374,7 @@ impl Worker {
     #[must_use]
     pub fn is_finished(&self, now: Instant) -> bool {
         let is_delivered = self.results.is_empty()
+            && self.interruptions.next_deadline().is_none()
             && self.accounting.is_empty()
             && self.packing.is_empty()
             && !self.capacity.is_busy();
@@ -363,6 +391,12 @@ impl Worker {
     #[must_use]
     pub fn resources(&self) -> &BTreeMap<String, capacity::Resource> {
         &self.setting.offer.resources
+    }
+
+    /// Returns true if an admin has drained the worker.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.is_drained
     }
 
     /// Returns the number of free slots.
@@ -406,9 +440,11 @@ impl Worker {
         if self.balancers.is_empty() {
             return format!("group {} has no balancer at present", self.membership.group);
         }
+        if self.is_drained {
+            return "it is drained: `remuda nodes resume` ends that".into();
+        }
         if self.is_short_of_room {
-            return "the disk of its data folder is full: it begins no tasks until there is room"
-                .into();
+            return "the disk of its data folder is full or read-only: it begins no tasks".into();
         }
         if self.is_refusing() {
             let (bytes, tasks) = (self.result_bytes(), self.packing.task_count());
@@ -568,10 +604,15 @@ impl Worker {
 
     /// Returns true if the worker currently accepts no new tasks.
     pub(super) fn is_refusing(&self) -> bool {
-        self.stop_at.is_some()
+        self.is_leaving()
             || self.is_full()
             || self.result_bytes() >= RESULT_BYTES
             || self.held.run_count() >= HELD_RUNS
+    }
+
+    /// Returns true if the worker is stopping or drained.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.stop_at.is_some() || self.is_drained
     }
 
     /// Returns true if the output buffer or the disk is full, so that no task may start.
@@ -585,12 +626,8 @@ impl Worker {
         effects: &mut Vec<Effect>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        let said = match is_short {
-            true => "the disk of the data folder is full: no tasks are begun until there is room",
-            false => "there is room on the disk of the data folder again: tasks are begun",
-        };
-        if is_short != self.is_short_of_room {
-            self.is_short_of_room = is_short;
+        if std::mem::replace(&mut self.is_short_of_room, is_short) && !is_short {
+            let said = "there is room on the disk of the data folder again: tasks are begun";
             effects.push(Effect::Warn(said.to_owned()));
         }
         if is_short {
@@ -603,7 +640,7 @@ impl Worker {
         if self.membership.assignment == 0 {
             return;
         }
-        let refusing = if self.stop_at.is_some() { 2 } else { u8::from(self.is_refusing()) };
+        let refusing = if self.is_leaving() { 2 } else { u8::from(self.is_refusing()) };
         if refusing != self.told_refusing {
             self.told_refusing = refusing;
             self.balancers.flush_at_once(now);

@@ -76,13 +76,17 @@ pub(super) fn execute(
     });
     let ending = ending.unwrap_or_else(|obstacle| match obstacle {
         RunError::Task(cause, reason) => not_started(cause, &reason),
+        RunError::Unfit(reason) => {
+            context.note_unfit(task.spec.job, &reason);
+            Ending { state: TaskState::Returned, ..not_started(Cause::NotStarted, &reason) }
+        }
         RunError::Machine(cause, error) => {
             tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
             cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
             Ending::of(TaskState::Lost, 0, cause)
         }
         RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-        RunError::NoFolder(_) => Ending::of(TaskState::Returned, 0, Cause::NotStarted),
+        RunError::NoFolder(_) => Ending::of(TaskState::Returned, 0, Cause::None),
         RunError::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
     });
     run.finish(ending)
@@ -98,7 +102,7 @@ fn warm_interpreter(
 ) -> Result<Interpreter, RunError> {
     if calls.language != PYTHON {
         let reason = format!("this worker cannot run calls in {:?}: upgrade it", calls.language);
-        return Err(RunError::Task(Cause::NotStarted, reason));
+        return Err(RunError::Unfit(reason));
     }
     let (pool, environment) = (&context.interpreters, Environment::of(task, calls));
     pool.free_devices_for(task.devices, Some(&environment).filter(|_| !calls.is_fresh));
@@ -109,12 +113,12 @@ fn warm_interpreter(
             return Ok(interpreter);
         }
     }
-    if let Some((cause, reason)) = pool.refusal(context.clock.now(), &environment) {
-        return Err(RunError::Task(cause, reason));
+    if let Some(error) = pool.refusal(context.clock.now(), task.spec.job) {
+        return Err(error);
     }
     let started = Interpreter::start(context, &environment, cancel, wake);
-    if let Err(RunError::Task(cause, reason)) = &started {
-        pool.refuse(context.clock.now(), environment, *cause, reason.clone());
+    if let Err(error) = &started {
+        pool.refuse(context.clock.now(), task.spec.job, error);
     }
     started
 }

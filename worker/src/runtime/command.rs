@@ -13,6 +13,7 @@ use proto::description::{DEFAULT_GRACE, Runtime as RuntimeKind};
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
+use rustix::process::Pid;
 
 use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
@@ -38,9 +39,6 @@ pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
 /// How long a slot pauses after the machine, not the task, caused a failure.
 pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-
-/// The exit codes of a process killed by SIGTERM, and of a shell that reports such a child.
-const TERMINATED: [i32; 2] = [-15, 143];
 
 /// The exit code of a process killed by SIGKILL.
 pub(super) const EXIT_KILLED: i32 = -9;
@@ -165,9 +163,7 @@ impl CommandRuntime {
             "the task started more than {limit} processes and threads, the most that its worker \
              lets one have at a time (task_processes)"
         );
-        if let Err(error) = folder.explain(&reason) {
-            tracing::warn!(%error, "a task's standard error cannot be written");
-        }
+        explain(folder, &reason);
     }
 
     /// Waits for the task to end, and stops it if it reaches a limit or is cancelled.
@@ -184,7 +180,7 @@ impl CommandRuntime {
         // The time limit starts after the inputs are prepared.
         let limit = description.time_limit.map(|limit| self.clock.now() + limit);
         let grace = task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
-        let (mut group, mut stopped, mut kill_at, mut given_up) =
+        let (mut leader, mut stopped, mut kill_at, mut given_up) =
             (None, None, None::<Instant>, None);
         let (mut hit_process_limit, mut was_full) = (false, false);
         let crowded = |running: &Running| {
@@ -204,7 +200,7 @@ impl CommandRuntime {
             };
             match running.wait(timespec(timeout), wake.as_fd())? {
                 Some(Answer::Started { pid, .. }) => {
-                    group = Some(pid);
+                    leader = Pid::from_raw(pid.cast_signed());
                     continue;
                 }
                 // The start may have failed because the task was being killed.
@@ -213,12 +209,9 @@ impl CommandRuntime {
                 {
                     return Err(RunError::Cancelled);
                 }
-                Some(Answer::NotStarted { reason, is_of_machine, .. }) => {
+                Some(Answer::NotStarted { reason, blame, .. }) => {
                     let text = format!("the program cannot be started: {reason}");
-                    return Err(match is_of_machine {
-                        true => RunError::Machine(Cause::NotStarted, io::Error::other(text)),
-                        false => RunError::Task(Cause::NotStarted, text),
-                    });
+                    return Err(RunError::of_start(blame, text));
                 }
                 Some(Answer::Ended {
                     exit_code,
@@ -229,12 +222,6 @@ impl CommandRuntime {
                 }) => {
                     memory.look(None);
                     hit_process_limit |= crowded(running);
-                    if stopped.is_none() && TERMINATED.contains(&exit_code) {
-                        // A batch system signals the worker and its tasks together.
-                        cancel.wait(self.clock, self.clock.now() + SAMPLE.times(2));
-                        stopped =
-                            cancel.is_cancelled().then_some((TaskState::Lost, Cause::Cancelled));
-                    }
                     let ending = match stopped {
                         // The task may have exited just before the worker's signal.
                         Some((state, cause @ (Cause::MemoryLimit | Cause::ProcessLimit)))
@@ -282,7 +269,7 @@ impl CommandRuntime {
                 if let Err(error) = folder.thin_streams() {
                     tracing::warn!(%error, "cannot limit a task's output");
                 }
-                memory.look(group);
+                memory.look(leader);
                 hit_process_limit |= crowded(running);
                 was_full |= disk_space::is_full(folder.path());
                 if !running.resume_helper() {
@@ -321,6 +308,13 @@ impl CommandRuntime {
                 }
             }
         }
+    }
+}
+
+/// Appends a message to a task's standard error.
+fn explain(folder: &mut TaskFolder, reason: &str) {
+    if let Err(error) = folder.explain(reason) {
+        tracing::warn!(%error, "a task's standard error cannot be written");
     }
 }
 
@@ -380,15 +374,19 @@ impl Runtime for CommandRuntime {
             Err(RunError::NoFolder(path)) => {
                 tracing::warn!(job = %task.spec.job, folder = %path.display(),
                     "this worker does not see the folder of --in-place, and leaves the job to others");
-                Ending::of(TaskState::Returned, 0, Cause::NotStarted)
+                Ending::of(TaskState::Returned, 0, Cause::None)
+            }
+            Err(RunError::Unfit(reason)) => {
+                stage.sources.patterns = &[];
+                self.context.note_unfit(task.spec.job, &reason);
+                explain(&mut folder, &reason);
+                Ending::of(TaskState::Returned, EXIT_NOT_STARTED, Cause::NotStarted)
             }
             Err(RunError::Task(cause, reason)) => {
                 stage.sources.patterns = &[];
                 tracing::debug!(job = %task.spec.job, task = %task.index, reason,
                     "a task was not started");
-                if let Err(error) = folder.explain(&reason) {
-                    tracing::warn!(%error, "a task's standard error cannot be written");
-                }
+                explain(&mut folder, &reason);
                 Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause)
             }
             Err(RunError::Machine(cause, error)) => {

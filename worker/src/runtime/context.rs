@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::Client;
 use node::clock::Clock;
-use proto::ids::{Incarnation, NodeId};
-use proto::status::Cause;
+use proto::ids::{Incarnation, JobId, NodeId};
 
 use super::calls::Pool;
 use super::error::RunError;
@@ -44,6 +44,8 @@ pub struct RuntimeContext {
     pub inherited: Vec<(OsString, OsString)>,
     /// The reason why the current owner's tasks cannot run here.
     user_fault: Option<String>,
+    /// The low bits of the last job that could not start here.
+    last_unfit: Arc<AtomicU64>,
 }
 
 impl RuntimeContext {
@@ -69,6 +71,7 @@ impl RuntimeContext {
             runs_as_owners: false,
             inherited: Vec::new(),
             user_fault: None,
+            last_unfit: Arc::default(),
             spawner,
             client,
             running,
@@ -86,9 +89,17 @@ impl RuntimeContext {
         RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }
     }
 
-    /// Fails the task if its owner's system user cannot be used.
+    /// Fails if the system user of the task's owner cannot be used here.
     pub(super) fn check_user(&self) -> Result<(), RunError> {
-        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Task(Cause::NotStarted, text)))
+        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))
+    }
+
+    /// Logs why a task cannot start here, unless the last such task was of the same job.
+    pub(super) fn note_unfit(&self, job: JobId, reason: &str) {
+        let low_bits = job.0 as u64;
+        if self.last_unfit.swap(low_bits, Ordering::Relaxed) != low_bits {
+            tracing::warn!(%job, reason, "this worker cannot start a task");
+        }
     }
 
     /// Sets the identity of the registered worker, in whose name merges are reported.

@@ -7,12 +7,15 @@ use proto::status::Cause;
 
 use crate::disk_space;
 use crate::inputs::InputError;
-use crate::spawn::HelperDied;
+use crate::spawn::{Blame, HelperDied};
 
 /// The reason why a task did not run to completion, or is not known to have.
+#[derive(Debug)]
 pub(super) enum RunError {
     /// The task is at fault. Carries a message for the user.
     Task(Cause, String),
+    /// This worker lacks the program, the interpreter or the user. Carries a message for the user.
+    Unfit(String),
     /// The machine or storage failed. Another attempt may succeed.
     Machine(Cause, io::Error),
     /// The task was cancelled before it started.
@@ -21,6 +24,26 @@ pub(super) enum RunError {
     NoFolder(PathBuf),
     /// The spawn helper died, so the result is unknown.
     HelperDied,
+}
+
+impl RunError {
+    /// Returns a copy of an error that another attempt on this worker would repeat.
+    pub(super) fn lasting(&self) -> Option<RunError> {
+        match self {
+            RunError::Task(cause, text) => Some(RunError::Task(*cause, text.clone())),
+            RunError::Unfit(text) => Some(RunError::Unfit(text.clone())),
+            _ => None,
+        }
+    }
+
+    /// Classifies a start that the spawn helper refused.
+    pub(super) fn of_start(blame: Blame, text: String) -> RunError {
+        match blame {
+            Blame::Shortage => RunError::Machine(Cause::NotStarted, io::Error::other(text)),
+            Blame::Worker => RunError::Unfit(text),
+            Blame::Task => RunError::Task(Cause::NotStarted, text),
+        }
+    }
 }
 
 impl From<InputError> for RunError {

@@ -16,16 +16,27 @@ use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
 use super::context::RuntimeContext;
+use super::error::RunError;
 use super::folder::TaskFolder;
 use super::programs::look_up;
 use super::task::Task;
+use crate::inputs::JobInputs;
 use crate::inputs::placeholders::PlaceholderValues;
-use crate::inputs::{InputError, JobInputs};
 use crate::spawn::Command;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 
-/// The environment variables that tasks inherit from the worker.
-const INHERITED: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
+/// The environment variables that tasks inherit from the worker. Programs from environment modules
+/// need the fifth, and a batch system assigns GPUs through the rest.
+const INHERITED: [&str; 8] = [
+    "PATH",
+    "HOME",
+    "LANG",
+    "TZ",
+    "LD_LIBRARY_PATH",
+    "CUDA_DEVICE_ORDER",
+    "CUDA_VISIBLE_DEVICES",
+    "ROCR_VISIBLE_DEVICES",
+];
 
 /// The maximum total size of the arguments. It equals Linux's own cap of three quarters of the
 /// default stack, regardless of a process's limits. Without it, substituting a long line many times
@@ -48,7 +59,7 @@ pub(super) struct Invocation<'a> {
 
 impl Invocation<'_> {
     /// Builds the command to start.
-    pub(super) fn command(&self) -> Result<Command, InputError> {
+    pub(super) fn command(&self) -> Result<Command, RunError> {
         let RuntimeKind::Command { program, arguments } = &self.task.spec.description.runtime
         else {
             unreachable!("the description selects the runtime");
@@ -78,14 +89,14 @@ impl Invocation<'_> {
             let argument = self.places.fill(argument, room).ok_or_else(|| {
                 let text = "with {line} and {index} put in, the arguments take more than 6 MiB, \
                             which is more than Linux takes";
-                InputError::Job(Cause::NotStarted, text.to_owned())
+                RunError::Task(Cause::NotStarted, text.to_owned())
             })?;
             if argument.len() > ARGUMENT_BYTES {
                 let (number, bytes) = (filled.len() + 1, argument.len());
                 let text = format!(
                     "argument {number} has {bytes} bytes, and Linux takes {ARGUMENT_BYTES}"
                 );
-                return Err(InputError::Job(Cause::NotStarted, text));
+                return Err(RunError::Task(Cause::NotStarted, text));
             }
             room -= argument.len();
             filled.push(argument);

@@ -1,7 +1,9 @@
 //! Watches the memory use of a task.
 
+use rustix::process::Pid;
+
 use crate::cgroup::Cgroup;
-use crate::spawn::processes::group_memory;
+use crate::spawn::processes::task_memory;
 
 /// The result of checking a task against its memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +30,9 @@ impl<'a> Memory<'a> {
         Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None }
     }
 
-    /// Samples the memory use. If the task has a cgroup, only its counters are used, because a sum
-    /// over the process group counts shared memory more than once.
-    pub(super) fn look(&mut self, group: Option<u32>) {
+    /// Samples the memory use. If the task has a cgroup, only its counters are used. Otherwise
+    /// the processes of the task that `leader` began are measured.
+    pub(super) fn look(&mut self, leader: Option<Pid>) {
         if self.limit_bytes == 0 {
             return;
         }
@@ -40,8 +42,8 @@ impl<'a> Memory<'a> {
             if charge.is_exceeded {
                 self.excess = Excess::Enforced;
             }
-        } else if let Some(group) = group {
-            self.peak_bytes = self.peak_bytes.max(group_memory(group));
+        } else if let Some(leader) = leader {
+            self.peak_bytes = self.peak_bytes.max(task_memory(leader, self.peak_bytes));
             if self.peak_bytes > self.limit_bytes {
                 self.excess = Excess::Measured;
             }

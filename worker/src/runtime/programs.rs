@@ -5,12 +5,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use proto::status::Cause;
-
-use crate::inputs::InputError;
+use super::error::RunError;
 
 /// Resolves a program, given as a path or as a name to look up in `path`.
-pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, InputError> {
+pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, RunError> {
     let name = OsStr::from_bytes(program);
     if program.contains(&b'/') {
         return Ok(name.into());
@@ -23,7 +21,7 @@ pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf
              uploaded with the job where it is given with a slash: ./{}",
             name.display()
         );
-        InputError::Job(Cause::NotStarted, text)
+        RunError::Unfit(text)
     })
 }
 

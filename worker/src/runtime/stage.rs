@@ -99,7 +99,7 @@ pub(super) fn folder_in_place(path: &[u8], user: Option<TaskUser>) -> Result<Pat
             "tasks run as another user on this worker, who may not enter {}: use --workdir",
             closed.display()
         );
-        return Err(RunError::Task(Cause::NotStarted, text));
+        return Err(RunError::Unfit(text));
     }
     Ok(found)
 }

@@ -117,6 +117,7 @@ fn job(program: Program, arguments: &[&str]) -> JobSpec {
     let mut description = JobDescription::new(kind);
     description.keep_scratch = true;
     JobSpec {
+        may_hand_back: false,
         options: Default::default(),
         job: JobId(1),
         task_count: 1_000,
@@ -242,7 +243,7 @@ fn a_script_runs_with_its_shebang() {
 }
 
 #[test]
-fn a_program_that_cannot_start_fails_with_a_reason() {
+fn a_program_that_cannot_start_ends_with_a_reason() {
     let fixture = Fixture::new();
     let plain = fixture.file("plain");
     fs::write(&plain, "text").unwrap();
@@ -257,7 +258,9 @@ fn a_program_that_cannot_start_fails_with_a_reason() {
         (job(Program::Inline, &[]), "is empty"),
     ] {
         let end = fixture.execute(&spec, 0);
-        assert_eq!(how(&end), (TaskState::Failed, EXIT_NOT_STARTED, Cause::NotStarted));
+        // Only an empty script fails on every worker.
+        let state = if reason == "is empty" { TaskState::Failed } else { TaskState::Returned };
+        assert_eq!(how(&end), (state, EXIT_NOT_STARTED, Cause::NotStarted), "{reason}");
         let told = fs::read_to_string(fixture.kept(0).join("stderr")).unwrap();
         assert!(told.contains(reason), "{told}");
     }

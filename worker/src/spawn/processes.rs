@@ -14,9 +14,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use node::process::ProcessHandle;
+use proto::time::Duration;
 use rustix::fs::OFlags;
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::user::TaskUser;
@@ -34,7 +35,7 @@ pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
 /// The number of attempts to kill processes. Each waits up to [`TIMEOUT`] for one to exit.
 const ROUNDS: usize = 50;
 
-const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A process as described by `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug)]
@@ -180,13 +181,35 @@ fn user_of(pid: Pid) -> Option<u32> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Returns the total resident memory of a process group in bytes. Shared memory counts once per
-/// process.
-pub(crate) fn group_memory(group: u32) -> u64 {
+/// Returns the bytes of memory of a task: its first process `leader`, and all other descendants of
+/// its helper. A shared page counts once. If the result is at most `known`, it may be too high.
+pub(crate) fn task_memory(leader: Pid, known: u64) -> u64 {
     let all = Process::all().unwrap_or_default();
-    let own = all.iter().filter(|process| u32::try_from(process.group) == Ok(group));
-    let pages: u64 = own.map(|process| process.resident_pages).sum();
-    pages.saturating_mul(rustix::param::page_size() as u64)
+    // The helper inherits orphans, and has no other children.
+    let mut parents: Vec<i32> =
+        all.iter().filter(|it| it.pid == leader).map(|it| it.parent).collect();
+    let mut own = Vec::new();
+    while let Some(parent) = parents.pop().filter(|_| own.len() < all.len()) {
+        for child in all.iter().filter(|it| it.parent == parent) {
+            parents.push(child.pid.as_raw_nonzero().get());
+            own.push(child);
+        }
+    }
+    let resident =
+        |it: &&Process| it.resident_pages.saturating_mul(rustix::param::page_size() as u64);
+    let bound = own.iter().map(resident).sum();
+    // The kernel walks a process's pages to compute its proportional share.
+    if own.len() == 1 || bound <= known {
+        return bound;
+    }
+    own.iter().map(|it| proportional_bytes(it.pid).unwrap_or_else(|| resident(it))).sum()
+}
+
+/// Returns a process's resident memory, with each shared page divided among its users.
+fn proportional_bytes(pid: Pid) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+    Some(line.split_ascii_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 /// Returns the children of this process, including those that have ended and are not reaped yet.
@@ -209,8 +232,8 @@ pub(super) fn kill_children() -> io::Result<()> {
         let _ = kill_process(child.pid, Signal::KILL);
     }
     let first = children.iter().find(|child| !child.is_ended);
-    if let Some(Ok(ending)) = first.map(|child| pidfd_open(child.pid, PidfdFlags::empty())) {
-        let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT));
+    if let Some(Ok(first)) = first.map(|child| ProcessHandle::open(child.pid)) {
+        first.wait(TIMEOUT);
     }
     Ok(())
 }
@@ -234,7 +257,7 @@ pub(super) fn kill_left_over(
             .collect();
         found.extend(marked);
         let Some(first) = found.first() else { return Ok(killed) };
-        let ending = pidfd_open(first.pid, PidfdFlags::empty());
+        let ending = ProcessHandle::open(first.pid);
         if let Some(leader) = marked
             && leader.group == leader.pid.as_raw_nonzero().get()
         {
@@ -249,7 +272,7 @@ pub(super) fn kill_left_over(
             }
         }
         if let Ok(ending) = ending {
-            let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT));
+            ending.wait(TIMEOUT);
         }
     }
     let text = format!("processes that were started below {} do not end", folder.display());
@@ -317,9 +340,8 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_a_process_group_is_measured() {
-        let group = rustix::process::getpgrp().as_raw_nonzero().get();
-        assert!(group_memory(u32::try_from(group).unwrap()) > 100_000);
-        assert_eq!(group_memory(u32::MAX), 0);
+    fn the_memory_of_a_task_is_measured() {
+        assert!(task_memory(rustix::process::getpid(), 0) > 100_000);
+        assert_eq!(task_memory(Pid::from_raw(i32::MAX).unwrap(), 0), 0);
     }
 }

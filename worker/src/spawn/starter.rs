@@ -22,12 +22,12 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, StatVfsMountFlags, statvfs};
 use rustix::io::Errno;
 use rustix::process::{
-    DumpableBehavior, Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open,
-    set_child_subreaper, set_dumpable_behavior,
+    DumpableBehavior, Pid, Signal, kill_process, kill_process_group, set_child_subreaper,
+    set_dumpable_behavior,
 };
 
 use super::processes;
-use super::wire::{Answer, Command, Incoming, Request, encode, receive};
+use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
 
 /// The number of retries for an executable that is busy (estimated: that state lasts microseconds).
 const BUSY_TRIES: usize = 5;
@@ -372,7 +372,7 @@ impl Helper {
                 if report_start { self.answer(&Answer::Started { id, pid }) } else { Ok(()) }
             }
             Err(error) => {
-                let is_of_machine = is_of_machine(&error);
+                let blame = blame(&error);
                 let mut reason = error.to_string();
                 if error.kind() == io::ErrorKind::NotFound {
                     reason += ": this worker has no such program, or not the interpreter that a \
@@ -382,7 +382,7 @@ impl Helper {
                     reason =
                         noexec(Path::new(OsStr::from_bytes(&command.program))).unwrap_or(reason);
                 }
-                self.answer(&Answer::NotStarted { id, reason, is_of_machine })
+                self.answer(&Answer::NotStarted { id, reason, blame })
             }
         }
     }
@@ -448,7 +448,7 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
             .truncate(false)
             .open(OsStr::from_bytes(&command.pid_file));
         pid_file?.write_all(processes::pid_file(pid, first).as_bytes())?;
-        Ok(pidfd_open(pid, PidfdFlags::empty())?)
+        node::process::exit_of_child(pid)
     };
     marked().map(|ending| Child { id, pid, ending }).inspect_err(|_: &io::Error| {
         // A process that cannot be found or watched must not run.
@@ -457,9 +457,9 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
     })
 }
 
-/// Returns true if a start failed because of a temporary shortage on this machine. A full disk or
-/// too many processes of other tasks are not this task's fault.
-fn is_of_machine(error: &io::Error) -> bool {
+/// Returns the culprit of a failed start. A full disk or too many processes of other tasks are not
+/// this task's fault.
+fn blame(error: &io::Error) -> Blame {
     let wants = [
         libc::EAGAIN,
         libc::ENOMEM,
@@ -472,7 +472,12 @@ fn is_of_machine(error: &io::Error) -> bool {
         libc::ENOTCONN,
         libc::ETXTBSY,
     ];
-    error.raw_os_error().is_some_and(|code| wants.contains(&code))
+    match error.raw_os_error() {
+        Some(code) if wants.contains(&code) => Blame::Shortage,
+        // Without a code, an argument has a NUL.
+        Some(libc::E2BIG | libc::ENAMETOOLONG) | None => Blame::Task,
+        Some(_) => Blame::Worker,
+    }
 }
 
 /// Spawns a process, retrying if the executable is busy.
@@ -518,13 +523,17 @@ mod tests {
         let nothing = File::open("/dev/null").unwrap();
         let refused = |command: &Command| match start(0, command, &nothing, None) {
             Ok(child) => panic!("{} runs", child.pid),
-            Err(error) => is_of_machine(&error),
+            Err(error) => blame(&error),
         };
         // On a full disk, files can still be created but not written to.
-        assert!(refused(&Command { pid_file: b"/dev/full".to_vec(), ..whole.clone() }));
-        assert!(!refused(&Command { program: b"/absent".to_vec(), ..whole.clone() }));
+        let pid_file = b"/dev/full".to_vec();
+        assert_eq!(refused(&Command { pid_file, ..whole.clone() }), Blame::Shortage);
+        assert_eq!(
+            refused(&Command { program: b"/absent".to_vec(), ..whole.clone() }),
+            Blame::Worker
+        );
         let arguments = vec![vec![b'x'; 1 << 20]];
-        assert!(!refused(&Command { arguments, ..whole.clone() }));
+        assert_eq!(refused(&Command { arguments, ..whole.clone() }), Blame::Task);
         let child = start(0, &whole, &nothing, None)
             .map_err(|error| error.to_string())
             .unwrap_or_else(|it| panic!("{it}"));

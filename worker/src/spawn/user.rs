@@ -59,6 +59,11 @@ impl TaskUser {
         }
     }
 
+    /// Returns all groups of the user, as after a login.
+    pub(super) fn groups(self) -> Vec<u32> {
+        Account::numbered(self.uid).map_or_else(Vec::new, |account| account.groups())
+    }
+
     /// Lets this user traverse one of the worker's folders. Fails if a parent folder blocks the
     /// way.
     pub(super) fn admit(self, folder: &Path) -> io::Result<()> {
@@ -79,7 +84,10 @@ impl TaskUser {
     pub(crate) fn closed(self, path: &Path) -> io::Result<Option<PathBuf>> {
         for folder in path.ancestors() {
             let metadata = fs::metadata(folder)?;
-            let bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {
+            // The groups cost a look-up, and matter only if the folder is closed to others.
+            let is_of_group = metadata.gid() == self.gid
+                || metadata.mode() & PASS == 0 && self.groups().contains(&metadata.gid());
+            let bit = match (metadata.uid() == self.uid, is_of_group) {
                 (true, _) => PASS << 6,
                 (false, true) => PASS << 3,
                 (false, false) => PASS,

@@ -76,6 +76,17 @@ pub(crate) struct Command {
     pub(crate) pid_file: Vec<u8>,
 }
 
+/// The culprit of a failed start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub(crate) enum Blame {
+    /// The machine is temporarily short of something.
+    Shortage,
+    /// This worker lacks the program, or cannot execute it.
+    Worker,
+    /// The command would fail on any worker.
+    Task,
+}
+
 /// An answer from the helper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub(crate) enum Answer {
@@ -92,8 +103,8 @@ pub(crate) enum Answer {
         id: u64,
         /// The error message.
         reason: String,
-        /// True if the machine is temporarily short of something, false if the command is at fault.
-        is_of_machine: bool,
+        /// The culprit.
+        blame: Blame,
     },
     /// The process and its group have exited.
     Ended {

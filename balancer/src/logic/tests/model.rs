@@ -104,7 +104,8 @@ impl Worker {
         let (task, attempt) = self.running.remove(at % self.running.len());
         self.ended.push((task, attempt, state));
         let free = TaskFree { busy_us: 5_000, ..TaskFree::default() };
-        self.say(encode(&free, &[bytes_of(&[run(JOB, task..task + 1, attempt)])]));
+        let ended = TaskRun { state: state.to_wire(), ..run(JOB, task..task + 1, attempt) };
+        self.say(encode(&free, &[bytes_of(&[ended])]));
         self.start();
     }
 }

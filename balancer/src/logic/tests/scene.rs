@@ -111,6 +111,7 @@ pub(super) fn wide_job_record(task_count: u64, cpu_milli: u32) -> Vec<u8> {
 
 pub(super) fn setting(incarnation: u64) -> BalancerParams {
     BalancerParams {
+        worker_timeout: Duration::from_secs(3),
         node: BALANCER,
         incarnation: Incarnation(incarnation),
         masters: vec!["tcp://10.0.0.1:1".into(), "tcp://10.0.0.2:1".into()],
@@ -473,7 +474,12 @@ impl Scene {
 
     pub(super) fn free(&mut self, sender: &Sender, busy_us: u64, runs: &[TaskRun]) {
         let free = TaskFree { busy_us, ..TaskFree::default() };
-        self.receive_from_worker(sender, &encode(&free, &[bytes_of(runs)]));
+        let done = |run: &TaskRun| match TaskState::from_wire(run.state) {
+            Some(TaskState::Running) => TaskRun { state: TaskState::Done.to_wire(), ..*run },
+            _ => *run,
+        };
+        let runs: Vec<TaskRun> = runs.iter().map(done).collect();
+        self.receive_from_worker(sender, &encode(&free, &[bytes_of(&runs)]));
     }
 
     pub(super) fn settled(&mut self, sender: &Sender, runs: &[TaskRun], verdict: Verdict) {

@@ -20,8 +20,11 @@ const AT_ONCE: usize = 64;
 impl Workers {
     /// Returns the group's workers that are not gone, including unresponsive ones.
     pub(in crate::logic) fn recently_seen(&self, now: Instant) -> impl Iterator<Item = NodeId> {
-        let is_lately = move |worker: &Worker| now < worker.last_contact + GONE;
-        self.of_group().filter(move |(_, worker)| is_lately(worker)).map(|(node, _)| node)
+        self.of_group().filter(move |(_, worker)| !self.is_gone(now, worker)).map(|(node, _)| node)
+    }
+
+    pub(super) fn is_gone(&self, now: Instant, worker: &Worker) -> bool {
+        worker.standing == WorkerState::Silent && now >= worker.last_contact + GONE
     }
 
     /// Returns the next batch of the group's gone workers, or an empty list if no report is due.
@@ -29,9 +32,7 @@ impl Workers {
         if now < self.telling.due {
             return Vec::new();
         }
-        let is_gone = |(_, worker): &(NodeId, &Worker)| {
-            worker.standing == WorkerState::Silent && now >= worker.last_contact + GONE
-        };
+        let is_gone = |(_, worker): &(NodeId, &Worker)| self.is_gone(now, worker);
         let gone = self.of_group().filter(is_gone).skip(self.telling.told).take(AT_ONCE);
         let gone: Vec<SilentWorker> = gone
             .map(|(node, worker)| SilentWorker {

@@ -81,6 +81,7 @@ impl Fixture {
 
     pub(super) fn new() -> Fixture {
         let setting = WorkerParams {
+            tenure: Default::default(),
             node: NodeId(0xa),
             incarnation: Incarnation(7),
             cluster: ClusterId(0),

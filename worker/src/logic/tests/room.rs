@@ -9,9 +9,6 @@ fn a_worker_with_a_full_disk_starts_nothing_but_reports_outcomes() {
     assert_eq!(fixture.started(), [(0, 0..1), (1, 1..2)]);
     fixture.sent::<WorkerHeartbeat>(PRIMARY);
     fixture.handle(Event::Room { is_short: true });
-    assert!(
-        fixture.effects.iter().any(|it| matches!(it, Effect::Warn(text) if text.contains("full")))
-    );
     let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY));
     assert_eq!(beats.iter().map(|beat| beat.refusing).collect::<Vec<_>>(), [1], "at once");
     assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)], "for others");

@@ -58,8 +58,6 @@ impl Environment {
 
     /// Adds the variables of this environment to those that every task has.
     pub(super) fn add_variables(&self, all: &mut BTreeMap<OsString, OsString>) {
-        // A Python from an HPC environment module does not start without this variable.
-        all.extend(std::env::var_os("LD_LIBRARY_PATH").map(|it| ("LD_LIBRARY_PATH".into(), it)));
         if self.cpu_milli != ALL_CPUS {
             let threads = self.cpu_milli.div_ceil(1_000).to_string();
             all.extend(THREAD_VARIABLES.map(|name| (name.into(), threads.clone().into())));

@@ -9,11 +9,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use node::process::ProcessHandle;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{SendFlags, send};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 
 use super::environment::Environment;
 use super::state::{Folder, Interpreter};
@@ -53,14 +54,13 @@ impl Interpreter {
             let mut interpreter = Interpreter::spawn(context, environment, &program, cancel)?;
             match interpreter.await_start(context, cancel, wake) {
                 Ok(()) => return Ok(interpreter),
-                Err(RunError::Task(Cause::NotStarted, reason)) => {
+                Err(RunError::Task(Cause::NotStarted, reason) | RunError::Unfit(reason)) => {
                     tried.push(format!("{}: {reason}", program.display()));
                 }
                 Err(other) => return Err(other),
             }
         }
-        let reason = environment.refusal(&tried, context.programs.as_deref());
-        Err(RunError::Task(Cause::NotStarted, reason))
+        Err(RunError::Unfit(environment.refusal(&tried, context.programs.as_deref())))
     }
 
     fn spawn(
@@ -236,15 +236,11 @@ impl Interpreter {
         {
             match answer {
                 Answer::Started { pid, .. } => {
-                    let open = |pid| pidfd_open(pid, PidfdFlags::empty()).ok();
-                    self.process =
-                        Pid::from_raw(pid.cast_signed()).and_then(open).map(|it| (pid, it));
+                    let open = |pid| ProcessHandle::open(pid).ok();
+                    self.process = Pid::from_raw(pid.cast_signed()).and_then(open);
                 }
-                Answer::NotStarted { reason, is_of_machine: true, .. } => {
-                    return Err(RunError::Machine(Cause::NotStarted, io::Error::other(reason)));
-                }
-                Answer::NotStarted { reason, .. } => {
-                    return Err(RunError::Task(Cause::NotStarted, reason));
+                Answer::NotStarted { reason, blame, .. } => {
+                    return Err(RunError::of_start(blame, reason));
                 }
                 Answer::Ended { exit_code, .. } => self.exit_code = Some(exit_code),
             }
@@ -271,7 +267,7 @@ impl Interpreter {
             return Err(RunError::HelperDied);
         }
         let mut memory = Memory::new(self.environment.memory_bytes, self.cgroup.as_ref());
-        memory.look(self.process.as_ref().map(|(pid, _)| *pid));
+        memory.look(self.process.as_ref().map(ProcessHandle::pid));
         let hit_process_limit = self.running.hit_process_limit()
             || self.cgroup.as_ref().is_some_and(Cgroup::hit_process_limit);
         Ok(match memory.excess {
@@ -301,9 +297,9 @@ impl Interpreter {
         wake: &OwnedFd,
     ) -> Result<(), RunError> {
         self.is_open = false;
-        if let Some((_, process)) = self.process.as_ref().filter(|_| prints_stack) {
+        if let Some(process) = self.process.as_ref().filter(|_| prints_stack) {
             // The process may have exited already.
-            let _ = pidfd_send_signal(process, Signal::TERM);
+            let _ = process.signal(Signal::TERM);
             self.await_exit(context, GRACE, wake)?;
         }
         if self.exit_code.is_none() {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use crate::runtime::error::RunError;
 use client::Client;
 use proto::description::Lines;
 use proto::ids::FileId;
-use proto::status::Cause;
+use proto::ids::JobId;
 use proto::time::{Duration, Instant};
 
 use super::environment::Environment;
@@ -17,8 +18,8 @@ use crate::inputs::LineReader;
 /// How long an interpreter may be idle before it is stopped.
 const IDLE: Duration = Duration::from_secs(600);
 
-/// How long a failed start is cached. Calls with the same environment fail immediately during this
-/// time.
+/// How long a failed start is cached. Calls of the same job fail immediately during this time.
+/// Another job always tries again.
 const REFUSED: Duration = Duration::from_secs(5);
 
 /// The pool of idle interpreters. Clones share it, and dropping the last clone stops them.
@@ -36,7 +37,7 @@ struct State {
     /// The idle interpreters, the most recently used last.
     idle: Vec<(Instant, Interpreter)>,
     room: usize,
-    refused: Vec<(Instant, Environment, Cause, String)>,
+    refused: Vec<(Instant, JobId, RunError)>,
     /// The readers of items, keyed by their text and offsets files.
     items: BTreeMap<(FileId, FileId), Weak<LineReader>>,
 }
@@ -95,26 +96,16 @@ impl Pool {
         over.map(|(_, interpreter)| interpreter).collect()
     }
 
-    /// Returns the cached reason why this environment recently failed to start.
-    pub(super) fn refusal(
-        &self,
-        now: Instant,
-        environment: &Environment,
-    ) -> Option<(Cause, String)> {
+    /// Returns the error with which the job's interpreter recently failed to start.
+    pub(super) fn refusal(&self, now: Instant, job: JobId) -> Option<RunError> {
         let mut state = self.state();
         state.refused.retain(|(since, ..)| now.since(*since) < REFUSED);
-        let found = state.refused.iter().find(|(_, refused, ..)| refused == environment);
-        found.map(|(_, _, cause, reason)| (*cause, reason.clone()))
+        state.refused.iter().find(|(_, of, _)| *of == job).and_then(|(.., error)| error.lasting())
     }
 
-    pub(super) fn refuse(
-        &self,
-        now: Instant,
-        environment: Environment,
-        cause: Cause,
-        reason: String,
-    ) {
-        self.state().refused.push((now, environment, cause, reason));
+    /// Keeps the error of a start for the job's next calls, if it would recur.
+    pub(super) fn refuse(&self, now: Instant, job: JobId, error: &RunError) {
+        self.state().refused.extend(error.lasting().map(|error| (now, job, error)));
     }
 
     /// Returns the reader of a job's items. Slots share it, so that each block is fetched once.

@@ -1,6 +1,5 @@
 //! The state of a warm Python interpreter. See `interpreter.rs` for its operations.
 
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
@@ -63,7 +62,7 @@ pub(super) struct Interpreter {
     pub(super) is_open: bool,
     /// True once a call has ended in it.
     pub(super) is_used: bool,
-    pub(super) process: Option<(u32, OwnedFd)>,
+    pub(super) process: Option<node::process::ProcessHandle>,
     pub(super) exit_code: Option<i32>,
     pub(super) sample_due: Instant,
     pub(super) code: Vec<ProvidedFile>,

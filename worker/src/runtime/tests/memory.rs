@@ -73,7 +73,7 @@ fn a_task_below_its_limit_is_left_alone() {
     let mut spec = of_limit("true");
     spec.description.runtime = named("/no/such/program", &[]).description.runtime;
     let (state, _, cause) = how(&fixture.execute(&spec, 2));
-    assert_eq!((state, cause), (TaskState::Failed, Cause::NotStarted));
+    assert_eq!((state, cause), (TaskState::Returned, Cause::NotStarted));
     assert!(cgroups.made().is_empty());
 }
 

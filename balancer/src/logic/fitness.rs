@@ -1,0 +1,198 @@
+//! Decides which workers get none of a job's tasks, and which are set aside for all jobs.
+//!
+//! A worker is avoided only while another one can take the tasks. If none can, the tasks go to any
+//! worker and fail there, so that a broken job ends at once. See `trials.rs` for one job's records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use proto::ids::{JobId, NodeId};
+use proto::time::{Duration, Instant};
+
+use super::DispatchState;
+use super::balancer::Balancer;
+use super::job_tasks::JobTasks;
+use super::trials::{RunEnd, STREAK};
+
+/// The number of jobs that a worker must fail, without any success, to be set aside.
+const JOBS: usize = 3;
+
+/// How long a worker is set aside at first. Each further job doubles it, up to [`MEMORY`].
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+
+/// How long a worker's failures count after the last one.
+const MEMORY: Duration = Duration::from_secs(900);
+
+/// The most jobs that are remembered for one worker.
+const REMEMBERED_JOBS: usize = 16;
+
+/// The reason why a worker gets none of a job's tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Avoidance {
+    CannotStart,
+    /// Holds the number of failures in a row.
+    Failing(u64),
+    SetAside,
+}
+
+impl fmt::Display for Avoidance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Avoidance::CannotStart => write!(f, "it cannot start them; its log says why"),
+            Avoidance::Failing(count) => write!(f, "it failed {count} in a row, unlike the others"),
+            Avoidance::SetAside => write!(f, "it is set aside, because it failed several jobs"),
+        }
+    }
+}
+
+/// The failures of one worker since its last success.
+#[derive(Clone, Debug, Default)]
+struct Streak {
+    count: u64,
+    last: Instant,
+    /// The jobs of these failures, each with true if its tasks succeed on other workers.
+    jobs: BTreeMap<JobId, bool>,
+}
+
+impl Streak {
+    fn blaming_count(&self) -> usize {
+        self.jobs.values().filter(|blames| **blames).count()
+    }
+
+    fn is_set_aside(&self, now: Instant) -> bool {
+        let further = self.blaming_count().checked_sub(JOBS);
+        further.is_some_and(|it| now < self.last + FIRST_PAUSE.times(1 << it).min(MEMORY))
+    }
+}
+
+/// The workers whose last task failed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Streaks(BTreeMap<NodeId, Streak>);
+
+/// A worker that fails tasks which succeed elsewhere.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SickWorker {
+    /// The worker.
+    pub worker: NodeId,
+    /// One sentence for `remuda health`.
+    pub text: String,
+}
+
+impl Balancer {
+    /// Records that `count` tasks of a job have ended on a worker.
+    pub(super) fn record_end(
+        &mut self,
+        now: Instant,
+        (worker, id): (NodeId, JobId),
+        end: RunEnd,
+        count: u64,
+    ) {
+        let Some(job) = self.tasks.jobs.get_mut(&id) else { return };
+        job.trials.record(now, worker, end, count);
+        let streaks = &mut self.streaks.0;
+        match end {
+            RunEnd::NotStarted => return,
+            RunEnd::Done => drop(streaks.remove(&worker)),
+            RunEnd::Failed => {
+                let streak = streaks.entry(worker).or_default();
+                (streak.count, streak.last) = (streak.count + count, now);
+                if streak.jobs.len() >= REMEMBERED_JOBS {
+                    streak.jobs.retain(|_, blames| *blames);
+                }
+                if streak.jobs.len() < REMEMBERED_JOBS {
+                    streak.jobs.entry(id).or_default();
+                }
+            }
+        }
+        if job.trials.failed_count() == 0 {
+            return;
+        }
+        streaks.retain(|_, streak| now < streak.last + MEMORY);
+        for (worker, streak) in streaks {
+            if let Some(blames) = streak.jobs.get_mut(&id) {
+                *blames = job.trials.blames(*worker, streak.count.max(STREAK));
+            }
+        }
+    }
+
+    /// Returns the workers that keep failing tasks which succeed on other workers.
+    #[must_use]
+    pub fn sick_workers(&self, now: Instant) -> Vec<SickWorker> {
+        let recent = self.streaks.0.iter().filter(|(_, it)| now < it.last + MEMORY);
+        let sick = recent.filter(|(_, it)| it.count >= STREAK && it.blaming_count() > 0);
+        let describe = |(worker, streak): (&NodeId, &Streak)| {
+            let (job, _) = streak.jobs.iter().find(|(_, blames)| **blames)?;
+            let state = if streak.is_set_aside(now) { ", and is set aside for now" } else { "" };
+            let text = format!(
+                "it keeps failing tasks that succeed on other workers{state}: see `remuda tasks \
+                 {job} --failed`, and restart it when it is repaired"
+            );
+            Some(SickWorker { worker: *worker, text })
+        };
+        sick.filter(|(worker, _)| self.workers.is_ours(**worker)).filter_map(describe).collect()
+    }
+
+    /// Forgets a worker's failures, because it was restarted and may have been repaired.
+    pub(super) fn pardon(&mut self, worker: NodeId) {
+        self.streaks.0.remove(&worker);
+    }
+
+    /// Returns the workers that get none of the job's tasks.
+    pub(super) fn avoided(&self, now: Instant, job: &JobTasks) -> BTreeMap<NodeId, Avoidance> {
+        let mut avoided: BTreeMap<NodeId, Avoidance> =
+            job.trials.unable(now).map(|it| (it, Avoidance::CannotStart)).collect();
+        if !avoided.is_empty() && !self.has_taker(now, job, |it| avoided.contains_key(&it)) {
+            return BTreeMap::new();
+        }
+        let running = job.dispatched.values().filter(|it| it.stage == DispatchState::Busy);
+        let failing = job.trials.failing(now, running.map(|it| it.worker)).into_iter();
+        let mut sick: BTreeMap<NodeId, Avoidance> =
+            failing.map(|(worker, count)| (worker, Avoidance::Failing(count))).collect();
+        let aside =
+            self.streaks.0.iter().filter(|(_, it)| it.count >= STREAK && it.is_set_aside(now));
+        sick.extend(aside.map(|(worker, _)| (*worker, Avoidance::SetAside)));
+        let is_out = |it| avoided.contains_key(&it) || sick.contains_key(&it);
+        if !sick.is_empty() && self.has_taker(now, job, is_out) {
+            avoided.append(&mut sick);
+        }
+        avoided
+    }
+
+    /// Returns the workers to which the plan must give none of the job's tasks.
+    pub(super) fn barred(&self, now: Instant, job: &JobTasks) -> BTreeSet<NodeId> {
+        let avoided = self.avoided(now, job);
+        let has_failed_all = job.trials.failed_on.iter().filter(|(worker, tasks)| {
+            job.waiting.open_count_in(tasks) == job.open_count()
+                && self.has_taker(now, job, |it| it == **worker || avoided.contains_key(&it))
+        });
+        let has_failed_all = has_failed_all.map(|(worker, _)| worker);
+        job.refused_by.iter().chain(avoided.keys()).chain(has_failed_all).copied().collect()
+    }
+
+    /// Returns true if a worker other than `worker` can take the job's tasks.
+    pub(super) fn has_other_taker(&self, now: Instant, job: &JobTasks, worker: NodeId) -> bool {
+        let avoided = self.avoided(now, job);
+        self.has_taker(now, job, |it| it == worker || avoided.contains_key(&it))
+    }
+
+    /// Returns true if a worker other than `worker` may be able to start the job's tasks.
+    pub(super) fn may_hand_back(&self, now: Instant, job: &JobTasks, worker: NodeId) -> bool {
+        let unable: BTreeSet<NodeId> = job.trials.unable(now).collect();
+        self.has_taker(now, job, |it| it == worker || unable.contains(&it))
+    }
+
+    /// Returns true if a worker that is not left out fits the job. One that is away for a moment
+    /// counts if it has succeeded with the job.
+    fn has_taker(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        is_left_out: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.workers.fitting(now, job).any(|(worker, is_present)| {
+            !is_left_out(worker)
+                && !job.refused_by.contains(&worker)
+                && (is_present || job.trials.has_succeeded(worker))
+        })
+    }
+}
