@@ -80,9 +80,26 @@ impl Accounting<'_> {
     /// # Errors
     /// [`ClientError`] if storage does not answer or the file is not a segment.
     pub fn entries_of(&mut self, task: TaskIndex) -> Result<Vec<AccountingEntry>, ClientError> {
-        let Some(segment) = self.segment_of(task) else { return Ok(Vec::new()) };
-        let (entries, _) = self.segments.load(self.client, segment, task.0, entries)?;
-        Ok(of_tasks(entries, task.0..task.0.saturating_add(1)).to_vec())
+        self.despite_merges(|this| {
+            let Some(segment) = this.segment_of(task) else { return Ok(Vec::new()) };
+            let (entries, _) = this.segments.load(this.client, segment, task.0, entries)?;
+            Ok(of_tasks(entries, task.0..task.0.saturating_add(1)).to_vec())
+        })
+    }
+
+    /// Calls `read`, and once more with the current segments if one is missing.
+    fn despite_merges<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        match read(self) {
+            Err(error) if error.missing_block().is_some() => {
+                self.runs = self.listed.relocate(self.client, &self.runs)?;
+                self.at = self.runs.partition_point(|(tasks, _)| tasks.end <= self.next_task);
+                read(self)
+            }
+            other => other,
+        }
     }
 
     /// Returns the last entry of the next task that has entries, or `None` after the last task.
@@ -91,6 +108,10 @@ impl Accounting<'_> {
     /// # Errors
     /// See [`Accounting::entries_of`].
     pub fn next_entry(&mut self) -> Result<Option<AccountingEntry>, ClientError> {
+        self.despite_merges(Accounting::next_listed)
+    }
+
+    fn next_listed(&mut self) -> Result<Option<AccountingEntry>, ClientError> {
         while let Some((tasks, segment)) = self.runs.get(self.at) {
             let wanted = tasks.start.max(self.next_task)..tasks.end;
             let (entries, end) =

@@ -14,7 +14,7 @@ use node::logic::calls::{CallError, CallLimits, CallPolicy, Calls, FailedCall, H
 use node::logic::network::{Link, NetworkEvent};
 use node::network::Network;
 use node::random;
-use proto::ids::RequestId;
+use proto::ids::{ClusterId, RequestId};
 use proto::record::Record;
 use proto::time::{Duration, Instant};
 
@@ -46,8 +46,8 @@ const MASTERS: usize = 64;
 pub(crate) enum NodeReply<'a, 'r> {
     /// One record of the reply.
     Record(&'a Record<'r>),
-    /// The node refused the request.
-    Refused,
+    /// The node refused the request, for this reason.
+    Refused(&'a str),
     /// The node did not reply.
     Silence,
 }
@@ -76,6 +76,8 @@ pub(crate) struct DirectConnections {
     masters: Vec<String>,
     /// The last refusal that a node gave.
     pub(crate) last_refusal: Option<String>,
+    /// The cluster of the last node that accepted a connection.
+    pub(crate) cluster: Option<ClusterId>,
 }
 
 impl DirectConnections {
@@ -96,6 +98,7 @@ impl DirectConnections {
             last_request: RequestId(0),
             masters: Vec::new(),
             last_refusal: None,
+            cluster: None,
         })
     }
 
@@ -152,7 +155,7 @@ impl DirectConnections {
                 let _: ReadProgress<T> = match &error {
                     CallError::GaveUp { last: Some(refusal), .. } | CallError::Refused(refusal) => {
                         self.last_refusal = Some(refusal.text.clone());
-                        each(at, NodeReply::Refused)
+                        each(at, NodeReply::Refused(&refusal.text))
                     }
                     _ => each(at, NodeReply::Silence),
                 };
@@ -218,7 +221,8 @@ impl DirectConnections {
         let (calls, clock, known) = (&mut self.calls, self.clock, &mut self.masters);
         let mut answered = Vec::new();
         self.network.poll(deadline, &mut |event| {
-            if let NetworkEvent::Connected { masters, .. } = &event {
+            if let NetworkEvent::Connected { masters, cluster, .. } = &event {
+                self.cluster = Some(*cluster);
                 let new = masters.split(',').filter(|it| !it.is_empty());
                 for master in new {
                     if known.len() < MASTERS && !known.iter().any(|it| it == master) {

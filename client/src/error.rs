@@ -191,6 +191,14 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Returns the block that no storage node has, if that is the error.
+    pub(crate) fn missing_block(&self) -> Option<proto::ids::BlockId> {
+        match self {
+            ClientError::Transfer(TransferError::NotFound { block }) => Some(*block),
+            _ => None,
+        }
+    }
+
     /// Returns true if the masters refused to refer to stored data because some of it may have been
     /// deleted meanwhile. The caller should store it again.
     #[must_use]

@@ -182,7 +182,7 @@ fn ask<'a>(
                 Ok(reply) => replies.push((node, reply)),
                 Err(_) => silent.push(node.clone()),
             },
-            NodeReply::Refused | NodeReply::Silence => silent.push(node.clone()),
+            NodeReply::Refused(_) | NodeReply::Silence => silent.push(node.clone()),
         }
         ReadProgress::All
     });

@@ -17,6 +17,8 @@
 //!   running tasks, and [`Client::follow_task`] streams the output of a running task.
 //! - Diagnosis: [`Client::explain`] queries every tier for the reasons of a task's state.
 //!   [`survey`] and [`Client::storage`] query nodes directly for their status.
+//! - Machines: [`Client::roster`] lists the nodes with their names, [`Client::set_drain`] drains a
+//!   worker, and [`Client::check_nodes`] lets nodes check their machines.
 //! - Shared memory: [`Client::register_read`] and [`Client::register_write`] access registers.
 //! - Closed clusters: [`credentials`] finds the key, and [`Client::owners`] lists shares and use.
 //! - Other requests: [`Client::ask`] sends any request of the catalogue.
@@ -44,6 +46,7 @@
 mod accounting;
 mod awaited;
 mod blocking;
+mod checks;
 mod completion;
 pub mod credentials;
 mod direct;
@@ -70,6 +73,7 @@ mod reply;
 mod results;
 mod retry;
 mod ring;
+mod roster;
 mod sections;
 mod segment_map;
 mod service;
@@ -84,6 +88,7 @@ pub use crate::awaited::Awaited;
 pub use crate::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
+pub use crate::checks::Checked;
 pub use crate::completion::{Closed, Pending};
 pub use crate::error::ClientError;
 pub use crate::explain::TaskExplanation;
@@ -95,7 +100,7 @@ pub use crate::local::{FileProgress, Stored};
 pub use crate::lock::Lock;
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::names::Named;
-pub use crate::nodes::{NodeState, StorageState, survey};
+pub use crate::nodes::{NodeState, StorageState, survey, survey_roster};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
 pub use crate::outputs::{Lineage, Outputs, output_length};
 pub use crate::owner_usage::OwnerUsage;
@@ -104,6 +109,7 @@ pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
 pub use crate::retry::Retried;
+pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
 pub use crate::tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
 pub use crate::upload::{

@@ -201,7 +201,7 @@ impl Workers<'_> {
         let silent = &mut self.silent;
         self.direct.ask(questions.collect(), &mut |at, heard| match heard {
             NodeReply::Record(record) => each(at, record),
-            NodeReply::Refused => ReadProgress::All,
+            NodeReply::Refused(_) => ReadProgress::All,
             NodeReply::Silence => {
                 if let Some(place) = places.get(at) {
                     silent.insert((place.node, place.incarnation), until);

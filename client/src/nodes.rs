@@ -4,24 +4,28 @@
 //! therefore also works while the masters have no leader, with a roster that may be slightly stale.
 //! The caller interprets the answers.
 
+use std::collections::BTreeSet;
+
 use proto::access::PublicKey;
-use proto::ids::{Incarnation, LogIndex, NodeId};
+use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::messages::access::{KeyOffer, KeyRequest};
 use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
-use proto::messages::node::NodeList;
+use proto::messages::job::ListEnd;
+use proto::messages::node::{HeardList, HeardQuery, NodeList};
 use proto::messages::session::Ping;
 use proto::messages::telemetry::{TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::Role;
-use proto::wire::items_of;
+use proto::wire::{WireUuid, bytes_of, items_of};
 
 use crate::blocking::Client;
 use crate::credentials::resolve;
 use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
-use crate::logic::answers::{Answer, AnswerReader, NodeSummary};
+use crate::logic::answers::{Answer, NodeSummary};
 use crate::logic::jobs::Request;
 use crate::logic::session::CallFailure;
+use crate::roster::Roster;
 
 /// The lowest log index. With it as `seen_index`, any master replies with its own roster, even
 /// without a leader.
@@ -57,6 +61,14 @@ pub struct StorageState {
 /// [`ClientError::Call`] if no master answers. [`ClientError::Network`] or [`ClientError::Start`]
 /// if the process cannot get a socket or random numbers.
 pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
+    Ok(survey_roster(addresses)?.1)
+}
+
+/// Like [`survey`]. Also returns the roster.
+///
+/// # Errors
+/// See [`survey`].
+pub fn survey_roster(addresses: &[String]) -> Result<(Roster, Vec<NodeState>), ClientError> {
     let (addresses, credentials) = resolve(addresses.to_vec()).map_err(ClientError::Start)?;
     let mut direct = DirectConnections::new(credentials.as_ref())?;
     let began = direct.now();
@@ -67,10 +79,11 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
         let new: Vec<String> = named.into_iter().filter(|it| !addresses.contains(it)).collect();
         roster = read_roster(&mut direct, &new);
     }
-    let Some(nodes) = roster else {
+    let Some(roster) = roster else {
         let waited = direct.now().since(began);
         return Err(CallFailure::Unreachable { waited, last: direct.last_refusal }.into());
     };
+    let nodes = roster.nodes.clone();
     let statuses = ask_statuses(&mut direct, &nodes);
     let is_storage = |node: &&NodeSummary| node.role == Role::Storage;
     let storage_nodes: Vec<NodeSummary> = nodes.iter().filter(is_storage).cloned().collect();
@@ -83,7 +96,7 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
         node,
         status,
     });
-    Ok(states.collect())
+    Ok((roster, states.collect()))
 }
 
 fn ask_statuses(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Option<String>> {
@@ -113,6 +126,39 @@ impl Client {
     /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
         Ok(ask_statuses(&mut self.connect_directly()?, nodes))
+    }
+
+    /// Returns those of the workers that one of the balancers hears from. A worker behind NAT runs
+    /// tasks although nobody can connect to it.
+    ///
+    /// # Errors
+    /// See [`Client::answering`].
+    pub fn heard_workers(
+        &self,
+        balancers: &[NodeSummary],
+        workers: &[NodeId],
+    ) -> Result<BTreeSet<NodeId>, ClientError> {
+        let asked: Vec<WireUuid> = workers.iter().map(|it| it.to_wire()).collect();
+        let request = encode(&HeardQuery::default(), &[bytes_of(&asked)]);
+        let heard = ask_each(&mut self.connect_directly()?, balancers, &request, |record| {
+            let (_, [heard]) = record.open::<HeardList, 1>()?;
+            Ok(items_of::<WireUuid>(heard).unwrap_or_default().to_vec())
+        });
+        Ok(heard.into_iter().flatten().flatten().map(NodeId::from).collect())
+    }
+
+    /// Returns the cluster of the nodes at these addresses, or `None` if none accepts a connection.
+    ///
+    /// # Errors
+    /// See [`Client::answering`].
+    pub fn cluster_at(&self, addresses: &[String]) -> Result<Option<ClusterId>, ClientError> {
+        let mut direct = self.connect_directly()?;
+        let pings = addresses.iter().map(|it| (&**it, encode(&Ping::default(), &[]))).collect();
+        direct.ask(pings, &mut |_, reply| match reply {
+            NodeReply::Silence => ReadProgress::All,
+            NodeReply::Record(_) | NodeReply::Refused(_) => ReadProgress::Enough(()),
+        });
+        Ok(direct.cluster)
     }
 
     /// Asks the nodes of an open cluster for their keys. If `masters` names addresses with keys, the
@@ -190,29 +236,28 @@ pub(crate) fn ask_each<T>(
 }
 
 /// Returns the newest roster that any master at these addresses has.
-fn read_roster(direct: &mut DirectConnections, addresses: &[String]) -> Option<Vec<NodeSummary>> {
+fn read_roster(direct: &mut DirectConnections, addresses: &[String]) -> Option<Roster> {
     let request = encode(&NodeList { seen_index: ANY_STATE, ..NodeList::default() }, &[]);
-    let mut readers = vec![AnswerReader::of(&Request::Nodes); addresses.len()];
+    let mut rosters = vec![Roster::default(); addresses.len()];
     let mut newest = None;
     let questions = addresses.iter().map(|address| (&**address, request.clone())).collect();
     direct.ask(questions, &mut |at, heard| {
-        let (NodeReply::Record(record), Some(reader)) = (heard, readers.get_mut(at)) else {
+        let (NodeReply::Record(record), Some(roster)) = (heard, rosters.get_mut(at)) else {
             return ReadProgress::<()>::All;
         };
-        match reader.take(record) {
-            Ok(None) => ReadProgress::More,
-            Ok(Some((Answer::Nodes(nodes), index))) => {
-                let is_newer = newest.as_ref().is_none_or(|(known, _)| index > *known);
-                if is_newer {
-                    newest = Some((index, nodes));
-                }
-                ReadProgress::All
-            }
-            // Treat an unreadable reply as a missing reply.
-            Ok(Some(_)) | Err(_) => ReadProgress::All,
+        if roster.read(record).is_ok() {
+            return ReadProgress::More;
         }
+        // Treat an unreadable or incomplete reply as a missing reply.
+        if let Ok(ListEnd { index, count, .. }) = record.read()
+            && count == roster.nodes.len() as u64
+            && newest.as_ref().is_none_or(|(known, _)| index > *known)
+        {
+            newest = Some((index, std::mem::take(roster)));
+        }
+        ReadProgress::All
     });
-    newest.map(|(_, nodes)| nodes)
+    newest.map(|(_, roster)| roster)
 }
 
 /// Returns the newest status in a snapshot, or an empty string if there is none.

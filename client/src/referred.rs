@@ -17,7 +17,6 @@ use proto::wire::items_of;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::transfer::TransferError;
 use crate::sections::fetch_index;
 
 /// The number of output entries that are read from a segment at once (3 MiB).
@@ -52,6 +51,9 @@ pub struct ReferencedBlocks<'a> {
     client: &'a Client,
     /// The trees that were already visited. Many jobs share their inputs.
     trees: BTreeSet<FileId>,
+    /// The files that were named and not yet visited. Trees may be nested to any depth, so the
+    /// walker must not recurse.
+    named: Vec<NamedFile>,
     visit: &'a mut dyn FnMut(BlockId),
     /// The total length of the visited files.
     pub(crate) byte_count: u64,
@@ -60,7 +62,7 @@ pub struct ReferencedBlocks<'a> {
 impl<'a> ReferencedBlocks<'a> {
     /// Creates a walker that calls `visit` for each block, possibly more than once.
     pub fn new(client: &'a Client, visit: &'a mut dyn FnMut(BlockId)) -> ReferencedBlocks<'a> {
-        ReferencedBlocks { client, trees: BTreeSet::new(), visit, byte_count: 0 }
+        ReferencedBlocks { client, trees: BTreeSet::new(), named: Vec::new(), visit, byte_count: 0 }
     }
 
     /// Visits the blocks of one file and of all files that it names.
@@ -68,13 +70,16 @@ impl<'a> ReferencedBlocks<'a> {
     /// # Errors
     /// [`ClientError`] if a file cannot be read or is not of the expected kind.
     pub fn walk(&mut self, root: &NamedFile) -> Result<(), ClientError> {
-        match self.look_into(root) {
-            Err(ClientError::Transfer(TransferError::NotFound { block })) => {
-                tracing::warn!(file = %root.file, %block, "something that is referred to is gone");
-                Ok(())
+        self.named = vec![*root];
+        while let Some(next) = self.named.pop() {
+            match self.look_into(&next) {
+                Err(error) if let Some(block) = error.missing_block() => {
+                    tracing::warn!(file = %next.file, %block, "something that is referred to is gone");
+                }
+                result => result?,
             }
-            result => result,
         }
+        Ok(())
     }
 
     fn look_into(&mut self, root: &NamedFile) -> Result<(), ClientError> {
@@ -93,7 +98,8 @@ impl<'a> ReferencedBlocks<'a> {
                 let bytes = self.client.get_bytes(file)?;
                 let stored = JobDescription::decode_file(&bytes);
                 let stored = stored.map_err(|source| ClientError::Description { file, source })?;
-                stored.files().iter().try_for_each(|named| self.walk(named))
+                self.named.extend(stored.files());
+                Ok(())
             }
         }
     }
@@ -128,10 +134,18 @@ impl<'a> ReferencedBlocks<'a> {
                     self.file(*file, *length)?;
                 }
                 Node::File { file, length } => {
-                    self.walk(&NamedFile { file: *file, kind: RootKind::File, length: *length })?;
+                    self.named.push(NamedFile {
+                        file: *file,
+                        kind: RootKind::File,
+                        length: *length,
+                    });
                 }
                 Node::Tree { tree, length } => {
-                    self.walk(&NamedFile { file: *tree, kind: RootKind::Tree, length: *length })?;
+                    self.named.push(NamedFile {
+                        file: *tree,
+                        kind: RootKind::Tree,
+                        length: *length,
+                    });
                 }
                 Node::Folder(folder) => self.folder(folder)?,
                 Node::Link { .. } => {}
@@ -168,7 +182,7 @@ impl<'a> ReferencedBlocks<'a> {
                     let is_tree = output.kind == OutputKind::Folder.to_wire();
                     let kind = if is_tree { RootKind::Tree } else { RootKind::File };
                     let length = output.content_length;
-                    self.walk(&NamedFile { file, kind, length })?;
+                    self.named.push(NamedFile { file, kind, length });
                 }
             }
             next = end;

@@ -6,8 +6,8 @@
 //! needed sections.
 //!
 //! A merge may take effect while the list is read. The merged segment is listed after those that it
-//! replaces, so nothing is missed, and tasks that were already seen are skipped. Replaced segments
-//! stay on storage until garbage collection deletes them.
+//! replaces, so nothing is missed, and tasks that were already seen are skipped. If garbage
+//! collection has deleted a replaced segment, the list is read again for the remaining tasks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -54,6 +54,7 @@ impl Client {
             fold,
             next_page: Some(0),
             seen: BTreeMap::new(),
+            returned: BTreeMap::new(),
             listed: VecDeque::new(),
             listed_count: 0,
             fetched: VecDeque::new(),
@@ -138,6 +139,8 @@ pub struct Sections<'a> {
     next_page: Option<u64>,
     /// The runs of tasks listed so far, as a map from start to end.
     seen: BTreeMap<u64, u64>,
+    /// The part of `seen` whose sections were returned.
+    returned: BTreeMap<u64, u64>,
     /// The segments to fetch, each with its accepted tasks.
     listed: VecDeque<(FileId, Vec<Range<u64>>)>,
     /// The number of segments taken from the list.
@@ -170,6 +173,25 @@ impl Sections<'_> {
     /// # Errors
     /// [`ClientError`].
     pub fn next_section(&mut self) -> Result<Option<JobSection>, ClientError> {
+        let next = match self.next_listed() {
+            Err(error) if error.missing_block().is_some() && self.fold == 0 => {
+                let again = self.client.sections(self.job, self.tasks.clone());
+                let (seen, returned) = (self.returned.clone(), std::mem::take(&mut self.returned));
+                *self = Sections { seen, returned, listed_count: self.listed_count, ..again };
+                self.next_listed()
+            }
+            other => other,
+        }?;
+        if let Some(JobSection { tasks, head, .. }) = &next {
+            for run in tasks.iter() {
+                let end = run.end.min(head.last_task.saturating_add(1));
+                add(&mut self.returned, run.start.max(head.first_task).min(end)..end);
+            }
+        }
+        Ok(next)
+    }
+
+    fn next_listed(&mut self) -> Result<Option<JobSection>, ClientError> {
         loop {
             if let Some(section) = self.ready.pop_front() {
                 return Ok(Some(section));

@@ -78,6 +78,32 @@ impl SegmentMap {
         new
     }
 
+    /// Returns the segments that hold these runs of tasks now, in task order. Call this when a
+    /// segment is missing: it may have been merged into another one and then garbage collected.
+    ///
+    /// # Errors
+    /// [`ClientError`] if the masters do not answer.
+    pub(crate) fn relocate<'r>(
+        &self,
+        client: &Client,
+        runs: impl IntoIterator<Item = &'r (Range<u64>, FileId)>,
+    ) -> Result<Vec<(Range<u64>, FileId)>, ClientError> {
+        let listed = SegmentMap::new(self.job).read(client)?;
+        let mut moved = Vec::new();
+        for (run, old) in runs {
+            let rest = &listed[listed.partition_point(|(it, _)| it.end <= run.start)..];
+            let mut next = run.start;
+            for (tasks, new) in rest.iter().take_while(|(it, _)| it.start < run.end) {
+                // Tasks that are not listed any more keep their segment, and so stay an error.
+                moved.extend((next < tasks.start).then_some((next..tasks.start, *old)));
+                moved.push((tasks.start.max(next)..tasks.end.min(run.end), *new));
+                next = tasks.end;
+            }
+            moved.extend((next < run.end).then_some((next..run.end, *old)));
+        }
+        Ok(moved)
+    }
+
     /// Makes the next read start at the beginning of the list. The masters may add a task's result
     /// to an item that they listed earlier.
     pub(crate) fn look_again(&mut self) {

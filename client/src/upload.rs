@@ -105,7 +105,7 @@ impl Client {
         let description = JobDescription { runtime, inputs, lines, array, ..settings };
         let submission =
             self.submission_with(job, task_count, (description, &extras.options), script)?;
-        Ok((Submission { stored_round, ..submission }, so_far.1))
+        Ok((submission.with_files_of(stored_round), so_far.1))
     }
 
     /// Uploads and submits a job. If that took so long that garbage collection may have deleted
@@ -313,6 +313,7 @@ impl Client {
         mut script: Vec<u8>,
     ) -> Result<Submission, ClientError> {
         let fit = fit(&description, options, script.len())?;
+        let stored_round = if fit == Fit::AllTravels { 0 } else { self.sweep_round()? };
         // Calls keep their inline program, which is short enough to fit next to any description.
         if let Runtime::Command { program: program @ Program::Inline, .. } =
             &mut description.runtime
@@ -326,7 +327,7 @@ impl Client {
         let submission = Submission::new(job, &description, task_count, script)?;
         let description =
             FullDescription::new(description, options).encode().map_err(|_| TOO_LONG)?;
-        Ok(Submission { description, ..submission })
+        Ok(Submission { description, stored_round, ..submission })
     }
 
     /// Stores a long description as a file and returns a short one that refers to it.

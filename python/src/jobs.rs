@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use client::logic::answers::JobSummary;
-use client::logic::jobs::{JobSelector, Submission};
+use client::logic::jobs::JobSelector;
 use client::{Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks, Work};
 use proto::description::{
     After, Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime, Start, WORKDIR_INPUT,
@@ -173,7 +173,7 @@ impl Jobs {
         self.0.run(py, move |client| {
             let submission =
                 client.submission_with(job_id, job.count, (description, &options), job.program)?;
-            client.submit(Submission { stored_round: job.round, ..submission }).map(drop)
+            client.submit(submission.with_files_of(job.round)).map(drop)
         })
     }
 

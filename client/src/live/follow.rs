@@ -164,6 +164,13 @@ impl TaskFollow<'_> {
         }
     }
 
+    /// Returns the workers that did not reply to the last search, and so may run the task.
+    #[must_use]
+    pub fn unreachable_workers(&self) -> Vec<&WorkerPlace> {
+        let Workers { roster, silent, .. } = &self.workers;
+        roster.iter().filter(|it| silent.contains_key(&(it.node, it.incarnation))).collect()
+    }
+
     fn wait(&mut self, longest: Duration) {
         self.workers.wait(self.pause);
         self.pause = self.pause.times(2).min(longest);

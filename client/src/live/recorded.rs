@@ -66,6 +66,16 @@ impl JobLogs<'_> {
     /// # Errors
     /// [`ClientError`] if storage does not answer.
     pub fn next_known(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
+        match self.next_waiting() {
+            Err(error) if error.missing_block().is_some() => {
+                self.waiting = self.listed.relocate(self.client, &self.waiting)?.into();
+                self.next_waiting()
+            }
+            other => other,
+        }
+    }
+
+    fn next_waiting(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         while let Some((tasks, segment)) = self.waiting.front_mut() {
             let (printed, end) = self.segments.load(self.client, *segment, tasks.start, printed)?;
             let known = tasks.start..tasks.end.min(end);

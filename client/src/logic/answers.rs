@@ -588,7 +588,7 @@ fn read_transaction(record: &Record<'_>) -> Result<(Answer, LogIndex), RecordErr
     Ok((Answer::Transaction { is_applied, index }, index))
 }
 
-fn read_node(record: &Record<'_>) -> Result<NodeSummary, RecordError> {
+pub(crate) fn read_node(record: &Record<'_>) -> Result<NodeSummary, RecordError> {
     let (entry, [address, telemetry_address, zone]) = record.open::<NodeEntry, 3>()?;
     Ok(NodeSummary {
         node: entry.entry_uuid.into(),

@@ -47,6 +47,13 @@ pub struct Submission {
 }
 
 impl Submission {
+    /// Notes that the job also refers to files with the stamp `round`. Does nothing for 0.
+    #[must_use]
+    pub fn with_files_of(self, round: u64) -> Submission {
+        let known = [self.stored_round, round].into_iter().filter(|it| *it != 0);
+        Submission { stored_round: known.min().unwrap_or(0), ..self }
+    }
+
     /// Builds a submission from a description. `program` is the script if the description's program
     /// is [`Program::Inline`], and empty otherwise.
     ///

@@ -46,9 +46,17 @@ pub use self::put_state::{PutReport, PutTerms, SourceBlock};
 use super::registers::Registers;
 use super::ring_view::RingView;
 use super::rings::RingAnswer;
+use proto::access::without_key;
+use proto::messages::file::BlockReceipt;
 
 /// The default time for which a block is retried, counted from its first failure.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
+
+/// The reason for a request that its node does not answer.
+const UNREACHABLE: &str = "it cannot be reached";
+
+/// The time of failure after which the user gets a note.
+const NOTE_AFTER: Duration = Duration::from_secs(2);
 
 /// The delay before a block is retried after all of its nodes failed.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -128,6 +136,13 @@ pub struct Transfer {
     registers: Registers,
     outputs: VecDeque<Output>,
     give_up_after: Duration,
+    /// How long a put waits for a missing replica before it goes on without it, as the storage nodes
+    /// last said; `None` for ever.
+    fewer_after: Option<Duration>,
+    /// True once the user has got a note about a failing block.
+    has_noted: bool,
+    /// True once the user has got a note about fewer replicas.
+    has_noted_fewer: bool,
     /// The machine that this runs on, or nil to treat all storage nodes as remote.
     machine: MachineId,
     /// The newest known garbage collection round, or 0 if none is known.
@@ -151,6 +166,9 @@ impl Transfer {
             registers: Registers::default(),
             outputs: VecDeque::new(),
             give_up_after: GIVE_UP_AFTER,
+            fewer_after: None,
+            has_noted: false,
+            has_noted_fewer: false,
             machine: MachineId(0),
             sweep_round: 0,
             last_id: 0,
@@ -399,8 +417,8 @@ impl Transfer {
     pub fn tick<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         for overdue in self.nodes.take_overdue(now) {
             let (node, all, why) = match overdue {
-                Overdue::Dead(node, all) => (node, all, "it does not answer"),
-                Overdue::Late(node, all) => (node, all, "it answers late"),
+                Overdue::Dead(node, all) => (node, all, UNREACHABLE),
+                Overdue::Late(node, all) => (node, all, UNREACHABLE),
             };
             for asked in all {
                 self.request_failed(now, node, asked, why);
@@ -500,6 +518,10 @@ impl Transfer {
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Query(keys)) => {
                         self.nodes.clear_unavailable(node);
+                        self.fewer_after = head
+                            .fewer_after_ms
+                            .checked_sub(1)
+                            .map(|ms| Duration(ms.saturating_mul(1_000)));
                         self.take_presence(now, node, &keys, present, head.stamp);
                     }
                     other => self.unexpected(now, node, other),
@@ -518,6 +540,11 @@ impl Transfer {
             }
             BlockContent::TYPE => {
                 let (head, [content]) = record.open::<BlockContent, 1>()?;
+                if content.len() as u64 >= proto::limits::RECEIPTED_BYTES {
+                    let mut receipt = proto::record::encode(&BlockReceipt::default(), &[]);
+                    proto::record::set_request_id(&mut receipt, request);
+                    self.nodes.tell(node, receipt);
+                }
                 self.nodes.time_block(now, node, request);
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Get(key)) => {
@@ -647,6 +674,25 @@ impl Transfer {
             }
             NodeRequest::Register(key) => self.registers.ask_again(now, node, key),
         }
+    }
+
+    /// Describes a failure on one node. This client cannot know whether a silent node is dead.
+    fn describe(&self, node: NodeId, why: &str) -> String {
+        let address = without_key(self.view.address(node).unwrap_or_default());
+        let address = address.strip_prefix("tcp://").unwrap_or(address);
+        match why {
+            UNREACHABLE => format!("cannot reach {address} from here (storage node {node})"),
+            _ => format!("storage node {address}: {why}"),
+        }
+    }
+
+    /// Returns true if a block that has been failing since `since` must be given up. Before that,
+    /// notes once why the transfer waits.
+    fn is_hopeless(&mut self, now: Instant, since: Instant, why: &str) -> bool {
+        if now >= since + NOTE_AFTER && !std::mem::replace(&mut self.has_noted, true) {
+            tracing::warn!(target: node::log::NOTES, "{why}; still trying");
+        }
+        now >= since + self.give_up_after
     }
 
     /// Fails a request on one node, so that another node is tried.

@@ -11,7 +11,6 @@ use proto::segment::{Section, TaskOutputs};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::{SegmentTasks, read_job};
-use crate::logic::transfer::TransferError;
 use crate::output_paths::accepted;
 use crate::reply::unreadable;
 use crate::segment_map::{SegmentCache, SegmentMap};
@@ -92,7 +91,7 @@ impl Followed {
     pub(super) fn read(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
         match self.read_listed(client) {
             // The segment was merged into another one and then garbage collected.
-            Err(ClientError::Transfer(TransferError::NotFound { .. })) => {
+            Err(error) if error.missing_block().is_some() => {
                 let listed = SegmentMap::new(self.id()).read_new(client)?;
                 let found = std::mem::take(&mut self.found);
                 self.open.extend(found.into_iter().map(|(start, (end, _))| (start, end)));

@@ -20,7 +20,7 @@ use proto::time::Instant;
 use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
 use super::ids::{FetchKey, GetId};
 use super::nodes::NodeRequest;
-use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, wrong_bytes};
+use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE, wrong_bytes};
 
 /// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
 /// lets several nodes send at once.
@@ -115,6 +115,7 @@ impl Transfer {
 
     /// Queries the best node that was not tried yet.
     fn ask_next(&mut self, now: Instant, key: FetchKey, why: &str) {
+        let mut why = Cow::from(why);
         loop {
             let Some(fetch) = self.gets.fetches.get_mut(&key) else {
                 return;
@@ -130,7 +131,7 @@ impl Transfer {
             let open = fetch.places.iter().take(count).enumerate();
             let open = open.filter(|(_, (_, tried))| *tried == Tried::No);
             let Some((at, &(node, _))) = open.min_by_key(rank) else {
-                return self.retry_or_fail_get(now, key, why);
+                return self.retry_or_fail_get(now, key, &why);
             };
             let address = self.view.address(node).map(str::to_owned);
             let state = address.and_then(|address| self.nodes.reach(node, &address));
@@ -143,6 +144,7 @@ impl Transfer {
                 self.nodes.queue_get(node, key);
                 return;
             }
+            why = self.describe(node, UNREACHABLE).into();
         }
     }
 
@@ -183,11 +185,10 @@ impl Transfer {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return true;
         };
-        let since = *fetch.failing_since.get_or_insert(now);
-        let is_over = now >= since + self.give_up_after;
+        let (since, block) = (*fetch.failing_since.get_or_insert(now), fetch.block);
+        let is_over = self.is_hopeless(now, since, why);
         if is_over {
-            let (block, why) = (fetch.block, why.to_owned());
-            self.fail_get(key.get, TransferError::Unavailable { block, why });
+            self.fail_get(key.get, TransferError::Unavailable { block, why: why.to_owned() });
         }
         is_over
     }
@@ -294,10 +295,13 @@ impl Transfer {
 
     pub(super) fn send_gets(&mut self, now: Instant, node: NodeId) {
         loop {
-            let Some(state) = self.nodes.get_mut(node) else {
+            let Some(&key) = self.nodes.get(node).and_then(|state| state.to_get.front()) else {
                 return;
             };
-            let Some(&key) = state.to_get.front() else {
+            let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
+            let mut others = places.filter_map(|(other, _)| self.nodes.get(*other));
+            let is_spare = others.any(|other| other.may_be_sending(now, key));
+            let Some(state) = self.nodes.get_mut(node) else {
                 return;
             };
             let is_asked = |it: &&Fetch| {
@@ -316,6 +320,8 @@ impl Transfer {
                 block_uuid: fetch.block.to_wire(),
                 ring_version: self.view.version().0,
                 is_beside: u8::from(is_beside),
+                sends_receipt: 1,
+                is_spare: is_spare.into(),
                 ..Default::default()
             };
             if let Some(request) = self.nodes.book(now, node, NodeRequest::Get(key), fetch.length) {
@@ -360,7 +366,7 @@ impl Transfer {
         // A node that was skipped as late may still deny having the block.
         let was_asked = std::mem::replace(&mut place.1, how) == Tried::Asked;
         if was_asked || how == Tried::NotFound {
-            self.ask_next(now, key, &format!("node {node}: {why}"));
+            self.ask_next(now, key, &self.describe(node, why));
         }
     }
 

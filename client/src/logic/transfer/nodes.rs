@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use proto::ids::{NodeId, RequestId, RingVersion};
+use proto::limits::RECEIPTED_BYTES;
 use proto::time::{Duration, Instant};
 
 use super::ids::{BlockKey, FetchKey};
@@ -124,6 +125,8 @@ pub(super) struct Node {
     get_window: usize,
     /// The time until which the node counts as dead.
     down_until: Option<Instant>,
+    /// The time at which the node first counted as dead, unless it has answered since.
+    pub(super) down_since: Option<Instant>,
     /// True if reads should try other nodes first.
     is_suspect: bool,
     /// True if a file of the node was unreadable although the node is on this machine. The node
@@ -155,6 +158,7 @@ impl Node {
             put_window: FIRST_PUTS,
             get_window: FIRST_GETS,
             down_until: None,
+            down_since: None,
             is_suspect: false,
             is_closed: false,
             failures: 0,
@@ -205,10 +209,11 @@ impl Node {
         (self.is_down(now), self.is_suspect, self.bytes)
     }
 
-    /// Returns true if a late request for this large block may still be on its way.
+    /// Returns true if the reply to a late request for this block may be large, and on its way.
     pub(super) fn may_be_sending(&self, now: Instant, key: FetchKey) -> bool {
-        let is_it = |it: &&InFlight| it.is_large_get() && it.asked == NodeRequest::Get(key);
-        self.late_gets.values().filter(is_it).any(|it| now < it.since + LONGEST_GET_TIMEOUT)
+        let is_it =
+            |it: &&InFlight| it.bytes >= RECEIPTED_BYTES && it.asked == NodeRequest::Get(key);
+        self.late_gets.values().filter(is_it).any(|it| now < it.since + GET_LOST)
     }
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
@@ -486,7 +491,7 @@ impl Nodes {
             state.last_heard = now;
             state.is_suspect = false;
             state.failures = 0;
-            state.down_until = None;
+            (state.down_until, state.down_since) = (None, None);
         }
     }
 
@@ -572,6 +577,7 @@ impl Nodes {
         let alone = DEAD_NODE_BACKOFF.0.times(1 << state.failures.min(5)).min(DEAD_NODE_BACKOFF.1);
         state.failures = state.failures.saturating_add(1);
         state.down_until = Some(now + alone);
+        state.down_since.get_or_insert(now);
         state.is_suspect = true;
         if let Some(link) = state.link.take() {
             self.links.remove(&link);

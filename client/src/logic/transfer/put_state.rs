@@ -112,6 +112,8 @@ pub(super) struct ActiveBlock {
     pub(super) replicas: usize,
     /// The time of the first failure since the last success, if any.
     pub(super) failing_since: Option<Instant>,
+    /// True if `replicas` was lowered, because too few nodes can take the block.
+    pub(super) is_short: bool,
     pub(super) was_sent: bool,
     pub(super) disk_full: bool,
     /// The lowest stamp of any replica, or `None` until a node has the block.

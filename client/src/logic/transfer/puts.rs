@@ -18,7 +18,7 @@ use super::nodes::NodeRequest;
 use super::put_state::{
     ACTIVE_BLOCKS, ActiveBlock, Put, PutReport, PutTerms, ReplicaState, ReplicaTarget, SourceBlock,
 };
-use super::{Output, RETRY_DELAY, Transfer, TransferError};
+use super::{Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE};
 
 /// The maximum number of blocks per query, which is 64 KiB of UUIDs.
 const QUERY_BLOCKS: usize = 4096;
@@ -74,6 +74,7 @@ impl Transfer {
                 spare: Vec::new(),
                 replicas: 0,
                 failing_since: None,
+                is_short: false,
                 was_sent: false,
                 disk_full: false,
                 stamp: None,
@@ -98,8 +99,7 @@ impl Transfer {
             self.puts.without_ring.insert(key);
             return;
         };
-        block.replicas = replicas;
-        block.disk_full = false;
+        (block.replicas, block.is_short, block.disk_full) = (replicas, false, false);
         block.spare = placement.candidates;
         if block.terms.is_only_found
             && let Some(places) = self.view.places(block.source.block)
@@ -119,7 +119,10 @@ impl Transfer {
         for owner in placement.owners {
             self.add_place(now, key, owner, NodeId::default());
         }
-        self.review(now, key, "all its owners are dead");
+        let places = self.puts.active.get(&key).into_iter().flat_map(|block| &block.places);
+        let failed = places.filter(|it| it.state == ReplicaState::Failed).map(|it| it.node).next();
+        let why = failed.map(|node| self.describe(node, UNREACHABLE)).unwrap_or_default();
+        self.review(now, key, &why);
     }
 
     /// Queries a node that should hold a block. A node that is known to be dead is marked as
@@ -169,6 +172,9 @@ impl Transfer {
                 break;
             }
             let Some(spare) = block.spare.pop() else {
+                if self.lower_replicas(now, key) {
+                    continue;
+                }
                 self.retry_or_fail_put(now, key, why);
                 return;
             };
@@ -188,6 +194,32 @@ impl Transfer {
         {
             self.puts.ready.insert(key);
         }
+    }
+
+    /// Lets a block go on with the nodes that are left, if the others have failed for long enough.
+    /// Returns false if it must wait. A number of replicas that the user asked for is never lowered.
+    fn lower_replicas(&mut self, now: Instant, key: BlockKey) -> bool {
+        let (Some(block), Some(after)) = (self.puts.active.get_mut(&key), self.fewer_after) else {
+            return false;
+        };
+        let has_waited = |since: Option<Instant>| now.since(since.unwrap_or(now)) >= after;
+        let mut failed = block.places.iter().filter(|it| it.state == ReplicaState::Failed);
+        let is_due = has_waited(block.failing_since)
+            || failed.all(|it| has_waited(self.nodes.get(it.node).and_then(|it| it.down_since)));
+        let left = block.count(|state| state != ReplicaState::Failed);
+        if !is_due || left == 0 || block.disk_full || block.terms.replica_count != 0 {
+            return false;
+        }
+        if !std::mem::replace(&mut self.has_noted_fewer, true) {
+            tracing::warn!(
+                target: node::log::NOTES,
+                "data is stored with {left} of {} replicas, because storage nodes are missing; the \
+                 rest follows when they return (remuda health)",
+                block.replicas
+            );
+        }
+        (block.replicas, block.is_short) = (left, true);
+        true
     }
 
     /// Advances a block that is only searched for. Queries its owners first, and the other nodes if
@@ -239,11 +271,10 @@ impl Transfer {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return true;
         };
-        let since = *block.failing_since.get_or_insert(now);
-        let is_over = now >= since + self.give_up_after;
+        let (since, block) = (*block.failing_since.get_or_insert(now), block.source.block);
+        let is_over = self.is_hopeless(now, since, why);
         if is_over {
-            let (block, why) = (block.source.block, why.to_owned());
-            self.fail_put(key.put, TransferError::Unavailable { block, why });
+            self.fail_put(key.put, TransferError::Unavailable { block, why: why.to_owned() });
         }
         is_over
     }
@@ -452,7 +483,7 @@ impl Transfer {
             let state = self.nodes.get(*node);
             if state.is_none_or(|it| it.is_down(now) || it.link.is_none()) {
                 self.puts.ready.remove(&key);
-                self.put_failed(now, *node, key, "it does not answer");
+                self.put_failed(now, *node, key, UNREACHABLE);
                 return true;
             }
         }
@@ -500,6 +531,7 @@ impl Transfer {
                 stamp: self.sweep_round,
                 hand_off_uuid: place.hand_off.to_wire(),
                 replica_count: block.terms.replica_count,
+                is_short: block.is_short.into(),
                 ..Default::default()
             };
             self.nodes.send(now, place.node, request, encode(&put, &[content]));
@@ -564,7 +596,7 @@ impl Transfer {
                 self.nodes.forget(node, request);
             }
             place.state = ReplicaState::Failed;
-            self.review(now, key, &format!("node {node}: {why}"));
+            self.review(now, key, &self.describe(node, why));
         }
     }
 

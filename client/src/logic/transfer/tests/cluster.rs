@@ -550,6 +550,7 @@ impl FakeNode {
                 };
                 Some(encode(&head, &[&content]))
             }
+            proto::messages::file::BlockReceipt::TYPE => None,
             other => panic!("a storage node is not asked {other}"),
         }
     }

@@ -1,0 +1,143 @@
+//! Asks nodes to check their machines, and tries each storage node with a block.
+
+use node::checks::Report;
+use node::clock::time_of_day;
+use proto::digest::Digest;
+use proto::ids::{FileId, NodeId};
+use proto::messages::file::{BlockContent, BlockGet, BlockPut};
+use proto::messages::session::{NodeCheck, NodeChecked};
+use proto::record::{Record, encode};
+use proto::status::BlockKind;
+use proto::time::Duration;
+
+use crate::blocking::Client;
+use crate::direct::{DirectConnections, NodeReply, ReadProgress};
+use crate::error::ClientError;
+use crate::logic::answers::NodeSummary;
+
+/// The pause between requests for reports that are not ready.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The size of a trial block. It needs many packets, so it finds links that lose large ones.
+const TRIAL_BYTES: usize = 128 << 10;
+
+/// The result of a node's check.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Checked {
+    /// The node's findings.
+    pub report: Report,
+    /// The seconds by which the node's clock is ahead of this machine's.
+    pub clock_ahead_s: f64,
+}
+
+impl Client {
+    /// Stores a file of random bytes for the trial tasks of [`Client::check_nodes`], and returns it
+    /// with its length.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn put_trial_input(&self) -> Result<(FileId, u64), ClientError> {
+        Ok((self.put_bytes(trial_bytes()?)?, TRIAL_BYTES as u64))
+    }
+
+    /// Lets each node check its machine and connect to its addresses. A worker also runs a task that
+    /// reads `input`, if there is one. Returns the report of each node, or the reason why there is
+    /// none.
+    ///
+    /// # Errors
+    /// See [`Client::answering`].
+    pub fn check_nodes(
+        &self,
+        nodes: &[(&NodeSummary, Vec<&str>)],
+        input: Option<(FileId, u64)>,
+        timeout: Duration,
+    ) -> Result<Vec<Result<Checked, String>>, ClientError> {
+        let mut direct = self.connect_directly()?;
+        let id = NodeId::from_random(node::random::bits().map_err(ClientError::Start)?);
+        let (file, input_length) = input.unwrap_or_default();
+        let (check_uuid, input_uuid) = (id.to_wire(), file.to_wire());
+        let check = NodeCheck { check_uuid, input_uuid, input_length, ..NodeCheck::default() };
+        let mut results =
+            vec![Err(format!("its checks did not end within {timeout}")); nodes.len()];
+        let (mut open, mut until): (Vec<usize>, _) = ((0..nodes.len()).collect(), None);
+        while !open.is_empty() && until.is_none_or(|until| direct.now() < until) {
+            let ask =
+                |&at: &usize| (nodes[at].0, encode(&check, &[nodes[at].1.join(",").as_bytes()]));
+            let replies = exchange(&mut direct, open.iter().map(ask).collect(), read_checked);
+            let mut replies = replies.into_iter();
+            open.retain(|&at| {
+                let ended = replies.next().and_then(Result::transpose);
+                ended.map(|result| results[at] = result).is_none()
+            });
+            // In a large cluster, the first round takes a while.
+            until.get_or_insert(direct.now() + timeout);
+            direct.wait(if open.is_empty() { Duration::ZERO } else { PAUSE });
+        }
+        Ok(results)
+    }
+
+    /// Stores a new block on each of these members of the ring, and reads it back. Returns the
+    /// reason for each failure.
+    ///
+    /// # Errors
+    /// [`ClientError`] if the masters do not provide the ring.
+    pub fn try_blocks(
+        &self,
+        nodes: &[&NodeSummary],
+    ) -> Result<Vec<Result<(), String>>, ClientError> {
+        let (ring, mut direct) = (self.ring()?.ring, self.connect_directly()?);
+        let (ring_version, kind) = (ring.version().0, BlockKind::Content);
+        let content = trial_bytes()?;
+        let block_uuid = Digest::of(kind, &content).block_id().to_wire();
+        let put =
+            BlockPut { block_uuid, kind: kind.to_wire(), ring_version, ..BlockPut::default() };
+        let get = BlockGet { block_uuid, ring_version, ..BlockGet::default() };
+        let to_all = |record: Vec<u8>| nodes.iter().map(|node| (*node, record.clone())).collect();
+        let stored = exchange(&mut direct, to_all(encode(&put, &[&content])), |_| Ok(()));
+        let read = exchange(&mut direct, to_all(encode(&get, &[])), |record| {
+            let (_, [found]) = record.open::<BlockContent, 1>().map_err(|it| it.to_string())?;
+            if found == content { Ok(()) } else { Err("it returned other bytes".to_owned()) }
+        });
+        Ok(stored.into_iter().zip(read).map(|(stored, read)| stored.and(read)).collect())
+    }
+}
+
+fn trial_bytes() -> Result<Vec<u8>, ClientError> {
+    let mut bytes = vec![0; TRIAL_BYTES];
+    node::random::generator().map_err(ClientError::Start)?.fill(&mut bytes);
+    Ok(bytes)
+}
+
+/// Returns `None` while the check runs.
+fn read_checked(record: &Record<'_>) -> Result<Option<Checked>, String> {
+    let (checked, [report]) = record.open::<NodeChecked, 1>().map_err(|it| it.to_string())?;
+    if report.is_empty() {
+        return Ok(None);
+    }
+    let report =
+        toml::from_slice(report).map_err(|it| format!("its report is unreadable: {it}"))?;
+    let theirs = Duration::from_micros(checked.time_us);
+    Ok(Some(Checked { report, clock_ahead_s: theirs.as_secs_f64() - time_of_day().as_secs_f64() }))
+}
+
+/// Sends each node its request. Returns its reply, or the reason why there is none.
+fn exchange<T>(
+    direct: &mut DirectConnections,
+    requests: Vec<(&NodeSummary, Vec<u8>)>,
+    read: impl Fn(&Record<'_>) -> Result<T, String>,
+) -> Vec<Result<T, String>> {
+    let unreachable =
+        |node: &NodeSummary| format!("cannot reach {} from here", node.plain_address());
+    let mut replies: Vec<_> = requests.iter().map(|(node, _)| Err(unreachable(node))).collect();
+    let questions = requests.into_iter().map(|(node, record)| (&*node.address, record)).collect();
+    direct.ask(questions, &mut |at, reply| {
+        match reply {
+            NodeReply::Record(record) => replies[at] = read(record),
+            NodeReply::Refused(text) => replies[at] = Err(format!("it refuses: {text}")),
+            NodeReply::Silence => {}
+        }
+        ReadProgress::<()>::All
+    });
+    replies
+}
