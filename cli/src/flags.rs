@@ -7,6 +7,7 @@ mod change;
 mod cluster;
 mod coordination;
 mod live;
+mod machines;
 mod overview;
 mod register;
 mod ring;
@@ -25,6 +26,7 @@ pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
 pub(crate) use self::cluster::Cluster;
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::live::{Logs, Progress};
+pub(crate) use self::machines::{Doctor, DrainNodes, ForgetNodes, Nodes, NodesCommand, Workers};
 pub(crate) use self::overview::{command, parse};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
@@ -95,12 +97,14 @@ pub(crate) enum Command {
     Kv(Kv),
     /// Run a command while holding a lock of the whole cluster
     Lock(Lock),
-    /// List the nodes of the cluster and whether each of them responds
+    /// List the nodes of the cluster and whether they respond, or drain workers
     Nodes(Nodes),
     /// Check the health of every node; exit code 1 if anything is degraded or down
     #[command(after_help = "Exit codes: 0 all is well, 1 something is degraded or down, 2 wrong \
                             usage, 3 no master answers.")]
     Health(OutputArgs),
+    /// Try tasks, disks and connections on every machine, and say what to repair
+    Doctor(Doctor),
     /// Show the space on the storage nodes, and the shares and use of owners
     Df(OutputArgs),
     /// Add, drain or remove storage nodes, and watch their data move
@@ -174,10 +178,12 @@ pub(crate) struct Status {
 /// `remuda jobs`.
 #[derive(Debug, Args)]
 pub(crate) struct Jobs {
-    /// Maximum number of jobs to list
-    #[arg(long, value_name = "N", default_value_t = 100)]
-    #[arg(value_parser = number(1..=u32::MAX, "default: 100"))]
-    pub(crate) limit: u32,
+    /// Maximum number of jobs to list [default: 100; all with --unfinished]
+    #[arg(long, value_name = "N", value_parser = number(1..=u32::MAX, "default: 100"))]
+    pub(crate) limit: Option<u32>,
+    /// List only the jobs that are not done, failed or cancelled
+    #[arg(long)]
+    pub(crate) unfinished: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }
@@ -209,39 +215,6 @@ pub(crate) struct OutputArgs {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
-}
-
-/// `remuda nodes`.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Nodes {
-    #[command(subcommand)]
-    pub(crate) command: Option<NodesCommand>,
-    /// Keep printing state changes and alerts of the nodes until interrupted
-    #[arg(long)]
-    pub(crate) follow: bool,
-    #[command(flatten)]
-    pub(crate) listing: OutputArgs,
-}
-
-/// The subcommands of `remuda nodes`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum NodesCommand {
-    /// Remove nodes that are gone for good from the listing and the slot count
-    Forget(ForgetNodes),
-}
-
-/// `remuda nodes forget`.
-#[derive(Debug, Args)]
-#[command(after_help = "A node that still responds, a balancer that belongs to a group and a \
-                storage node in the ring are refused. A node that comes back registers \
-                again.")]
-pub(crate) struct ForgetNodes {
-    /// Nodes: UUID, unique UUID prefix or address of each
-    #[arg(required = true, value_name = "NODE")]
-    pub(crate) nodes: Vec<String>,
-    #[command(flatten)]
-    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda put`.
@@ -446,6 +419,9 @@ pub(crate) struct Serve {
     /// Print the effective configuration with the origin of each value, and exit
     #[arg(long)]
     pub(crate) show_config: bool,
+    /// Install the node as a systemd service that starts at boot, instead of running it; needs root
+    #[arg(long, conflicts_with_all = ["show_config", "cluster", "until", "idle_timeout"])]
+    pub(crate) install: bool,
     /// Allow listening without keys on an address that other machines can reach
     #[arg(long)]
     pub(crate) insecure: bool,

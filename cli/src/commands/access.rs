@@ -30,6 +30,7 @@ struct KeyJson {
     state: &'static str,
     name: Option<String>,
     node: Option<String>,
+    node_name: Option<String>,
     address: Option<String>,
     invited_by: Option<String>,
     age_s: u64,
@@ -49,9 +50,9 @@ fn state(entry: &AccessEntry) -> &'static str {
 
 fn keys(client: &Client) -> Result<Vec<KeyJson>, Failure> {
     let (reply, roster) =
-        (client.ask(&AccessQuery::default(), &[]).or_fail()?, client.nodes().or_fail()?);
+        (client.ask(&AccessQuery::default(), &[]).or_fail()?, client.roster().or_fail()?);
     let addresses: std::collections::BTreeMap<_, _> =
-        roster.iter().map(|it| (key_of(&it.address), it.plain_address())).collect();
+        roster.nodes.iter().map(|it| (key_of(&it.address), it.plain_address())).collect();
     let mut keys = Vec::new();
     for entry in reply.open() {
         let (entry, parts) = entry.or_fail()?;
@@ -64,6 +65,7 @@ fn keys(client: &Client) -> Result<Vec<KeyJson>, Failure> {
             state: state(&entry),
             name,
             node: (!node.is_nil()).then(|| node.to_string()),
+            node_name: Some(roster.profile(node).name.clone()).filter(|it| !it.is_empty()),
             address: addresses.get(&Some(key)).map(|it| (*it).to_owned()),
             invited_by,
             age_s: entry.age_us / 1_000_000,
@@ -91,7 +93,8 @@ pub(super) fn list(flags: &Access) -> Result<(), Failure> {
             None => it.state.to_owned(),
         };
         let [name, inviter, node] =
-            [it.name, it.invited_by, it.address.or(it.node)].map(Option::unwrap_or_default);
+            [it.name.or(it.node_name), it.invited_by, it.address.or(it.node)]
+                .map(Option::unwrap_or_default);
         let age = span(Duration::from_secs(it.age_s));
         table.row(vec![format!("{:.12}", it.key), it.role.into(), name, state, age, inviter, node]);
     }
@@ -124,8 +127,8 @@ pub(super) fn revoke(flags: &Revoke) -> Result<(), Failure> {
     let digits = subject.to_lowercase();
     let begins = |text: &str| digits.len() >= DIGITS && text.starts_with(&digits);
     let is_meant = |it: &&KeyJson| {
-        let is_node =
-            it.node.as_deref().is_some_and(begins) || it.address.as_deref() == Some(subject);
+        let is_node = it.node.as_deref().is_some_and(begins)
+            || [&it.address, &it.node_name].iter().any(|it| it.as_deref() == Some(subject));
         begins(&it.key) || (is_node && it.state != "revoked")
     };
     let found = match keys.iter().filter(is_meant).collect::<Vec<_>>().as_slice() {

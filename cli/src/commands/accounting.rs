@@ -47,6 +47,8 @@ struct Row {
     /// The attempt that produced the outcome.
     attempt: u64,
     node: String,
+    /// The worker's name, or its UUID if it has left the roster. Not in the CSV form.
+    node_name: String,
     start_unix_us: u64,
     wall_us: u64,
     cpu_us: u64,
@@ -98,11 +100,11 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
         (_, true) => Form::Json,
         _ => Form::Table,
     };
-    let mut rows = Rows::new(form, &job);
+    let (mut rows, roster) = (Rows::new(form, &job), client.roster().or_fail()?);
     let mut outcomes = Outcomes::new(&client, job.job);
     while let Some(entry) = accounting.next_entry().or_fail()? {
         let run = outcomes.of(entry.task_index)?;
-        rows.add(&row(&entry, run.as_ref()))?;
+        rows.add(&row(&entry, run.as_ref(), &roster))?;
     }
     // Read all outcomes to count the tasks without accounting.
     outcomes.skip_to_end()?;
@@ -111,7 +113,7 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
 }
 
 /// Waits for accounting that is still in transit, if the job has just ended.
-fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), Failure> {
+pub(super) fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), Failure> {
     let ended_count = job.done_count + job.failed_count;
     // These values are in log time, which is unrelated to any local clock.
     let ended_ago = job.finished.map(|at| job.age - (at - job.submitted));
@@ -125,7 +127,7 @@ fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), F
     Ok(())
 }
 
-fn row(entry: &AccountingEntry, run: Option<&OutcomeRun>) -> Row {
+fn row(entry: &AccountingEntry, run: Option<&OutcomeRun>, roster: &client::Roster) -> Row {
     let state = run.map_or(TaskState::Queued, |run| run.state);
     Row {
         task: entry.task_index,
@@ -134,6 +136,7 @@ fn row(entry: &AccountingEntry, run: Option<&OutcomeRun>) -> Row {
         attempts: run.map_or(1, |run| u64::from(run.earlier_attempts) + 1),
         attempt: entry.attempt,
         node: NodeId::from(entry.node_uuid).to_string(),
+        node_name: roster.name(entry.node_uuid.into()),
         start_unix_us: entry.start_unix_us,
         wall_us: entry.wall_us,
         cpu_us: entry.cpu_us,
@@ -247,7 +250,7 @@ impl Rows {
                 let (wall, cpu) = (time(row.wall_us), time(row.cpu_us));
                 let memory = format_bytes(row.peak_memory_bytes);
                 let cells =
-                    [&task, row.state, &attempts, &wall, &cpu, &memory, &started, &row.node];
+                    [&task, row.state, &attempts, &wall, &cpu, &memory, &started, &row.node_name];
                 self.text += &line(self.task_width, cells);
             }
         }

@@ -20,7 +20,7 @@ use super::connect::{OrFail, connect};
 use crate::failure::{Context, Failure};
 use crate::flags::ClusterArgs;
 use crate::output;
-use crate::quantity::{format_bytes, format_time};
+use crate::quantity::{date, format_bytes};
 
 /// The name of the state's file in the folder of a backup.
 const STATE_FILE: &str = "state";
@@ -93,7 +93,7 @@ pub(super) fn restore(folder: &Path, config: &master::Config) -> Result<(), Fail
     let old = Credentials::read(&folder.join(keys::NODE_FILE)).context(|| "read the key".into())?;
     let address = master::restore(config, &backup, old.clone().map(|it| it.key))
         .context(|| "restore into an empty data folder".into())?;
-    let taken = format_time(Duration::from_secs(backup.taken_s));
+    let taken = date(Duration::from_secs(backup.taken_s));
     output::note(&format!("the cluster is as it was at {taken}; start it: remuda serve master"));
     if key_of(&address).is_some() {
         output::note("keys that were revoked since then are valid again: check `remuda access`");

@@ -87,12 +87,19 @@ fn initialize(config: Option<&Path>, must_close: bool) -> Result<InitResult, Fai
     if must_close && node.insecure {
         return Err(Failure::usage("--closed contradicts `insecure = true`"));
     }
+    loopback_warning(node).iter().for_each(|warning| output::note(warning));
     let made = if !must_close && node::exposure::check(node.exposure(), &node.listen).is_ok() {
         master::init(&config.settings)
     } else {
         init_closed(&config.settings)
     };
     init_result(made, &node.data)
+}
+
+/// Returns a warning if the host name in `listen` stands for a loopback address here.
+pub(super) fn loopback_warning(node: &node::config::NodeConfig) -> Option<String> {
+    let bound = node::network::resolve(&node.listen).ok()?;
+    node::exposure::surprise(&node.listen, &format!("tcp://{bound}"))
 }
 
 fn init_result(made: Result<ClusterId, MasterError>, data: &Path) -> Result<InitResult, Failure> {

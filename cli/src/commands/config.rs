@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use node::config::{self, ConfigError, Loaded, NodeConfig};
+use node::config::{self, ConfigError, NodeConfig, Override};
 use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
 use crate::flags::{Config, ConfigKind};
+use crate::identity::identity_of;
 use crate::output;
 
 /// Runs `remuda config`.
@@ -18,10 +19,10 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         None => kind_of(file)?,
     };
     let exposed = match kind {
-        ConfigKind::Master => check(file, |it: &master::Config| &it.node)?,
-        ConfigKind::Balancer => check(file, |it: &balancer::config::Config| &it.node)?,
-        ConfigKind::Worker => check(file, |it: &worker::config::Config| &it.node)?,
-        ConfigKind::Storage => check(file, |it: &storage::config::Config| &it.node)?,
+        ConfigKind::Master => check(file, kind, |it: &master::Config| &it.node)?,
+        ConfigKind::Balancer => check(file, kind, |it: &balancer::config::Config| &it.node)?,
+        ConfigKind::Worker => check(file, kind, |it: &worker::config::Config| &it.node)?,
+        ConfigKind::Storage => check(file, kind, |it: &storage::config::Config| &it.node)?,
         ConfigKind::Client => {
             fail_on_errors(file, &config::check_flat::<node::keys::KeyFile>(file))?;
             client::find::read_cluster_file(file)
@@ -39,19 +40,32 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
 /// Checks a tier's file. Returns the warnings that a daemon would give about its addresses.
 fn check<C: DeserializeOwned>(
     file: &Path,
+    kind: ConfigKind,
     node: fn(&C) -> &NodeConfig,
 ) -> Result<Vec<String>, Failure> {
-    fail_on_errors(file, &config::check::<C>(file))?;
-    // The file has no errors by itself, so it can be loaded.
-    let loaded: Loaded<C> = super::serve::load_file(file)?;
+    // An invited node has a default data folder.
+    let data = Override { flag: String::new(), key: "node.data".into(), value: "/".into() };
+    let with_default = config::load::<C>(Some(file), &[], &[data]).ok();
+    let invited = with_default.filter(|it| node(&it.settings).join.is_some());
+    let loaded = match invited {
+        Some(loaded) => loaded,
+        None => {
+            fail_on_errors(file, &config::check::<C>(file))?;
+            super::serve::load_file::<C>(file)?
+        }
+    };
     let node = node(&loaded.settings);
-    let is_closed =
-        node.join.is_some() || node::daemon::credentials(node).is_ok_and(|it| it.is_some());
+    // `remuda cluster init` closes a cluster whose first master listens beyond loopback.
+    let is_first =
+        kind == ConfigKind::Master && node.masters.is_empty() && identity_of(&node.data).is_none();
+    let is_closed = node.join.is_some()
+        || is_first && !node::exposure::is_loopback(&node.listen)
+        || node::daemon::credentials(node).is_ok_and(|it| it.is_some());
     let exposed =
         [&node.listen, &node.telemetry].into_iter().filter(|_| !is_closed).filter_map(|address| {
             node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
         });
-    Ok(exposed.collect())
+    Ok(exposed.chain(super::cluster::loopback_warning(node)).collect())
 }
 
 /// Fails with a list of all errors, if there are any.

@@ -19,6 +19,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a client of the selected cluster.
 pub(crate) fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
+    node::log::show_notes(output::note);
     let found = find(place)?;
     let mut client = Client::connect(found.addresses).context(|| "start a client".into())?;
     client.set_timeout(TIMEOUT);
@@ -35,7 +36,12 @@ pub(super) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
                 && folder.parent().is_some_and(|it| around.folder.starts_with(it))
         };
         if let Some(folder) = found.folder.as_ref().filter(|it| !is_named && !is_near(it)) {
-            output::note(&format!("the cluster of {}", folder.display()));
+            let joined =
+                around.names.iter().flat_map(|it| client::credentials::joined_clusters(it));
+            let name = |file: PathBuf| Some(file.file_stem()?.to_string_lossy().into_owned());
+            let other = |name| format!(", not the joined cluster {name} (--cluster {name})");
+            let others: String = joined.filter_map(|it| name(it.file?)).map(other).collect();
+            output::note(&format!("the cluster of {}{others}", folder.display()));
         }
     };
     around.find().inspect(note_if_unnamed).map_err(|error| {

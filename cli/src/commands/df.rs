@@ -20,6 +20,7 @@ use crate::quantity::format_bytes;
 #[derive(Debug, Serialize)]
 struct StorageNodeJson {
     node: String,
+    name: String,
     address: String,
     zone: String,
     answers: bool,
@@ -51,9 +52,10 @@ struct StorageNodesJson {
 pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
     let client = connect(&flags.cluster_args)?;
     let replicas = client.ring().or_fail()?.replica_count;
-    let standing = ring::beside(&client);
+    let (standing, roster) = (ring::beside(&client), client.roster().or_fail()?);
     let nodes = client.storage().or_fail()?.into_iter();
-    let mut nodes: Vec<StorageNodeJson> = nodes.map(|it| shown(it, standing.as_ref())).collect();
+    let mut nodes: Vec<StorageNodeJson> =
+        nodes.map(|it| shown(it, &roster, standing.as_ref())).collect();
     nodes.sort_by(|one, other| one.address.cmp(&other.address));
     let space = StorageNodesJson { replicas, nodes, owners: owners::list(&client) };
     if flags.json {
@@ -72,6 +74,7 @@ pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
 
 fn shown(
     (node, state): (NodeSummary, Option<StorageState>),
+    roster: &client::Roster,
     standing: Option<&RingReport>,
 ) -> StorageNodeJson {
     let on_ring = ring::state_of(standing, node.node);
@@ -79,6 +82,7 @@ fn shown(
         ring: on_ring.map(|it| it.state.name()),
         lacking: on_ring.map(|it| it.progress.lacking_count),
         node: node.node.to_string(),
+        name: roster.profile(node.node).name.clone(),
         address: node.plain_address().to_owned(),
         zone: node.zone,
         answers: state.is_some(),
@@ -103,7 +107,8 @@ fn state(node: &StorageNodeJson) -> &'static str {
 fn table(space: &StorageNodesJson) -> String {
     let bytes = |bytes: Option<u64>| bytes.map(format_bytes).unwrap_or_default();
     let count = |count: Option<u64>| count.map(|it| it.to_string()).unwrap_or_default();
-    let mut table = Table::new(&["address", "state", "used", "blocks", "free", "of", "node"]);
+    let mut table =
+        Table::new(&["address", "state", "used", "blocks", "free", "of", "node", "name"]);
     for it in &space.nodes {
         table.row(vec![
             it.address.clone(),
@@ -113,6 +118,7 @@ fn table(space: &StorageNodesJson) -> String {
             bytes(it.free_bytes),
             bytes(it.total_bytes),
             it.node.clone(),
+            it.name.clone(),
         ]);
     }
     let known = space.nodes.iter().filter_map(|it| it.used_bytes);
@@ -134,6 +140,7 @@ mod tests {
         let nodes = vec![
             StorageNodeJson {
                 node: "n1".into(),
+                name: "a".into(),
                 address: "tcp://a:1".into(),
                 zone: String::new(),
                 answers: true,
@@ -147,6 +154,7 @@ mod tests {
             },
             StorageNodeJson {
                 node: "n2".into(),
+                name: String::new(),
                 address: "tcp://b:1".into(),
                 zone: String::new(),
                 answers: false,
@@ -161,9 +169,9 @@ mod tests {
         ];
         assert_eq!(
             table(&StorageNodesJson { replicas: 2, nodes, owners: Vec::new() }),
-            "ADDRESS    STATE     USED     BLOCKS  FREE     OF        NODE\n\
-             tcp://a:1  draining  3.0 MiB  7       5.0 GiB  10.0 GiB  n1\n\
-             tcp://b:1  down      -        -       -        -         n2\n\
+            "ADDRESS    STATE     USED     BLOCKS  FREE     OF        NODE  NAME\n\
+             tcp://a:1  draining  3.0 MiB  7       5.0 GiB  10.0 GiB  n1    a\n\
+             tcp://b:1  down      -        -       -        -         n2    -\n\
              3.0 MiB used, including all 2 replicas of each file\n"
         );
     }

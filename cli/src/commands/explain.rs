@@ -6,7 +6,6 @@ use client::logic::answers::NodeSummary;
 use client::logic::explain::ReportedReason;
 use client::{ClientError, TaskExplanation};
 use node::clock::time_of_day;
-use proto::access::without_key;
 use proto::ids::{NodeId, TaskIndex};
 use proto::status::{Cause, JobState, Reason, Role, TaskState};
 use proto::time::Duration;
@@ -15,6 +14,7 @@ use serde::Serialize;
 use super::connect::{OrFail, connect};
 use super::jobs::{seen_state, selector};
 use super::owners;
+use super::roster::place;
 use crate::failure::Failure;
 use crate::flags::Explain;
 use crate::output::{self, json};
@@ -34,6 +34,7 @@ struct ReasonJson {
     node: String,
     /// The node that the reason is about.
     subject: Option<String>,
+    subject_name: Option<String>,
     /// A number whose meaning depends on the reason.
     number: u64,
     /// Additional text from the reporting node.
@@ -48,6 +49,7 @@ struct ReasonJson {
 #[derive(Debug, Serialize)]
 struct SilentNodeJson {
     node: String,
+    name: String,
     tier: &'static str,
     address: String,
 }
@@ -74,7 +76,8 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
         }
         other => other.or_fail()?,
     };
-    let words = ExplanationFormatter { explained: &explained, task, now: time_of_day() };
+    let roster = client.roster().or_fail()?;
+    let words = ExplanationFormatter { explained: &explained, roster, task, now: time_of_day() };
     let waits = |it: &ReportedReason| matches!(it.reason, Reason::SlotsBusy | Reason::Behind);
     let owners = if explained.told.iter().any(waits) { owners::list(&client) } else { Vec::new() };
     let share = owners::sentence(&owners, &explained.job.owner);
@@ -87,6 +90,7 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
 /// A formatter for an explanation.
 struct ExplanationFormatter<'a> {
     explained: &'a TaskExplanation,
+    roster: client::Roster,
     task: Option<TaskIndex>,
     /// The current wall-clock time.
     now: Duration,
@@ -104,6 +108,7 @@ impl ExplanationFormatter<'_> {
                 told_by: it.tier.name(),
                 node: it.by.to_string(),
                 subject: it.subject.map(|node| node.to_string()),
+                subject_name: it.subject.map(|node| self.roster.name(node)),
                 number: it.number,
                 text: it.text.clone(),
                 words,
@@ -112,6 +117,7 @@ impl ExplanationFormatter<'_> {
         };
         let silent = silent.iter().map(|node| SilentNodeJson {
             node: node.node.to_string(),
+            name: self.roster.name(node.node),
             tier: node.role.name(),
             address: node.plain_address().to_owned(),
         });
@@ -155,7 +161,7 @@ impl ExplanationFormatter<'_> {
             lines.extend(advice.map(|advice| format!("  hint: {advice}")));
         };
         let does_not_answer = |node: &NodeSummary| {
-            let text = format!("{} {} does not answer", node.role, node.plain_address());
+            let text = format!("{} {} does not answer", node.role, place(&self.roster, node));
             (text, Some("check the cluster: remuda health".to_owned()))
         };
         // An unresponsive auxiliary does not prevent dispatching.
@@ -192,9 +198,7 @@ impl ExplanationFormatter<'_> {
     fn name(&self, node: Option<NodeId>) -> String {
         let known = self.explained.nodes.iter().find(|it| Some(it.node) == node);
         match (known, node) {
-            (Some(NodeSummary { role, address, .. }), _) => {
-                format!("{role} {}", without_key(address))
-            }
+            (Some(node), _) => format!("{} {}", node.role, place(&self.roster, node)),
             (None, Some(node)) => format!("node {node}"),
             (None, None) => "a node".to_owned(),
         }
@@ -259,6 +263,10 @@ impl ExplanationFormatter<'_> {
             Reason::NoFolder => (
                 format!("no worker sees the folder of --in-place ({number} tried)"),
                 Some("submit from a folder that the workers share, or with --workdir .".to_owned()),
+            ),
+            Reason::Avoided => (
+                beside(format!("{} gets none of its tasks", self.name(told.subject))),
+                Some("check that machine: remuda doctor".to_owned()),
             ),
             Reason::Running => (self.running(told), None),
             Reason::Reporting => {

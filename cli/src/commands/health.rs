@@ -6,16 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::logic::rings::RingReport;
-use client::{Client, NodeState, survey};
+use client::{Client, NodeState};
+use node::checks::Finding;
 use proto::ids::NodeId;
 use proto::messages::access::{AccessEntry, AccessQuery};
 use proto::status::{KeyRole, RingState, Role};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::connect::{OrFail, find};
 use super::ring;
+use super::roster::{listed, place};
+use super::survey::{Survey, status};
 use crate::failure::Failure;
 use crate::flags::OutputArgs;
 use crate::output::human::Table;
@@ -61,6 +62,33 @@ struct Tier {
     text: String,
     /// The addresses of the unresponsive nodes.
     silent: Vec<String>,
+    /// The names of the unresponsive nodes.
+    silent_names: Vec<String>,
+    /// The ways in which nodes harm work.
+    faults: Vec<Fault>,
+    /// One sentence for each unresponsive node and each fault.
+    #[serde(skip)]
+    notes: Vec<String>,
+}
+
+/// A way in which a node harms work.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Fault {
+    node: String,
+    name: String,
+    address: String,
+    text: String,
+}
+
+impl Tier {
+    fn say(&mut self, text: &str) {
+        self.text += &format!("{}{text}", if self.text.is_empty() { "" } else { "; " });
+    }
+
+    fn degrade(&mut self, text: &str) {
+        self.state = self.state.max(State::Degraded);
+        self.say(text);
+    }
 }
 
 /// The health of all tiers.
@@ -75,12 +103,9 @@ struct Health {
 
 /// Runs `remuda health`.
 pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
-    let found = find(&flags.cluster_args)?;
-    let mut nodes = survey(&found.addresses).or_fail()?;
-    nodes.iter_mut().for_each(|it| it.node.address = it.node.plain_address().to_owned());
-    let client = Client::connect(found.addresses).or_fail()?;
-    let mut health = health(&nodes, ring::beside(&client).as_ref());
-    if has_only_personal_workers(&client, &nodes) {
+    let (survey, client) = Survey::take(&flags.cluster_args)?;
+    let mut health = health(&survey);
+    if has_only_personal_workers(&client, &survey.nodes) {
         let text = "all workers are personal, so nothing merges results or deletes unused files: add \
                     one with `remuda invite worker`";
         health.warnings.push(text.to_owned());
@@ -91,11 +116,9 @@ pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
         output::print(&table(&health))?;
         health.warnings.iter().take(NAMED).for_each(|warning| output::note(warning));
         for tier in &health.tiers {
-            for address in tier.silent.iter().take(NAMED) {
-                output::note(&format!("{} {address} does not answer", tier.tier));
-            }
-            if let Some(more) = tier.silent.len().checked_sub(NAMED).filter(|more| *more > 0) {
-                output::note(&format!("{more} more {} nodes do not respond", tier.tier));
+            tier.notes.iter().take(NAMED).for_each(|note| output::note(note));
+            if let more @ 1.. = tier.notes.len().saturating_sub(NAMED) {
+                output::note(&format!("{more} more {} nodes have trouble; see --json", tier.tier));
             }
         }
     }
@@ -119,30 +142,56 @@ fn table(health: &Health) -> String {
     table.render()
 }
 
-fn health(nodes: &[NodeState], standing: Option<&RingReport>) -> Health {
-    let of = |role: Role| -> Vec<&NodeState> {
-        let mut of_role: Vec<&NodeState> = nodes.iter().filter(|it| it.node.role == role).collect();
-        of_role.sort_by(|one, other| one.node.address.cmp(&other.node.address));
-        of_role
-    };
-    let tiers = vec![
-        masters(&of(Role::Master)),
-        balancers(&of(Role::Balancer)),
-        workers(&of(Role::Worker)),
-        storage(&of(Role::Storage), standing),
-    ];
-    let state = tiers.iter().map(|tier| tier.state).max().unwrap_or(State::Down);
-    let disks = nodes.iter().filter_map(|it| {
-        Some(format!(
-            "{} {}: {}",
-            it.node.role,
-            it.node.address,
-            status(it)["disk_warning"].as_str()?
-        ))
+/// Returns the state of each tier and the warnings, for `remuda doctor`.
+pub(super) fn findings(survey: &Survey) -> Vec<Finding> {
+    let Health { tiers, warnings, .. } = health(survey);
+    let bad = tiers.iter().filter(|it| it.state != State::Ok).map(|it| {
+        let text = format!("the {} tier is {}: {}", it.tier, it.state.name(), it.text);
+        Finding::fault("health", text, "start or repair the nodes that `remuda health` names")
     });
-    let is_paused = nodes.iter().any(|it| is_true(&status(it), "deletion_paused"));
+    let warning = |text| Finding::warning("health", text, "see `remuda health`");
+    let mut findings: Vec<Finding> = bad.chain(warnings.into_iter().map(warning)).collect();
+    findings.extend(findings.is_empty().then(|| Finding::ok("health", "every tier is ok")));
+    findings
+}
+
+fn health(survey: &Survey) -> Health {
+    let mut tiers = vec![masters(survey), balancers(survey), workers(survey), storage(survey)];
+    if is_walled_in(survey) {
+        for tier in tiers[1..=2].iter_mut().filter(|it| it.nodes > 0) {
+            let text = format!("unknown: cannot reach {} from here", tier.silent[0]);
+            (tier.state, tier.text, tier.notes) = (State::Degraded, text, Vec::new());
+        }
+    }
+    let (roster, faults) = (&survey.roster, survey.faults());
+    for tier in &mut tiers {
+        let own: Vec<_> = faults.iter().filter(|(node, _)| node.role.name() == tier.tier).collect();
+        if !own.is_empty() {
+            tier.degrade(&format!("sick: {}", listed(roster, own.iter().map(|it| it.0.node))));
+        }
+        for (node, text) in own {
+            tier.notes.push(format!("{} {}: {text}", tier.tier, place(roster, node)));
+            let (name, address) = (roster.name(node.node), node.plain_address().to_owned());
+            tier.faults.push(Fault {
+                node: node.node.to_string(),
+                name,
+                address,
+                text: text.clone(),
+            });
+        }
+    }
+    let state = tiers.iter().map(|tier| tier.state).max().unwrap_or(State::Down);
+    let of_nodes = survey.nodes.iter().filter_map(|it| {
+        let address = it.node.plain_address();
+        let text = match survey.heard.contains(&it.node.node) {
+            true => format!("it runs, but cannot reach {address} from here; see `reachable`"),
+            false => status(it)["disk_warning"].as_str()?.to_owned(),
+        };
+        Some(format!("{} {}: {text}", it.node.role, place(roster, &it.node)))
+    });
+    let is_paused = survey.nodes.iter().any(|it| is_true(&status(it), "deletion_paused"));
     let paused = is_paused.then(|| "deletion is paused: remuda cluster resume-deletion".to_owned());
-    Health { state, tiers, warnings: paused.into_iter().chain(disks).collect() }
+    Health { state, tiers, warnings: paused.into_iter().chain(of_nodes).collect() }
 }
 
 fn has_only_personal_workers(client: &Client, nodes: &[NodeState]) -> bool {
@@ -159,24 +208,39 @@ fn has_only_personal_workers(client: &Client, nodes: &[NodeState]) -> bool {
         && keys().is_ok_and(|keys| !keys.open::<2>().flatten().any(|(it, _)| is_shared(it)))
 }
 
-/// Rates a tier only by which of its nodes respond.
-fn tier(role: Role, nodes: &[&NodeState]) -> Tier {
-    let silent = nodes.iter().filter(|it| it.status.is_none());
-    let silent: Vec<String> = silent.map(|it| it.node.address.clone()).collect();
+/// Rates a tier only by which of its nodes are alive.
+fn tier(role: Role, survey: &Survey) -> (Tier, Vec<&NodeState>) {
+    let (nodes, roster) = (survey.of(role), &survey.roster);
+    let silent: Vec<_> =
+        nodes.iter().filter(|it| !survey.is_alive(it)).map(|it| &it.node).collect();
     let answering = nodes.len() - silent.len();
     let state = match answering {
         0 => State::Down,
         _ if silent.is_empty() => State::Ok,
         _ => State::Degraded,
     };
-    let text = if nodes.is_empty() { "there is none" } else { "" }.to_owned();
-    Tier { tier: role.name(), state, answering, nodes: nodes.len(), text, silent }
+    let tier = Tier {
+        tier: role.name(),
+        state,
+        answering,
+        nodes: nodes.len(),
+        text: if nodes.is_empty() { "there is none" } else { "" }.to_owned(),
+        silent: silent.iter().map(|it| it.plain_address().to_owned()).collect(),
+        silent_names: silent.iter().map(|it| roster.name(it.node)).collect(),
+        faults: Vec::new(),
+        notes: silent
+            .iter()
+            .map(|it| format!("{role} {} does not answer", place(roster, it)))
+            .collect(),
+    };
+    (tier, nodes)
 }
 
-/// Parses a node's status. Returns null if the node is unresponsive or has not published one yet.
-fn status(node: &NodeState) -> Value {
-    let text = node.status.as_deref().unwrap_or_default();
-    serde_json::from_str(text).unwrap_or_default()
+/// Returns true if the masters hear from storage nodes of which this machine reaches none. It then
+/// sits behind a firewall, and silence says nothing about balancers and workers.
+fn is_walled_in(survey: &Survey) -> bool {
+    let others = || survey.nodes.iter().filter(|it| it.node.role != Role::Master);
+    !survey.heard.is_empty() && others().all(|it| it.status.is_none())
 }
 
 fn number(status: &Value, name: &str) -> u64 {
@@ -187,15 +251,15 @@ fn is_true(status: &Value, name: &str) -> bool {
     status.get(name).and_then(Value::as_bool).unwrap_or(false)
 }
 
-fn masters(nodes: &[&NodeState]) -> Tier {
-    let mut masters = tier(Role::Master, nodes);
+fn masters(survey: &Survey) -> Tier {
+    let (mut masters, nodes) = tier(Role::Master, survey);
     let leading = nodes.iter().map(|it| (it, status(it))).filter(|(_, it)| is_true(it, "leads"));
     // A leader that was cut off may briefly claim to lead, but its term is lower.
     let leader = leading.max_by_key(|(_, status)| number(status, "term"));
     let has_majority = masters.answering > masters.nodes / 2;
     match leader {
         Some((leader, status)) if has_majority => {
-            let (address, term) = (&leader.node.address, number(&status, "term"));
+            let (address, term) = (place(&survey.roster, &leader.node), number(&status, "term"));
             masters.text = format!("{address} leads in term {term}");
         }
         _ => {
@@ -207,8 +271,8 @@ fn masters(nodes: &[&NodeState]) -> Tier {
     masters
 }
 
-fn balancers(nodes: &[&NodeState]) -> Tier {
-    let mut balancers = tier(Role::Balancer, nodes);
+fn balancers(survey: &Survey) -> Tier {
+    let (mut balancers, nodes) = tier(Role::Balancer, survey);
     let mut groups: BTreeMap<u64, Vec<&NodeState>> = BTreeMap::new();
     // A balancer without a seat is in no group. If it is unresponsive, `tier` has already counted
     // that.
@@ -225,7 +289,7 @@ fn balancers(nodes: &[&NodeState]) -> Tier {
             texts.push(format!("group {group} has no active balancer"));
             continue;
         };
-        let (address, epoch) = (&primary.node.address, number(&status, "epoch"));
+        let (address, epoch) = (place(&survey.roster, &primary.node), number(&status, "epoch"));
         let others = members.iter().filter(|it| it.status.is_some()).count() - 1;
         let auxiliary = match others {
             0 => "no auxiliary",
@@ -243,58 +307,67 @@ fn balancers(nodes: &[&NodeState]) -> Tier {
     balancers
 }
 
-fn workers(nodes: &[&NodeState]) -> Tier {
-    let mut workers = tier(Role::Worker, nodes);
+fn workers(survey: &Survey) -> Tier {
+    let (mut workers, nodes) = tier(Role::Worker, survey);
     let sum = |name: &str| -> u64 { nodes.iter().map(|it| number(&status(it), name)).sum() };
     let (slots, free) = (sum("slots"), sum("free_slots"));
-    if workers.answering > 0 {
+    if nodes.iter().any(|it| it.status.is_some()) {
         workers.text = format!("{} of {slots} slots are busy", slots.saturating_sub(free));
+    }
+    let alive = nodes.iter().filter(|it| survey.is_alive(it)).map(|it| it.node.node);
+    let drained: Vec<NodeId> =
+        alive.filter(|it| survey.roster.profile(*it).drain.is_some()).collect();
+    match drained.len() {
+        0 => {}
+        count if count == workers.answering => {
+            workers.degrade("all are drained: remuda nodes resume")
+        }
+        _ => workers.say(&format!("drained: {}", listed(&survey.roster, drained))),
     }
     workers
 }
 
-fn storage(nodes: &[&NodeState], standing: Option<&RingReport>) -> Tier {
-    let mut storage = tier(Role::Storage, nodes);
+fn storage(survey: &Survey) -> Tier {
+    let (mut storage, nodes) = tier(Role::Storage, survey);
     let states = || nodes.iter().filter_map(|it| Some((it, it.storage?)));
     if let Some(least) = states().map(|(_, it)| it.free_bytes).min() {
         let free: u64 = states().map(|(_, it)| it.free_bytes).sum();
         storage.text = format!("{} free", format_bytes(free));
-        let full = states().filter(|(_, it)| it.free_bytes < ROOM).count();
-        if full > 0 {
-            storage.state = storage.state.max(State::Degraded);
-            let least = format_bytes(least);
-            storage.text += &format!("; {full} nodes are nearly full, one has {least}");
+        let full = states().filter(|(_, it)| it.free_bytes < ROOM).map(|(it, _)| it.node.node);
+        if least < ROOM {
+            let (names, least) = (listed(&survey.roster, full), format_bytes(least));
+            storage.degrade(&format!("nearly full: {names}, one has {least}"));
         }
         let damaged: u64 = states().map(|(_, it)| it.counters.damaged_count).sum();
         if damaged > 0 {
-            storage.state = storage.state.max(State::Degraded);
-            storage.text += &format!("; {damaged} blocks were found damaged");
+            let on =
+                states().filter(|(_, it)| it.counters.damaged_count > 0).map(|it| it.0.node.node);
+            storage.degrade(&format!(
+                "{damaged} blocks were found damaged on {}",
+                listed(&survey.roster, on)
+            ));
         }
     }
-    let Some(standing) = standing else {
+    // Every client needs every storage node.
+    for node in nodes.iter().filter(|it| survey.heard.contains(&it.node.node)).take(NAMED) {
+        storage.degrade(&format!("cannot reach {} from here", node.node.plain_address()));
+    }
+    let Some(standing) = &survey.ring else {
         return storage;
-    };
-    let mut say = |text: String| {
-        let before = if storage.text.is_empty() { "" } else { "; " };
-        storage.text += &format!("{before}{text}");
     };
     for state in [RingState::Draining, RingState::Drained, RingState::Spare, RingState::Removed] {
         let count = standing.nodes.iter().filter(|it| it.state == state).count();
         if count > 0 {
-            say(format!("{count} {state}"));
+            storage.say(&format!("{count} {state}"));
         }
     }
     if standing.oldest < standing.version {
-        say(format!("blocks move to ring version {}", standing.version));
+        storage.say(&format!("blocks move to ring version {}", standing.version));
     }
-    if let Some(missed) = ring::missed(standing) {
-        say(missed);
-        storage.state = storage.state.max(State::Degraded);
-    }
+    ring::missed(standing).iter().for_each(|missed| storage.degrade(missed));
     let lacking = ring::lacking(standing);
     if lacking > 0 {
-        say(format!("{lacking} blocks have fewer replicas than they should"));
-        storage.state = storage.state.max(State::Degraded);
+        storage.degrade(&format!("{lacking} blocks have fewer replicas than they should"));
     }
     storage
 }
@@ -317,6 +390,10 @@ mod tests {
         };
         let storage = (role == Role::Storage && status.is_some()).then_some(storage);
         NodeState { node: summary, status: status.map(str::to_owned), storage }
+    }
+
+    fn health(nodes: &[NodeState], ring: Option<&client::logic::rings::RingReport>) -> Health {
+        super::health(&Survey { nodes: nodes.to_vec(), ring: ring.cloned(), ..Survey::default() })
     }
 
     fn whole() -> Vec<NodeState> {

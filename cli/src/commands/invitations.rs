@@ -50,6 +50,9 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
     }
     let text = Credentials { key, masters, file: None }.invitation();
     output::note(&format!("this command is a secret, and works for {}", span(lifetime)));
+    if tier.is_some() {
+        output::note("for a service that starts at boot, add --install and run it as root");
+    }
     output::print(&match tier {
         Some(tier) => format!("REMUDA_NODE_JOIN='{text}' remuda serve {tier}\n"),
         None => format!("remuda join '{text}'\n"),
@@ -75,7 +78,7 @@ pub(super) fn add_invitation(
     Ok(key)
 }
 
-fn connect_as(credentials: &Credentials) -> Result<Client, Failure> {
+pub(super) fn connect_as(credentials: &Credentials) -> Result<Client, Failure> {
     let (masters, own) = (credentials.masters.clone(), Some(credentials.clone()));
     let mut client = Client::connect_as(masters, own, MachineId(0)).or_fail()?;
     client.set_timeout(TIMEOUT);

@@ -10,7 +10,9 @@ use proto::time::Duration;
 use serde::Serialize;
 
 use super::connect::{OrFail, connect};
+use super::failed_workers::FailedWorkers;
 use super::progress;
+use super::roster::listed;
 use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status, Tasks};
 use crate::output::human::Table;
@@ -20,6 +22,9 @@ use crate::quantity;
 
 /// The number of jobs or outcome runs fetched per request.
 const PAGE: u32 = 1_000;
+
+/// The number of jobs that are listed by default.
+const LISTED_JOBS: u32 = 100;
 
 /// The displayed state of a held job.
 const HELD: &str = "held";
@@ -204,17 +209,20 @@ pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Fai
 /// Runs `remuda jobs`.
 pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     let client = connect(&flags.listing.cluster_args)?;
-    let mut jobs: Vec<JobSummary> = Vec::new();
-    let mut before = LogIndex(0);
-    loop {
-        let left = flags.limit.saturating_sub(u32::try_from(jobs.len()).unwrap_or(u32::MAX));
-        let page = client.jobs(before, left.min(PAGE)).or_fail()?;
-        let is_empty = page.items.is_empty();
-        jobs.extend(page.items);
-        match page.next {
-            Some(next) if !is_empty && jobs.len() < flags.limit as usize => before = next,
-            _ => break,
-        }
+    let limit = flags.limit.unwrap_or(if flags.unfinished { u32::MAX } else { LISTED_JOBS });
+    let (mut jobs, mut before): (Vec<JobSummary>, _) = (Vec::new(), Some(LogIndex(0)));
+    // One job more than the limit shows that the list is cut.
+    let page_size = if flags.unfinished { PAGE } else { limit.saturating_add(1).min(PAGE) };
+    while let Some(index) = before.filter(|_| jobs.len() <= limit as usize) {
+        let page = client.jobs(index, page_size).or_fail()?;
+        before = page.next.filter(|_| !page.items.is_empty());
+        jobs.extend(page.items.into_iter().filter(|it| !(flags.unfinished && it.state.is_final())));
+    }
+    if jobs.len() > limit as usize {
+        jobs.truncate(limit as usize);
+        output::note(&format!(
+            "only the newest {limit} jobs are listed; see --limit and --unfinished"
+        ));
     }
     if flags.listing.json {
         return json::print(&jobs.iter().map(JobJson::from).collect::<Vec<_>>());
@@ -247,6 +255,12 @@ struct TaskRunJson {
     earlier_attempts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<&'static str>,
+    /// The names of the workers on which failed tasks ended, as far as they are known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed_on: Vec<String>,
+    /// The first few of `failed_on`.
+    #[serde(skip)]
+    failed_on_text: String,
 }
 
 /// Calls `each` with the outcomes of a job's tasks, in task order.
@@ -279,10 +293,21 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     }
     let state = flags.state.as_deref().or(flags.failed.then_some(TaskState::Failed.name()));
     let wanted = |seen: TaskState| state.is_none_or(|it| it == seen.name());
+    let mut failed = wanted(TaskState::Failed).then(|| FailedWorkers::of(&client, &job)).flatten();
     let mut shown = Vec::new();
     outcomes(&client, &this, |run| {
         if wanted(run.state) {
+            let places = failed.as_mut().filter(|_| run.state == TaskState::Failed).map(|it| {
+                let workers = it.of_tasks(run.tasks.clone());
+                (
+                    workers.iter().map(|node| it.roster.name(*node)).collect(),
+                    listed(&it.roster, workers),
+                )
+            });
+            let (failed_on, failed_on_text) = places.unwrap_or_default();
             shown.push(TaskRunJson {
+                failed_on,
+                failed_on_text,
                 first_task: run.tasks.start,
                 task_count: run.tasks.end - run.tasks.start,
                 state: run.state.name(),
@@ -296,7 +321,8 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     if flags.listing.json {
         return json::print(&shown);
     }
-    let mut table = Table::new(&["tasks", "count", "state", "exit code", "attempts", "cause"]);
+    let mut table =
+        Table::new(&["tasks", "count", "state", "exit code", "attempts", "cause", "failed on"]);
     for run in shown {
         let has_ended = [TaskState::Done, TaskState::Failed].map(TaskState::name);
         let (exit_code, attempts) = match has_ended.contains(&run.state) {
@@ -314,6 +340,7 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
             exit_code,
             if attempts == 0 { String::new() } else { attempts.to_string() },
             run.cause.unwrap_or_default().to_owned(),
+            run.failed_on_text,
         ]);
     }
     output::print(&table.render())?;

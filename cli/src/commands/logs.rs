@@ -161,9 +161,19 @@ fn show_task(
         _ if has_ended => {}
         Some(worker) => note(&format!(
             "task {task} is still running on worker {}; use --follow to wait for it",
-            worker.node
+            client.roster().or_fail()?.name(worker.node)
         )),
-        None => note(&format!("task {task} has not started yet; use --follow to wait for it")),
+        None => note(&match follow.unreachable_workers().first() {
+            Some(worker) if client.status(JobSelector::Id(job)).or_fail()?.running_count > 0 => {
+                format!(
+                    "task {task} may be running on worker {}: cannot reach {} from here; use --follow \
+                 to get its output when it ends",
+                    client.roster().or_fail()?.name(worker.node),
+                    proto::access::without_key(&worker.address)
+                )
+            }
+            _ => format!("task {task} has not started yet; use --follow to wait for it"),
+        }),
     }
     Ok(())
 }

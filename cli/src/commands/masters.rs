@@ -9,7 +9,7 @@ use proto::messages::recovery::{MemberQuery, MemberRemove};
 use proto::status::Role;
 
 use super::connect::{OrFail, connect};
-use super::nodes::named;
+use super::roster::named;
 use crate::failure::Failure;
 use crate::flags::ClusterArgs;
 use crate::output;
@@ -58,7 +58,8 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
     let client = connect(cluster)?;
     let members = members(&client)?;
     let answering = client.answering(&summaries(&members)).or_fail()?;
-    let mut table = Table::new(&["address", "state", "answers", "node"]);
+    let roster = client.roster().or_fail()?;
+    let mut table = Table::new(&["address", "state", "answers", "node", "name"]);
     for (it, answers) in members.iter().zip(answering) {
         let state = match (it.summary.leads, it.is_voter) {
             (true, _) => "leader",
@@ -67,7 +68,8 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
         };
         let node = if it.node.is_nil() { String::new() } else { it.node.to_string() };
         let answers = if answers { "yes" } else { "no" };
-        table.row(vec![it.summary.plain_address().into(), state.into(), answers.into(), node]);
+        let (address, name) = (it.summary.plain_address(), &roster.profile(it.node).name);
+        table.row(vec![address.into(), state.into(), answers.into(), node, name.clone()]);
     }
     output::print(&table.render())
 }
@@ -76,9 +78,10 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
 pub(super) fn remove(text: &str, cluster: &ClusterArgs) -> Result<(), Failure> {
     let client = connect(cluster)?;
     let members = members(&client)?;
-    let all = summaries(&members);
-    let meant = named(&all, text)?;
-    let answering = client.answering(&all).or_fail()?;
+    let mut roster = client.roster().or_fail()?;
+    roster.nodes = summaries(&members);
+    let meant = named(&roster, text, Role::Master)?;
+    let answering = client.answering(&roster.nodes).or_fail()?;
     let (gone, others): (Vec<_>, Vec<_>) =
         members.iter().zip(answering).partition(|(it, _)| it.summary == *meant);
     let Some((gone, _)) = gone.first() else { return Ok(()) };

@@ -1,13 +1,19 @@
 //! `remuda nodes`: lists the roster with each node's responsiveness, and forgets nodes that are
 //! permanently gone.
 
+use std::collections::BTreeSet;
+
+use client::Roster;
 use client::logic::answers::NodeSummary;
 use client::logic::rings::RingReport;
-use proto::access::without_key;
+use proto::ids::NodeId;
+use proto::status::Role;
 use serde::Serialize;
 
 use super::connect::{OrFail, connect};
 use super::ring;
+use super::roster::{described, select};
+use super::survey::Survey;
 use crate::failure::Failure;
 use crate::flags::{ForgetNodes, OutputArgs};
 use crate::output::human::Table;
@@ -17,6 +23,9 @@ use crate::output::{self, json};
 #[derive(Debug, Serialize)]
 struct NodeJson {
     node: String,
+    name: String,
+    /// The reason why a worker is drained, or `None` if it takes tasks.
+    drained: Option<String>,
     tier: &'static str,
     leads: bool,
     /// True if the node responded to this command.
@@ -38,9 +47,12 @@ struct NodeJson {
 }
 
 impl NodeJson {
-    fn of((node, answers): (NodeSummary, bool), ring: Option<&RingReport>) -> NodeJson {
+    fn of(roster: &Roster, node: NodeSummary, ring: Option<&RingReport>) -> NodeJson {
+        let profile = roster.profile(node.node);
         NodeJson {
-            answers,
+            name: profile.name.clone(),
+            drained: profile.drain.clone(),
+            answers: false,
             inputs: None,
             resources: None,
             ring: ring::state_of(ring, node.node).map(|it| it.state.name()),
@@ -61,11 +73,12 @@ impl NodeJson {
 /// Lists the nodes.
 pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
     let client = connect(&flags.cluster_args)?;
-    let nodes = client.nodes().or_fail()?;
-    let statuses = client.statuses(&nodes).or_fail()?;
+    let roster = client.roster().or_fail()?;
+    let statuses = client.statuses(&roster.nodes).or_fail()?;
     let standing = ring::beside(&client);
-    let shown = nodes.into_iter().zip(statuses).map(|(node, status)| {
-        let shown = NodeJson::of((node, status.is_some()), standing.as_ref());
+    let shown = roster.nodes.iter().zip(statuses).map(|(node, status)| {
+        let shown = NodeJson::of(&roster, node.clone(), standing.as_ref());
+        let shown = NodeJson { answers: status.is_some(), ..shown };
         let status = status.and_then(|it| serde_json::from_str::<serde_json::Value>(&it).ok());
         let inputs = status.as_ref().and_then(inputs_of);
         NodeJson { inputs, resources: status.and_then(|it| it.get("resources").cloned()), ..shown }
@@ -76,7 +89,7 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
         return json::print(&shown);
     }
     let head = ["tier", "node", "group", "leads", "ring", "answers", "address", "slots", "inputs"];
-    let mut table = Table::new(&head);
+    let mut table = Table::new(&[&head[..], &["name", "drained"]].concat());
     for it in shown {
         let leads = if it.leads { "yes" } else { "" };
         let answers = if it.answers { "yes" } else { "no" };
@@ -86,30 +99,35 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
         let ring = it.ring.unwrap_or_default().to_owned();
         let tier = it.tier.to_owned();
         let inputs = it.inputs.unwrap_or_default();
-        table.row(vec![tier, it.node, group, leads, ring, answers, it.address, slots, inputs]);
+        let drained = it.drained.map(|why| if why.is_empty() { "yes".to_owned() } else { why });
+        let cells = [tier, it.node, group, leads, ring, answers, it.address, slots, inputs];
+        table.row([&cells[..], &[it.name, drained.unwrap_or_default()]].concat());
     }
     output::print(&table.render())
 }
 
 /// Removes permanently gone nodes from the roster. Removes none if any of them still responds.
 pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
-    let client = connect(&flags.listing.cluster_args)?;
-    let roster = client.nodes().or_fail()?;
-    let mut gone: Vec<NodeSummary> = Vec::new();
+    let (survey, mut client) = Survey::take(&flags.listing.cluster_args)?;
+    client.set_timeout(super::connect::TIMEOUT);
+    let roster = &survey.roster;
+    let alive: BTreeSet<NodeId> =
+        survey.nodes.iter().filter(|it| survey.is_alive(it)).map(|it| it.node.node).collect();
+    let is_gone = |it: &&NodeSummary| !alive.contains(&it.node);
+    let workers = roster.nodes.iter().filter(|it| flags.silent && it.role == Role::Worker);
+    let mut gone: Vec<NodeSummary> = workers.filter(is_gone).cloned().collect();
     for text in &flags.nodes {
-        let node = named(&roster, text)?;
-        if !gone.contains(node) {
-            gone.push(node.clone());
+        // A machine that was set up again has its old nodes' name.
+        let meant = select(roster, text, None)?;
+        if let Some(node) = meant.first().filter(|_| !meant.iter().any(is_gone)) {
+            let text =
+                format!("{} still responds and cannot be forgotten", described(roster, node));
+            return Err(Failure::failed(text).hint("stop it first"));
         }
+        gone.extend(meant.into_iter().filter(is_gone).cloned());
     }
-    let answering = client.answering(&gone).or_fail()?;
-    if let Some((node, _)) = gone.iter().zip(answering).find(|(_, answers)| *answers) {
-        return Err(Failure::failed(format!(
-            "{} still responds and cannot be forgotten",
-            described(node)
-        ))
-        .hint("stop it first"));
-    }
+    let mut seen = BTreeSet::new();
+    gone.retain(|it| seen.insert(it.node));
     let mut forgotten = Vec::new();
     let mut failure = None;
     for node in gone {
@@ -122,45 +140,22 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
         }
     }
     if failure.is_none() || !forgotten.is_empty() {
-        show_forgotten(forgotten, flags.listing.json)?;
+        show_forgotten(roster, forgotten, &flags.listing)?;
     }
     failure.map_or(Ok(()), Err)
 }
 
-fn show_forgotten(forgotten: Vec<NodeSummary>, as_json: bool) -> Result<(), Failure> {
-    if as_json {
-        let shown = forgotten.into_iter().map(|node| NodeJson::of((node, false), None));
+fn show_forgotten(
+    roster: &Roster,
+    forgotten: Vec<NodeSummary>,
+    flags: &OutputArgs,
+) -> Result<(), Failure> {
+    if flags.json {
+        let shown = forgotten.into_iter().map(|node| NodeJson::of(roster, node, None));
         return json::print(&shown.collect::<Vec<NodeJson>>());
     }
-    let lines = forgotten.iter().map(|node| format!("{} is forgotten\n", described(node)));
+    let lines = forgotten.iter().map(|it| format!("{} is forgotten\n", described(roster, it)));
     output::print(&lines.collect::<String>())
-}
-
-/// Describes a node for use in a message.
-pub(super) fn described(node: &NodeSummary) -> String {
-    format!("{} {} at {}", node.role, node.node, node.plain_address())
-}
-
-/// Finds a node by its UUID, a prefix of its UUID, or its address.
-pub(super) fn named<'a>(roster: &'a [NodeSummary], text: &str) -> Result<&'a NodeSummary, Failure> {
-    let digits: String = text.chars().filter(|digit| *digit != '-').collect();
-    let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
-    let digits = digits.to_lowercase();
-    let is_meant = |node: &&NodeSummary| {
-        node.plain_address() == without_key(text)
-            || is_beginning && format!("{:032x}", node.node.0).starts_with(&digits)
-    };
-    let mut meant = roster.iter().filter(is_meant);
-    match (meant.next(), meant.next()) {
-        (Some(node), None) => Ok(node),
-        (Some(one), Some(other)) => {
-            let (one, other) = (described(one), described(other));
-            Err(Failure::usage(format!("{text:?} is ambiguous: {one} or {other}"))
-                .hint("give more digits of its UUID"))
-        }
-        (None, _) => Err(Failure::failed(format!("there is no node {text:?}"))
-            .hint("see which there are: remuda nodes")),
-    }
 }
 
 /// Extracts from a worker's status how it provides inputs to its tasks.
@@ -170,14 +165,7 @@ fn inputs_of(status: &serde_json::Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use proto::ids::NodeId;
-
     use super::*;
-    use crate::commands::ring::tests::summary;
-
-    fn node(number: u128, address: &str) -> NodeSummary {
-        NodeSummary { address: address.to_owned(), ..summary(number) }
-    }
 
     #[test]
     fn only_a_worker_status_has_an_inputs_field() {
@@ -185,21 +173,6 @@ mod tests {
         assert_eq!(inputs_of(r#"{"slots":1,"inputs":"erofs"}"#).as_deref(), Some("erofs"));
         for status in ["", "{}", r#"{"inputs":3}"#, "["] {
             assert_eq!(inputs_of(status), None, "{status}");
-        }
-    }
-
-    #[test]
-    fn a_node_is_selected_by_uuid_prefix_or_address() {
-        let (one, other) = (0x12ab << 112, 0x12cd << 112);
-        let roster = [node(one, "tcp://a:1"), node(other, "tcp://a:2"), node(7, "tcp://a:2")];
-        let meant = |text: &str| named(&roster, text).ok().map(|it| it.node.0);
-        assert_eq!(meant("12ab"), Some(one));
-        assert_eq!(meant("12CD0000-00"), Some(other));
-        assert_eq!(meant(&NodeId(7).to_string()), Some(7));
-        assert_eq!(meant("tcp://a:1"), Some(one));
-        // The second text is ambiguous because a node has reused another node's address.
-        for text in ["12", "tcp://a:2", "tcp://a:3", "", "-", "worker"] {
-            assert_eq!(meant(text), None, "{text}");
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use worker::progress::{Progress as Told, VARIABLE};
 
 use super::connect::OrFail;
+use super::roster::listed;
 use crate::failure::{Context, Failure};
 use crate::flags::Progress;
 use crate::output::human::Table;
@@ -33,6 +34,7 @@ struct RunningTaskJson {
     task: u64,
     attempt: u64,
     worker: String,
+    worker_name: String,
     start_unix_us: u64,
     /// The progress from 0 to 1, or `None` if the task has not reported any.
     progress: Option<f64>,
@@ -45,18 +47,21 @@ pub(crate) fn list_running(
     job: JobSelector,
     as_json: bool,
 ) -> Result<(), Failure> {
-    let job = client.status(job).or_fail()?;
+    let (job, roster) = (client.status(job).or_fail()?, client.roster().or_fail()?);
     let Activities { mut tasks, silent } =
         client.workers().or_fail()?.activities(Some(job.job)).or_fail()?;
     if !silent.is_empty() {
-        let count = silent.len();
-        output::note(&format!("{count} workers do not respond; their tasks are not listed"));
+        let (count, names) = (silent.len(), listed(&roster, silent.iter().map(|it| it.node)));
+        output::note(&format!(
+            "{count} workers do not respond; their tasks are not listed: {names}"
+        ));
     }
     tasks.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
     let shown = tasks.into_iter().map(|(place, activity)| RunningTaskJson {
         task: activity.task.0,
         attempt: activity.attempt,
         worker: place.node.to_string(),
+        worker_name: roster.name(place.node),
         start_unix_us: activity.start_unix_us,
         progress: activity.progress.map(|thousandths| f64::from(thousandths) / 1_000.0),
         text: activity.text,
@@ -74,7 +79,7 @@ pub(crate) fn list_running(
         let progress = it.progress.map(|part| format!("{:.1} %", part * 100.0));
         table.row(vec![
             it.task.to_string(),
-            it.worker,
+            it.worker_name,
             format!("{seconds:.1} s"),
             progress.unwrap_or_default(),
             it.text,

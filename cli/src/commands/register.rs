@@ -9,7 +9,7 @@ use proto::time::Duration;
 use serde::Serialize;
 
 use super::connect::{OrFail, connect};
-use super::nodes::named;
+use super::roster::named;
 use super::values::{self, Capacity, hex, line};
 use crate::failure::{Context, Failure};
 use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
@@ -68,9 +68,9 @@ fn get(flags: &GetRegister) -> Result<(), Failure> {
     let (found, whose) = match &flags.node {
         None => (read(&client, address)?, "no value was ever written to".to_owned()),
         Some(node) => {
-            let roster = client.nodes().or_fail()?;
-            let node = named(&roster, node)?.node;
-            let whose = format!("storage node {node} has no copy of");
+            let roster = client.roster().or_fail()?;
+            let node = named(&roster, node, proto::status::Role::Storage)?.node;
+            let whose = format!("storage node {} has no copy of", roster.name(node));
             (client.register_local(address, node).or_fail()?, whose)
         }
     };

@@ -1,12 +1,10 @@
 //! `remuda ring status`: shows the leader's view of the storage nodes and the progress of ring
 //! changes.
 
-use std::collections::BTreeMap;
-
-use client::Client;
-use client::logic::answers::{Answer, NodeSummary};
+use client::logic::answers::Answer;
 use client::logic::jobs::Request;
 use client::logic::rings::{NodeRingReport, RingReport};
+use client::{Client, Roster};
 use proto::ids::NodeId;
 use proto::messages::node::StorageProgress;
 use proto::status::RingState;
@@ -31,6 +29,7 @@ const SILENT: Duration = Duration::from_secs(3);
 #[derive(Debug, Serialize)]
 struct RingNodeJson {
     node: String,
+    name: String,
     address: String,
     zone: String,
     weight: u32,
@@ -81,7 +80,7 @@ struct RingStatusJson {
 pub(super) fn status(flags: &OutputArgs) -> Result<(), Failure> {
     let client = connect(&flags.cluster_args)?;
     let standing = client.ring_status().or_fail()?;
-    let status = shown(&standing, &client.nodes().or_fail()?);
+    let status = shown(&standing, &client.roster().or_fail()?);
     if flags.json {
         return json::print(&status);
     }
@@ -100,6 +99,11 @@ pub(super) fn beside(client: &Client) -> Option<RingReport> {
 /// Returns a node's state in the ring, if known.
 pub(super) fn state_of(standing: Option<&RingReport>, node: NodeId) -> Option<&NodeRingReport> {
     standing?.nodes.iter().find(|it| it.node == node)
+}
+
+/// Returns true if the leader hears from a storage node.
+pub(super) fn is_heard(node: &NodeRingReport) -> bool {
+    node.silent.is_some_and(|silent| silent < SILENT)
 }
 
 /// Returns the number of under-replicated blocks that the nodes have reported.
@@ -128,10 +132,9 @@ fn seconds(span: Duration) -> f64 {
     span.as_secs_f64()
 }
 
-fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
-    let roster: BTreeMap<NodeId, &NodeSummary> = roster.iter().map(|it| (it.node, it)).collect();
+fn shown(standing: &RingReport, roster: &Roster) -> RingStatusJson {
     let node = |it: &NodeRingReport| {
-        let known = roster.get(&it.node);
+        let known = roster.nodes.iter().find(|known| known.node == it.node);
         let StorageProgress {
             ring_version,
             passed_version,
@@ -156,6 +159,7 @@ fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
         } = it.progress;
         RingNodeJson {
             node: it.node.to_string(),
+            name: roster.profile(it.node).name.clone(),
             address: known.map(|known| known.plain_address().to_owned()).unwrap_or_default(),
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             weight: it.weight,
@@ -197,13 +201,13 @@ fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
         sweep_round: standing.sweep_round,
         sweep_target: standing.sweep_target,
         missed_nodes: standing.missed_count,
-        text: told(standing, &roster),
+        text: told(standing, roster),
         nodes,
     }
 }
 
 /// Describes the current activity in sentences.
-fn told(standing: &RingReport, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
+fn told(standing: &RingReport, roster: &Roster) -> Vec<String> {
     let mut lines = Vec::new();
     let parts: Vec<&NodeRingReport> = standing.nodes.iter().filter(|it| takes_part(it)).collect();
     let version = standing.version.0;
@@ -222,13 +226,17 @@ fn told(standing: &RingReport, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<S
     }
     for node in &parts {
         if let Some(silent) = node.silent.filter(|silent| *silent >= SILENT) {
-            let address = roster.get(&node.node).map_or("", |it| it.plain_address());
+            let address = roster
+                .nodes
+                .iter()
+                .find(|it| it.node == node.node)
+                .map_or("", |it| it.plain_address());
             let removal = node.removal.map_or_else(String::new, |removal| {
                 format!(", and is taken off the ring in {}", span(removal))
             });
             lines.push(format!(
                 "storage node {} at {address} has not responded for {}{removal}",
-                node.node,
+                roster.name(node.node),
                 span(silent)
             ));
         }
@@ -334,7 +342,7 @@ fn sum(standing: &RingReport, of_node: impl Fn(&NodeRingReport) -> (u64, u64)) -
 fn table(status: &RingStatusJson) -> String {
     let head = [
         "address", "node", "zone", "weight", "state", "blocks", "bytes", "lacking", "foreign",
-        "moved", "silent",
+        "moved", "silent", "name",
     ];
     let mut table = Table::new(&head);
     for it in &status.nodes {
@@ -356,6 +364,7 @@ fn table(status: &RingStatusJson) -> String {
             it.foreign.to_string(),
             format_bytes(it.moved_bytes),
             silent,
+            it.name.clone(),
         ]);
     }
     let lines = status.text.iter().map(|line| format!("{line}\n"));
@@ -364,6 +373,7 @@ fn table(status: &RingStatusJson) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use client::logic::answers::NodeSummary;
     use proto::ids::{Incarnation, LogIndex, MachineId, RingVersion};
     use proto::status::Role;
 
@@ -450,21 +460,24 @@ pub(super) mod tests {
     #[test]
     fn a_changing_ring_shows_the_nodes_that_it_waits_for() {
         let roster: Vec<NodeSummary> = (1..=3).map(summary).collect();
-        let text = table(&shown(&moving(), &roster));
+        let text = table(&shown(
+            &moving(),
+            &crate::commands::roster::tests::roster_of(roster.into_iter().map(|it| (it, ""))),
+        ));
         let id = |number: u128| NodeId(number).to_string();
         assert_eq!(
             text,
             format!(
                 "ADDRESS    NODE                                  ZONE  WEIGHT  STATE     BLOCKS  \
-                 BYTES    LACKING  FOREIGN  MOVED    SILENT\n\
+                 BYTES    LACKING  FOREIGN  MOVED    SILENT       NAME\n\
                  -          {}  -     100     removed   99      0 B      99       0        0 B      \
-                 never heard\n\
+                 never heard  -\n\
                  tcp://a:1  {}  east  100     member    10      3.0 MiB  0        0        1.0 MiB  \
-                 -\n\
+                 -            -\n\
                  tcp://a:2  {}  east  100     draining  8       0 B      4        1        0 B      \
-                 -\n\
+                 -            -\n\
                  tcp://a:3  {}  east  100     member    8       0 B      4        1        0 B      \
-                 1m 0s\n\
+                 1m 0s        -\n\
                  ring version 7: some blocks are still placed by older versions (from 5); \
                  1 of 3 nodes are finished, 13 of 27 blocks are in place\n\
                  storage node {} at tcp://a:3 has not responded for 1m 0s, and is taken off the \
@@ -486,8 +499,9 @@ pub(super) mod tests {
     fn a_stable_ring_reports_that_nothing_moves() {
         let progress = StorageProgress { passed_version: 7, ..Default::default() };
         let at_rest = standing(vec![node(1, RingState::Member, progress)]);
-        assert_eq!(shown(&at_rest, &[]).text, ["ring version 7: nothing moves"]);
-        let missed = shown(&RingReport { missed_count: 2, ..at_rest.clone() }, &[]).text;
+        assert_eq!(shown(&at_rest, &Roster::default()).text, ["ring version 7: nothing moves"]);
+        let missed =
+            shown(&RingReport { missed_count: 2, ..at_rest.clone() }, &Roster::default()).text;
         assert!(missed[1].starts_with("2 storage nodes stopped responding"), "{missed:?}");
         assert_eq!(lacking(&at_rest), 0);
     }

@@ -13,8 +13,8 @@ use proto::status::{RingAction, Role};
 
 use super::connect::{OrFail, connect};
 use super::lacking;
-use super::nodes::{described, named};
 use super::ring::{passes, rounds, scrubs, status, sweeps, takes_part};
+use super::roster::{described, named};
 use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
 use crate::output;
@@ -52,9 +52,10 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
 /// Requests an operation on one storage node.
 fn change_node(order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
     let client = connect(&waiting.cluster_args)?;
-    let node = of_storage(&client.nodes().or_fail()?, node)?;
+    let roster = client.roster().or_fail()?;
+    let node = of_storage(&roster, node)?;
     let order = RingOrder { node: Some(node.node), ..order };
-    change(&client, order, &described(&node), waiting)
+    change(&client, order, &described(&roster, &node), waiting)
 }
 
 /// Requests an operation on all storage nodes.
@@ -63,10 +64,10 @@ fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
 }
 
 /// Finds the storage node that `text` selects.
-fn of_storage(roster: &[NodeSummary], text: &str) -> Result<NodeSummary, Failure> {
-    let node = named(roster, text)?;
+fn of_storage(roster: &client::Roster, text: &str) -> Result<NodeSummary, Failure> {
+    let node = named(roster, text, Role::Storage)?;
     if node.role != Role::Storage {
-        let what = format!("{} is not a storage node", described(node));
+        let what = format!("{} is not a storage node", described(roster, node));
         return Err(Failure::usage(what).hint("see which there are: remuda ring status"));
     }
     Ok(node.clone())
@@ -237,7 +238,8 @@ mod tests {
     fn only_storage_nodes_are_on_the_ring() {
         let of = |number: u128, role| NodeSummary { role, ..summary(number << 96) };
         let roster = [of(0x12ab_0000, Role::Storage), of(0x34cd_0000, Role::Worker)];
-        assert_eq!(of_storage(&roster, "12ab").ok().as_ref(), roster.first());
+        let roster = crate::commands::roster::tests::roster_of(roster.map(|it| (it, "")));
+        assert_eq!(of_storage(&roster, "12ab").ok().as_ref(), roster.nodes.first());
         let refused = of_storage(&roster, "34").unwrap_err();
         assert!(format!("{refused:?}").contains("is not a storage node"), "{refused:?}");
         assert!(of_storage(&roster, "56").is_err());

@@ -1,9 +1,9 @@
 //! Runs the command that the flags select.
 
 use super::{
-    access, accounting, change, cluster, completion, config, df, explain, files, follow, health,
-    invitations, jobs, kv, lock, logs, mount, names, nodes, progress, register, retry, ring_change,
-    serve, submit,
+    access, accounting, change, cluster, completion, config, df, doctor, drain, explain, files,
+    follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, progress, register,
+    retry, ring_change, serve, submit,
 };
 use crate::failure::Failure;
 use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand};
@@ -37,11 +37,14 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Kv(flags) => kv::run(&flags),
         Command::Lock(flags) => lock::run(&flags),
         Command::Nodes(flags) => match flags.command {
+            Some(NodesCommand::Drain(flags)) => drain::drain(&flags),
+            Some(NodesCommand::Resume(flags)) => drain::resume(&flags),
             Some(NodesCommand::Forget(flags)) => nodes::forget(&flags),
             None if flags.follow => follow::follow(&flags.listing),
             None => nodes::list(&flags.listing),
         },
         Command::Health(flags) => health::run(&flags),
+        Command::Doctor(flags) => doctor::run(&flags),
         Command::Df(flags) => df::run(&flags),
         Command::Ring(flags) => ring_change::run(&flags),
         Command::Dev(flags) => match flags.command {

@@ -11,7 +11,7 @@ use proto::wire::bytes_of;
 
 use super::connect::{OrFail, connect};
 use super::invitations::{DAY, add_invitation};
-use super::nodes::described;
+use super::roster::described;
 use crate::failure::{Context, Failure};
 use crate::flags::ClusterArgs;
 use crate::output;
@@ -26,12 +26,13 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
     if client.credentials().is_some() {
         return Err(Failure::failed("this cluster is closed already"));
     }
-    let nodes = client.nodes().or_fail()?;
+    let roster = client.roster().or_fail()?;
+    let nodes = &roster.nodes;
     if super::masters::members(&client)?.iter().any(|it| it.node.is_nil()) {
         return Err(Failure::failed("a master does not vote yet, and would get no key")
             .hint("remove it, and invite it afterwards: remuda cluster masters"));
     }
-    let keys = all_answer(&nodes, client.offered_keys(&nodes, "").or_fail()?)?;
+    let keys = all_answer(&roster, client.offered_keys(&nodes, "").or_fail()?)?;
     let mut table = Table::new(&["tier", "address", "key"]);
     for (node, key) in nodes.iter().zip(&keys) {
         table.row(vec![node.role.to_string(), node.address.clone(), format!("{key:?}")]);
@@ -51,7 +52,7 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
     let key = add_invitation(&client, KeyRole::Admin, "", (1, DAY))?;
     let masters = nodes.iter().zip(&keys).filter(|(node, _)| node.role == Role::Master);
     let masters: Vec<String> = masters.map(|(node, key)| with_key(&node.address, *key)).collect();
-    all_answer(&nodes, client.offered_keys(&nodes, &masters.join(",")).or_fail()?)?;
+    all_answer(&roster, client.offered_keys(&nodes, &masters.join(",")).or_fail()?)?;
     output::note(
         "remove `insecure` and restart the nodes, masters first; then run this within a day:",
     );
@@ -62,11 +63,12 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
 }
 
 fn all_answer(
-    nodes: &[NodeSummary],
+    roster: &client::Roster,
     keys: Vec<Option<PublicKey>>,
 ) -> Result<Vec<PublicKey>, Failure> {
-    let silent = nodes.iter().zip(&keys).filter(|(_, key)| key.is_none());
-    let silent: String = silent.map(|(node, _)| format!("\n  {}", described(node))).collect();
+    let silent = roster.nodes.iter().zip(&keys).filter(|(_, key)| key.is_none());
+    let silent: String =
+        silent.map(|(node, _)| format!("\n  {}", described(roster, node))).collect();
     keys.into_iter().collect::<Option<_>>().ok_or_else(|| {
         Failure::failed(format!("these nodes are down, or run an older version:{silent}"))
             .hint("upgrade and start them, or remove them (remuda nodes forget); then try again")

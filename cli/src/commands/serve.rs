@@ -1,5 +1,7 @@
 //! `remuda serve`: runs one node in the foreground until it is stopped.
 
+mod dismissal;
+mod install;
 mod joining;
 
 use std::error::Error;
@@ -16,13 +18,16 @@ use worker::FolderLifetime;
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Serve, Tier, VERSION};
 use crate::output;
-pub(super) use joining::admit;
-use joining::{Entrance, TemporaryData, lasting_data, own_address, setting};
+use joining::{Entrance, TemporaryData, own_address, setting};
+pub(super) use joining::{admit, lasting_data};
 
 /// Runs a node of the tier selected by the flags.
 pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
     if let Some(parent) = flags.parent {
         end_with(parent)?;
+    }
+    if flags.install {
+        install::check_machine()?;
     }
     match flags.tier {
         Tier::Master => {
@@ -60,23 +65,30 @@ where
         let text = loaded.show().context(|| "show the configuration".into())?;
         return output::print(&text);
     }
-    let settings = node(&loaded.settings);
+    let (settings, tier) = (&node(&loaded.settings).clone(), flags.tier.role());
+    dismissal::refuse_marked(&settings.data, tier)?;
+    if flags.install {
+        entrance.enter(settings, tier)?;
+        return install::install(&loaded, settings, tier);
+    }
     node::log::start(&settings.log, settings.log_file.as_deref(), settings.log_rotate_bytes)
         .map_err(|error| Failure::usage(node::log::chain(&error)))?;
     if let Err(error) = node::descriptors::raise() {
         tracing::warn!(%error, "the limit of open descriptors stays low");
     }
-    entrance.enter(settings, flags.tier.role())?;
+    entrance.enter(settings, tier)?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    let tier = flags.tier.role();
     tracing::info!(%tier, version = VERSION, "starting");
     let log_file = settings.log_file.is_some();
     end_with_folder(&settings.data, stop.clone());
     let ended = run(
         loaded.settings,
-        stop,
+        stop.clone(),
         if entrance.temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
     );
+    if let Some(dismissal) = stop.dismissal().filter(|_| stop.signal().is_none()) {
+        return dismissal::obey(dismissal, settings, tier);
+    }
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
         // Without a log file, the log is standard error, which gets the final error anyway.
@@ -105,9 +117,10 @@ fn settings<C: DeserializeOwned>(
     {
         return Err(Failure::usage(format!("{} is for workers only", wrong.flag)));
     }
-    let file = flags.config.as_deref();
     let (tier, environment) = (flags.tier, node::config::environment());
-    let is_invited = environment.iter().any(|(name, _)| name == "REMUDA_NODE_JOIN");
+    let installed =
+        Some(install::config_path(tier.role())).filter(|it| flags.install && it.exists());
+    let file = flags.config.as_deref().or(installed.as_deref());
     let mut entrance = Entrance::default();
     if flags.cluster.is_some() {
         let found = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
@@ -117,7 +130,11 @@ fn settings<C: DeserializeOwned>(
     }
     let trial = node::config::load::<C>(file, &environment, &overrides);
     if matches!(&trial, Err(ConfigError::Missing { key, .. }) if key == "node.data") {
-        let is_service = is_invited && rustix::process::geteuid().is_root();
+        let placeholder = [&overrides[..], &[setting("data", "/".into())]].concat();
+        let trial: Loaded<C> = load(file, &placeholder)?;
+        let is_invited = node(&trial.settings).join.is_some();
+        let is_in_file = matches!(trial.origin("node.join"), Origin::File { .. });
+        let is_service = is_in_file || is_invited && rustix::process::geteuid().is_root();
         if tier == Tier::Worker && !is_service && (is_invited || flags.cluster.is_some()) {
             let temporary = entrance.temporary.insert(TemporaryData::make()?);
             overrides.push(setting("data", temporary.0.display().to_string()));

@@ -13,6 +13,8 @@ use proto::status::{Cause, JobState, TaskState};
 use proto::time::Duration;
 
 use super::connect::OrFail;
+use super::failed_workers::FailedWorkers;
+use super::roster::listed;
 use crate::failure::{Context, Failure};
 use crate::output;
 use crate::output::progress::Progress;
@@ -182,8 +184,14 @@ fn verdict(client: &Client, job: &JobSummary) -> Result<(), Failure> {
     if done_count == 0 && change.is_empty() && was_sent_alone(client, id) {
         hint += "\n      the program was sent alone; if it needs the files next to it, submit with --workdir .";
     }
+    let place = FailedWorkers::of(client, job).and_then(|mut failed| {
+        let workers: Vec<_> =
+            runs.iter().flat_map(|it| failed.of_tasks(it.tasks.clone())).collect();
+        (!workers.is_empty()).then(|| format!(" on {}", listed(&failed.roster, workers)))
+    });
+    let place = place.unwrap_or_default();
     Err(Failure::failed(format!(
-        "job {id} failed: {failed_count} of {task_count} tasks ({})",
+        "job {id} failed: {failed_count} of {task_count} tasks ({}){place}",
         reasons.join("; ")
     ))
     .hint(hint))

@@ -3,12 +3,12 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
-use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use node::process::ProcessHandle;
+use proto::time::Duration;
 use rustix::fs::FlockOperation;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 
 use crate::failure::{Context, Failure};
 
@@ -25,7 +25,7 @@ pub(crate) struct Lock {
 pub(crate) struct Holder {
     /// The process ID.
     pub(crate) pid: u32,
-    process: OwnedFd,
+    process: ProcessHandle,
 }
 
 impl Lock {
@@ -62,7 +62,7 @@ impl Holder {
     pub(crate) fn find(folder: &Path) -> Option<Holder> {
         let pid = read_pid(folder)?;
         let raw = Pid::from_raw(i32::try_from(pid).ok()?)?;
-        let process = pidfd_open(raw, PidfdFlags::empty()).ok()?;
+        let process = ProcessHandle::open(raw).ok()?;
         // Check again to rule out PID reuse before the descriptor was opened. A holder that exited
         // in between released the lock, and a new holder wrote a different PID.
         (is_held(folder) && read_pid(folder) == Some(pid)).then_some(Holder { pid, process })
@@ -70,15 +70,12 @@ impl Holder {
 
     /// Sends SIGTERM to the process.
     pub(crate) fn terminate(&self) -> Result<(), Failure> {
-        pidfd_send_signal(&self.process, Signal::TERM)
-            .context(|| format!("ask process {} to end", self.pid))
+        self.process.signal(Signal::TERM).context(|| format!("ask process {} to end", self.pid))
     }
 
     /// Waits up to `seconds` for the process to exit. Returns true if it did.
     pub(crate) fn wait(&self, seconds: u32) -> bool {
-        let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
-        let mut ended = [PollFd::new(&self.process, PollFlags::IN)];
-        matches!(poll(&mut ended, Some(&timeout)), Ok(1..))
+        self.process.wait(Duration::from_secs(seconds.into()))
     }
 }
 

@@ -62,8 +62,10 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
         eprintln!("warning: with --tcp every user of this machine can run programs as you");
     }
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    let entry = Entry::add(&registry::folder(), made.cluster, &made.folder)?;
-    let common = registry::add_common(made.cluster, &made.folder);
+    // Commands must not pick a cluster that a program has started for itself.
+    let listed = flags.parent.is_none().then_some(made.cluster);
+    let entry = listed.map(|it| Entry::add(&registry::folder(), it, &made.folder)).transpose()?;
+    let common = listed.and_then(|it| registry::add_common(it, &made.folder));
     serve::end_with_folder(&made.folder, stop.clone());
     let failure = Arc::new(Mutex::new(None));
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
@@ -241,6 +243,7 @@ fn write_config(
         return Err(Failure::usage(format!("{} is not UTF-8", data.display()))
             .hint("choose another folder with --dir"));
     };
+    node.insert("name".into(), planned.name().into());
     node.insert("data".into(), data.into());
     node.insert("listen".into(), planned.listen.clone().into());
     node.insert("telemetry".into(), planned.telemetry.clone().into());

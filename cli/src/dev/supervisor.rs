@@ -1,22 +1,22 @@
 //! Supervises processes: starts them, restarts those that die, and stops them stage by stage.
 //!
-//! The supervisor knows nothing about tiers. It sends signals through a pidfd that it opens before
+//! The supervisor knows nothing about tiers. It sends signals through a handle that it opens before
 //! the process can be reaped, so a signal never reaches a process that reused the PID. The children
 //! themselves arrange to exit with the supervisor (`serve --parent`).
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 
 use node::clock::Clock;
+use node::process::ProcessHandle;
 use node::stop::Stop;
 use proto::time::{Duration, Instant};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 
 /// The delay before a dead process is restarted, like `RestartSec=1` in systemd.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub(crate) type Report = Box<dyn FnMut(usize, &Change)>;
 
 struct Running {
     start: u64,
-    process: OwnedFd,
+    process: ProcessHandle,
 }
 
 #[derive(Default)]
@@ -248,7 +248,7 @@ impl Supervisor {
                 && program.stage == stage
             {
                 // This fails harmlessly if the process has just exited.
-                let _ = pidfd_send_signal(&running.process, signal);
+                let _ = running.process.signal(signal);
             }
         }
     }
@@ -278,7 +278,7 @@ impl Supervisor {
     }
 }
 
-fn spawn(program: &Program) -> io::Result<(Child, OwnedFd)> {
+fn spawn(program: &Program) -> io::Result<(Child, ProcessHandle)> {
     let log = OpenOptions::new().create(true).append(true).open(&program.log)?;
     let mut command = Command::new(&program.executable);
     command
@@ -295,12 +295,12 @@ fn spawn(program: &Program) -> io::Result<(Child, OwnedFd)> {
         }
     }
     let mut child = command.spawn()?;
-    match pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
+    match ProcessHandle::open(Pid::from_child(&child)) {
         Ok(process) => Ok((child, process)),
         Err(error) => {
             child.kill()?;
             child.wait()?;
-            Err(error.into())
+            Err(error)
         }
     }
 }

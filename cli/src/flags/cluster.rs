@@ -46,7 +46,7 @@ pub(crate) enum Cluster {
     Masters(ClusterArgs),
     /// Remove a master; a master that does not vote yet takes its place
     Remove {
-        /// The master: its address, its UUID or a UUID prefix
+        /// The master: its name, its address, its UUID or a UUID prefix
         master: String,
         #[command(flatten)]
         cluster_args: ClusterArgs,

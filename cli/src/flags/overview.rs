@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Monitor jobs", &["jobs", "status", "tasks", "logs", "explain", "accounting", "progress"]),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
-    ("Monitor the cluster", &["nodes", "health", "df"]),
+    ("Monitor the cluster", &["nodes", "health", "doctor", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "revoke"]),
     ("This program", &["completion", "man", "help"]),

@@ -26,7 +26,7 @@ pub(crate) struct GetRegister {
     /// Address of the register: a 64-bit number, decimal or 0x…
     #[arg(value_name = "ADDR", value_parser = register)]
     pub(crate) address: u64,
-    /// Read only the copy on this storage node (UUID, unique prefix or address); it may be out of
+    /// Read only the copy on this storage node (name, UUID, prefix or address); it may be out of
     /// date
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,

@@ -59,7 +59,7 @@ pub(crate) struct Waiting {
 /// `remuda ring add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddNode {
-    /// Storage node: UUID, unique UUID prefix or address
+    /// Storage node: name, UUID, unique UUID prefix or address
     pub(crate) node: String,
     /// Share of the data relative to the other nodes [default: current or configured weight]
     #[arg(long, value_name = "W")]
@@ -79,7 +79,7 @@ pub(crate) struct AddNode {
 /// `remuda ring drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainNode {
-    /// Storage node: UUID, unique UUID prefix or address
+    /// Storage node: name, UUID, unique UUID prefix or address
     pub(crate) node: String,
     /// Proceed even if an earlier change is still in progress
     #[arg(long)]
@@ -91,7 +91,7 @@ pub(crate) struct DrainNode {
 /// `remuda ring remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveNode {
-    /// Storage node: UUID, unique UUID prefix or address
+    /// Storage node: name, UUID, unique UUID prefix or address
     pub(crate) node: String,
     /// Proceed even if the node responds or an earlier change is in progress
     #[arg(long)]

@@ -68,8 +68,8 @@ pub(crate) fn state(word: &str) -> Style {
     match word {
         "done" | "ok" => AnsiColor::Green.on_default(),
         "running" => AnsiColor::Blue.on_default(),
-        "failed" | "down" => AnsiColor::Red.on_default().bold(),
-        "cancelled" | "held" | "degraded" | "draining" | "removed" => {
+        "failed" | "down" | "fault" => AnsiColor::Red.on_default().bold(),
+        "cancelled" | "held" | "degraded" | "warning" | "draining" | "removed" => {
             AnsiColor::Yellow.on_default()
         }
         _ => Style::new(),

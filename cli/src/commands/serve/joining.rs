@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use node::config::{NodeConfig, Override};
 use node::keys::{self, Credentials};
-use proto::access::without_key;
+use proto::access::{key_of, without_key};
 use proto::messages::access::AccessJoin;
 use proto::status::Role;
 use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
 
-use crate::commands::invitations::accept;
+use crate::commands::connect::OrFail;
+use crate::commands::invitations::{accept, connect_as};
 use crate::failure::{Context, Failure};
+use crate::identity::identity_of;
 
 /// The way of a node into its cluster.
 #[derive(Debug, Default)]
@@ -35,8 +37,8 @@ impl Entrance {
             ));
         }
         let failed = || "join the cluster".into();
-        if node::daemon::credentials(settings).context(failed)?.is_some() {
-            return Ok(());
+        if let Some(own) = node::daemon::credentials(settings).context(failed)? {
+            return refuse_other_cluster(&own, invitation, &settings.data);
         }
         let folder = node::daemon::open_folder(settings, tier).context(failed)?;
         let join = AccessJoin {
@@ -51,13 +53,42 @@ impl Entrance {
     }
 }
 
+/// Fails if a node that has joined one cluster has the invitation of another.
+fn refuse_other_cluster(
+    own: &Credentials,
+    invitation: &Credentials,
+    data: &Path,
+) -> Result<(), Failure> {
+    let is_known = |it: &String| own.masters.iter().any(|known| key_of(known) == key_of(it));
+    if invitation.masters.iter().any(is_known) {
+        return Ok(());
+    }
+    // An invitation stays in the settings, and may outlive all its masters.
+    let invited = connect_as(invitation)?.cluster_at(&invitation.masters).or_fail()?;
+    match invited.zip(identity_of(data).and_then(|it| it.cluster)) {
+        Some((invited, joined)) if invited != joined => Err(Failure::usage(format!(
+            "the invitation is for cluster {invited}, but {} belongs to another cluster, {joined}",
+            data.display()
+        ))
+        .hint("set REMUDA_NODE_DATA to an empty folder, or start the node without the invitation")),
+        Some(_) => Ok(()),
+        None => {
+            tracing::warn!(
+                "the invitation is ignored: its masters do not accept it, and may be of another \
+                 cluster than the data folder"
+            );
+            Ok(())
+        }
+    }
+}
+
 /// Like [`Entrance::enter`], with only the invitation in the settings.
 pub(in crate::commands) fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
     Entrance::default().enter(settings, tier)
 }
 
 /// Returns the default data folder of an invited node.
-pub(super) fn lasting_data(tier: Role) -> Result<PathBuf, Failure> {
+pub(in crate::commands) fn lasting_data(tier: Role) -> Result<PathBuf, Failure> {
     let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
     let own = path("XDG_STATE_HOME").or_else(|| {
         let is_root = rustix::process::geteuid().is_root();
@@ -131,12 +162,7 @@ pub(super) fn own_address(
 /// Returns the local address from which this machine reaches a master. Connecting a UDP socket
 /// sends no packets.
 fn route_to(master: &str) -> Option<IpAddr> {
-    let host = master.strip_prefix("tcp://")?.rsplit_once(':')?.0.trim_matches(['[', ']']);
-    let remote: IpAddr = host.parse().ok().or_else(|| {
-        let found =
-            std::process::Command::new("getent").args(["ahostsv4", "--", host]).output().ok()?;
-        String::from_utf8(found.stdout).ok()?.split_whitespace().next()?.parse().ok()
-    })?;
+    let remote = node::network::resolve(master).ok()?.ip();
     let family = if remote.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let probe = socket(family, SocketType::DGRAM, None).ok()?;
     connect(&probe, &SocketAddr::new(remote, 9)).ok()?;

@@ -1,0 +1,41 @@
+//! Checks this machine before it joins a cluster.
+
+use std::path::{Path, PathBuf};
+
+use node::checks::{self, Finding};
+use node::keys::{Credentials, KEY_ENTRY};
+use proto::status::Role;
+
+use crate::commands::connect::find;
+use crate::commands::serve::lasting_data;
+use crate::failure::Failure;
+use crate::flags::ClusterArgs;
+
+/// Checks this machine. If an invitation or a cluster is given, also connects to its masters.
+pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {
+    let variable = |name| std::env::var(name).ok().filter(|it| !it.is_empty());
+    let data = variable("REMUDA_NODE_DATA").map(PathBuf::from);
+    let data = data.map_or_else(|| lasting_data(Role::Worker), Ok)?;
+    let existing = data.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
+    let mut masters = match (variable("REMUDA_NODE_JOIN"), &cluster.cluster) {
+        (Some(text), _) => Credentials::of_invitation(&text).map_err(Failure::usage)?.masters,
+        (None, Some(_)) => find(cluster)?.addresses,
+        (None, None) => Vec::new(),
+    };
+    masters.retain(|it| !it.starts_with(KEY_ENTRY));
+    let mut findings = vec![checks::kernel(), checks::disk(existing), host_name()];
+    findings.extend(checks::reach(&masters));
+    findings.extend(worker::checks::before_joining(&existing.join("worker")));
+    Ok(findings)
+}
+
+fn host_name() -> Finding {
+    match node::machine::host_name() {
+        name if name.starts_with("localhost") => Finding::warning(
+            "name",
+            format!("the host name is {name}, so listings do not tell this machine apart"),
+            "set a host name, or `name` in table [node]",
+        ),
+        name => Finding::ok("name", format!("nodes on this machine are named {name}")),
+    }
+}

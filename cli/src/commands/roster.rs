@@ -1,0 +1,135 @@
+//! Finds the nodes that a user means, and describes nodes for people.
+
+use client::Roster;
+use client::logic::answers::NodeSummary;
+use proto::access::without_key;
+use proto::ids::NodeId;
+use proto::status::Role;
+
+use crate::failure::Failure;
+
+/// Returns a node's address, after its name if it has one.
+pub(super) fn place(roster: &Roster, node: &NodeSummary) -> String {
+    match &*roster.profile(node.node).name {
+        "" => node.plain_address().to_owned(),
+        name => format!("{name} at {}", node.plain_address()),
+    }
+}
+
+/// Describes a node for use in a message.
+pub(super) fn described(roster: &Roster, node: &NodeSummary) -> String {
+    let (role, id, address) = (node.role, node.node, node.plain_address());
+    match &*roster.profile(id).name {
+        "" => format!("{role} {id} at {address}"),
+        name => format!("{role} {name} ({id}) at {address}"),
+    }
+}
+
+/// Returns the names of the first few of these nodes, each once.
+pub(super) fn listed(roster: &Roster, nodes: impl IntoIterator<Item = NodeId>) -> String {
+    const SHOWN: usize = 3;
+    let mut names: Vec<String> = nodes.into_iter().map(|node| roster.name(node)).collect();
+    names.sort();
+    names.dedup();
+    match names.len().saturating_sub(SHOWN) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..SHOWN].join(", ")),
+    }
+}
+
+/// Finds all nodes with the name `text`, or else the one with this UUID, UUID prefix or address.
+/// The nodes of one machine share a name by default, so a name prefers those of `tier`.
+pub(super) fn select<'a>(
+    roster: &'a Roster,
+    text: &str,
+    tier: Option<Role>,
+) -> Result<Vec<&'a NodeSummary>, Failure> {
+    let all = |is_meant: &dyn Fn(&NodeSummary) -> bool| -> Vec<&NodeSummary> {
+        roster.nodes.iter().filter(|node| is_meant(node)).collect()
+    };
+    let has_name = |it: &NodeSummary| !text.is_empty() && roster.profile(it.node).name == text;
+    let by_name = [all(&|it| has_name(it) && Some(it.role) == tier), all(&has_name)];
+    if let Some(found) = by_name.into_iter().find(|it| !it.is_empty()) {
+        return Ok(found);
+    }
+    let digits = text.replace('-', "").to_lowercase();
+    let found = all(&|node| {
+        node.plain_address() == without_key(text)
+            || !digits.is_empty() && format!("{:032x}", node.node.0).starts_with(&digits)
+    });
+    Ok(vec![only(roster, text, &found)?])
+}
+
+/// Like [`select`], for a command that takes a single node.
+pub(super) fn named<'a>(
+    roster: &'a Roster,
+    text: &str,
+    tier: Role,
+) -> Result<&'a NodeSummary, Failure> {
+    only(roster, text, &select(roster, text, Some(tier))?)
+}
+
+fn only<'a>(
+    roster: &Roster,
+    text: &str,
+    found: &[&'a NodeSummary],
+) -> Result<&'a NodeSummary, Failure> {
+    match found {
+        [node] => Ok(node),
+        [one, other, ..] => {
+            let (one, other) = (described(roster, one), described(roster, other));
+            Err(Failure::usage(format!("{text:?} is ambiguous: {one} or {other}"))
+                .hint("give more digits of its UUID"))
+        }
+        [] => Err(Failure::failed(format!("there is no node {text:?}"))
+            .hint("see which there are: remuda nodes")),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use client::NodeProfile;
+
+    use super::*;
+    use crate::commands::ring::tests::summary;
+
+    pub(in crate::commands) fn roster_of<'a>(
+        nodes: impl IntoIterator<Item = (NodeSummary, &'a str)>,
+    ) -> Roster {
+        let mut roster = Roster::default();
+        for (node, name) in nodes {
+            let mut profile = NodeProfile::default();
+            profile.name = name.into();
+            roster.add(node, profile);
+        }
+        roster
+    }
+
+    #[test]
+    fn a_node_is_selected_by_name_uuid_prefix_or_address() {
+        let node = |number, role, address: &str| NodeSummary {
+            role,
+            address: address.to_owned(),
+            ..summary(number)
+        };
+        let (one, other) = (0x12ab << 112, 0x12cd << 112);
+        let roster = roster_of([
+            (node(one, Role::Storage, "tcp://a:1"), "head"),
+            (node(other, Role::Storage, "tcp://a:2"), ""),
+            (node(7, Role::Worker, "tcp://a:2"), "head"),
+            (node(8, Role::Storage, "tcp://a:8"), "12a"),
+        ]);
+        let meant = |text: &str| named(&roster, text, Role::Storage).ok().map(|it| it.node.0);
+        assert_eq!(meant("12ab"), Some(one));
+        assert_eq!(meant("12CD0000-00"), Some(other));
+        assert_eq!(meant(&NodeId(7).to_string()), Some(7));
+        assert_eq!(meant("tcp://a:1"), Some(one));
+        assert_eq!(meant("head"), Some(one));
+        assert_eq!(meant("12a"), Some(8));
+        assert_eq!(select(&roster, "head", None).unwrap().len(), 2);
+        // The second text is ambiguous because a node has reused another node's address.
+        for text in ["12", "tcp://a:2", "tcp://a:3", "", "-", "worker"] {
+            assert_eq!(meant(text), None, "{text}");
+        }
+    }
+}

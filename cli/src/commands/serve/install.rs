@@ -1,0 +1,194 @@
+//! `remuda serve TIER --install`: turns a node's settings into a running systemd service.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use node::config::{Loaded, NodeConfig, Origin};
+use proto::status::Role;
+use proto::time::Duration;
+use serde::Serialize;
+
+use crate::failure::{Context, Failure};
+use crate::output;
+
+/// The program that the units start.
+const PROGRAM: &str = "/usr/local/bin/remuda";
+
+/// The user of all services but the worker's.
+const USER: &str = "remuda";
+
+/// How long a service must stay up to count as started.
+const SETTLING: Duration = Duration::from_secs(3);
+
+/// Returns the path of the configuration file that a tier's unit names.
+pub(super) fn config_path(tier: Role) -> PathBuf {
+    format!("/etc/remuda/{tier}.toml").into()
+}
+
+/// Fails unless this process can install a service.
+pub(super) fn check_machine() -> Result<(), Failure> {
+    if !Path::new("/run/systemd/system").is_dir() {
+        return Err(Failure::usage("--install needs systemd, which does not run on this machine")
+            .hint("let its service manager run the same command without --install"));
+    }
+    if !rustix::process::geteuid().is_root() {
+        return Err(Failure::usage("--install needs root")
+            .hint("put sudo before the whole command, including REMUDA_NODE_JOIN"));
+    }
+    Ok(())
+}
+
+/// Installs the program, the configuration and the unit of a node that has its key, and starts it.
+pub(super) fn install<C: Serialize>(
+    loaded: &Loaded<C>,
+    node: &NodeConfig,
+    tier: Role,
+) -> Result<(), Failure> {
+    let (name, config) = (format!("remuda-{tier}"), config_path(tier));
+    let data = fs::create_dir_all(&node.data).and_then(|()| fs::canonicalize(&node.data));
+    let data = data.context(|| format!("make {}", node.data.display()))?;
+    let data =
+        data.to_str().filter(|it| !it.contains(['"', '\\', '%', '\n'])).ok_or_else(|| {
+            Failure::usage(format!("a unit cannot name {}: choose another folder", data.display()))
+        })?;
+    let program = fs::read("/proc/self/exe").context(|| "read this program".into())?;
+    replace(Path::new(PROGRAM), &program, 0o755)?;
+    let is_in_place = |origin: &Origin| match origin {
+        Origin::File { path, .. } => *path == config,
+        _ => false,
+    };
+    let settings = chosen_settings(loaded, node, data)?;
+    if !settings.iter().all(|(key, _)| is_in_place(loaded.origin(key))) {
+        replace(&config, settings_text(settings).as_bytes(), 0o600)?;
+    }
+    if tier != Role::Worker {
+        if run("id", &[USER]).is_err() {
+            run("useradd", &["--system", "--user-group", "--shell", "/usr/sbin/nologin", USER])?;
+        }
+        run("chown", &["-RH", &format!("{USER}:"), data, &config.display().to_string()])?;
+    }
+    let unit = format!("/etc/systemd/system/{name}.service");
+    replace(Path::new(&unit), unit_text(tier, data).as_bytes(), 0o644)?;
+    run("systemctl", &["daemon-reload"])?;
+    run("systemctl", &["enable", &name])?;
+    run("systemctl", &["restart", &name])?;
+    let process = || run("systemctl", &["show", "--value", "--property=MainPID", &name]);
+    let first = process()?;
+    std::thread::park_timeout(SETTLING.to_std());
+    if first == "0" || process()? != first {
+        return Err(Failure::failed(format!("{name} is installed, but does not stay up"))
+            .hint(format!("see why: journalctl -u {name}")));
+    }
+    output::print(&format!("{name} runs, and starts at boot; settings: {}\n", config.display()))
+}
+
+/// Returns the settings that the user chose, by their full keys. An address that was derived from
+/// the invitation is left out, because the machine may get another.
+fn chosen_settings<C: Serialize>(
+    loaded: &Loaded<C>,
+    node: &NodeConfig,
+    data: &str,
+) -> Result<Vec<(String, toml::Value)>, Failure> {
+    let tables = toml::Table::try_from(&loaded.settings).context(|| "write the settings".into())?;
+    let mut chosen = Vec::new();
+    for (table, values) in tables {
+        for (key, value) in values.as_table().cloned().unwrap_or_default() {
+            let key = format!("{table}.{key}");
+            let value = match (key.as_str(), loaded.origin(&key), &node.join) {
+                ("node.data", ..) => data.into(),
+                ("node.join", _, Some(invitation)) => invitation.invitation().into(),
+                ("node.listen", Origin::Flag { .. }, Some(_)) => continue,
+                (_, Origin::Default, _) if value.as_table().is_none_or(|it| it.is_empty()) => {
+                    continue;
+                }
+                _ => value,
+            };
+            chosen.push((key, value));
+        }
+    }
+    Ok(chosen)
+}
+
+fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
+    let (mut text, mut last) = (String::new(), String::new());
+    for (key, value) in settings {
+        let (table, key) = key.split_once('.').unwrap_or_default();
+        if std::mem::replace(&mut last, table.to_owned()) != table {
+            text += &format!("[{table}]\n");
+        }
+        text += &format!("{key} = {value}\n");
+    }
+    text
+}
+
+/// Returns the shipped unit of a tier, adapted to its data folder.
+fn unit_text(tier: Role, data: &str) -> String {
+    let shipped = match tier {
+        Role::Master => include_str!("../../../../deploy/systemd/remuda-master.service"),
+        Role::Balancer => include_str!("../../../../deploy/systemd/remuda-balancer.service"),
+        Role::Storage => include_str!("../../../../deploy/systemd/remuda-storage.service"),
+        _ => include_str!("../../../../deploy/systemd/remuda-worker.service"),
+    };
+    let usual = format!("/var/lib/remuda/{tier}");
+    if data == usual {
+        return shipped.to_owned();
+    }
+    let unit = shipped.replace(&usual, &format!("\"{data}\""));
+    let unit = unit
+        .replace(&format!("StateDirectory=remuda/{tier}"), &format!("ReadWritePaths=\"{data}\""));
+    let is_under = |folders: &[&str]| folders.iter().any(|it| Path::new(data).starts_with(it));
+    match (is_under(&["/home", "/root"]), is_under(&["/tmp", "/var/tmp"])) {
+        (true, _) => unit.replace("ProtectHome=true", "ProtectHome=read-only"),
+        (_, true) => unit.replace("PrivateTmp=true\n", ""),
+        _ => unit,
+    }
+}
+
+/// Replaces a file durably, and says so if it had other content.
+fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
+    match fs::read(path) {
+        Ok(old) if old == content => return Ok(()),
+        Ok(_) => output::note(&format!("{} is replaced", path.display())),
+        Err(_) => {}
+    }
+    let folder = path.parent().unwrap_or(path);
+    let write = || {
+        if !folder.exists() {
+            fs::create_dir_all(folder)?;
+            fs::set_permissions(folder, PermissionsExt::from_mode(0o755))?;
+        }
+        let file = tempfile::NamedTempFile::new_in(folder)?;
+        fs::write(&file, content)?;
+        file.as_file().set_permissions(PermissionsExt::from_mode(mode))?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        fs::File::open(folder)?.sync_all()
+    };
+    write().context(|| format!("write {}", path.display()))
+}
+
+/// Runs a program of the system, and returns its output.
+fn run(program: &str, arguments: &[&str]) -> Result<String, Failure> {
+    let what = || format!("run {program} {}", arguments.join(" "));
+    let output = Command::new(program).args(arguments).output().context(what)?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(Failure::failed(format!("{}: {}", what(), text(&output.stderr)))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_waits_for_its_data_folder_and_may_write_there() {
+        let unit = unit_text(Role::Storage, "/home/big disk");
+        let wanted = ["RequiresMountsFor=\"/home/big disk\"", "ReadWritePaths=\"/home/big disk\""];
+        assert!(wanted.iter().all(|line| unit.lines().any(|it| it == *line)), "{unit}");
+        assert!(unit.contains("ProtectHome=read-only") && !unit.contains("/var/lib"), "{unit}");
+    }
+}
