@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -97,6 +97,10 @@ test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; need
 test-slurm: setup-tests ## start a worker with sbatch; needs root, slurmctld, slurmd, slurm-client and munge
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@scripts/test-slurm target/debug/remuda
+
+test-systemd: setup-tests ## run the units in a virtual Debian, with a reboot; needs root, mmdebstrap and qemu-system-x86
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout 2400 scripts/test-systemd target/debug/remuda
 
 # The simulator runs one seed in full (SEED), fresh seeds for some time (MINUTES), or SEEDS seeds.
 SEEDS := 400

@@ -36,6 +36,8 @@ pub(crate) enum Delivery {
 pub(crate) enum FaultEnd {
     /// A machine that is down starts its process.
     Start(ProcessId),
+    /// A worker that was told to stop is killed, and starts again.
+    Restart(ProcessId),
     /// A revoked worker stops for good. Simulated balancers check no keys, and would go on using it.
     Retire(ProcessId),
     /// A process resumes, if it is still in this pause.

@@ -19,6 +19,9 @@ use crate::random::{chance, interval, span};
 /// compared with the fault-free end of a run.
 const GRACE: Duration = Duration::from_secs(8);
 
+/// The place of the worker that runs in the allocation of a batch system.
+pub(crate) const ALLOCATED_PLACE: usize = 2;
+
 /// A kind of fault that a run may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -55,10 +58,14 @@ enum Kind {
     EmptyMaster,
     /// All balancers of a group die, pause or are partitioned, for long or permanently.
     WholeGroup,
+    /// A batch system ends the allocation of a worker.
+    AllocationEnds,
+    /// Two faults of the other kinds begin at the same moment.
+    TwoAtOnce,
 }
 
 /// The fault kinds that apply only to a cluster of all tiers.
-const OF_PIPELINES: [Kind; 9] = [
+const OF_PIPELINES: [Kind; 11] = [
     Kind::BitRot,
     Kind::LateDispatches,
     Kind::StaysDead,
@@ -68,6 +75,8 @@ const OF_PIPELINES: [Kind; 9] = [
     Kind::Freeze,
     Kind::Lossy,
     Kind::WholeGroup,
+    Kind::AllocationEnds,
+    Kind::TwoAtOnce,
 ];
 
 /// The fault kinds that apply to the bank.
@@ -111,6 +120,8 @@ pub(crate) enum Fault {
     Crash { process: ProcessId, death: Death, down: Duration },
     /// A process is paused (SIGSTOP) while its clock keeps running.
     Pause { process: ProcessId, lasts: Duration },
+    /// A worker and its tasks get a stop signal. The worker starts again after `lasts`.
+    Signal { process: ProcessId, lasts: Duration },
     /// No bytes flow in these directions.
     Block { ways: Vec<(ProcessId, ProcessId)>, lasts: Duration },
     /// All connections between two processes break.
@@ -267,11 +278,11 @@ impl Swarm {
 
     /// Draws a set of related faults, each with its delay from now.
     pub(crate) fn faults(&self, rng: &mut Rng, targets: Targets<'_>) -> Vec<(Duration, Fault)> {
-        let Targets { members, others, masters, balancers, groups, workers, storage, weak } =
-            targets;
         let Some(&kind) = self.kinds.get(rng.usize(0..self.kinds.len().max(1))) else {
             return Vec::new();
         };
+        let Targets { members, others, masters, balancers, groups, workers, storage, weak } =
+            targets;
         let all: Vec<ProcessId> = members.iter().chain(others).copied().collect();
         let member = members[rng.usize(0..members.len())];
         let end = if self.is_anywhere { all[rng.usize(0..all.len())] } else { member };
@@ -314,6 +325,15 @@ impl Swarm {
                 let by = span(rng, Duration::from_millis(1), Duration::from_millis(600));
                 Fault::SlowDisk { process: member, by, lasts }
             }
+            Kind::TwoAtOnce => {
+                let mut others = self.clone();
+                others.kinds.retain(|it| *it != kind);
+                return [others.faults(rng, targets), others.faults(rng, targets)].concat();
+            }
+            Kind::AllocationEnds => match workers.get(ALLOCATED_PLACE) {
+                Some(&process) => Fault::Signal { process, lasts },
+                None => return Vec::new(),
+            },
             Kind::LateDispatches => return late_dispatches(masters, balancers, workers),
             Kind::WholeGroup => return whole_group(rng, groups, masters, workers),
             Kind::StaysDead => {

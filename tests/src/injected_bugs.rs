@@ -90,6 +90,12 @@ mistakes! {
     SharedLock = "shared-lock" Pipeline "invariant 12",
     /// The masters apply a cancellation without the key that sent it.
     IgnoredOwner = "ignored-owner" Pipeline "",
+    /// A balancer takes the running attempts of a worker for queued ones.
+    KilledElder = "killed-elder" Pipeline "is killed for a younger one",
+    /// A worker does not learn that its stop came with a signal to its tasks.
+    UnheardSignal = "unheard-signal" Pipeline "an interrupted attempt is never done",
+    /// A balancer does not learn on which worker a task has failed.
+    BlindRetry = "blind-retry" Pipeline "a sick worker beside healthy ones",
     /// The masters' sessions keep their first access list, and writes lose their key.
     IgnoredRevocation = "ignored-revocation" Pipeline "invariant 13",
     /// The masters' sessions keep their first access list, and status frames lose their key.

@@ -56,6 +56,8 @@ impl LoneMaster {
             Disk::open(&shared, Path::new(FOLDER)).map_err(|it| it.to_string())?;
         let (now, mut rng) = (Instant(0), Rng::with_seed(1));
         let params = MasterParams {
+            fewer_replicas_after: None,
+            introduction: Default::default(),
             node: node_id(b'm', 0, 0),
             incarnation: config.incarnation,
             member: MemberId(1),

@@ -21,6 +21,7 @@ mod merging;
 mod people;
 mod pid_files;
 pub(crate) mod rings;
+mod signals;
 mod spec;
 pub(crate) mod storage;
 pub(crate) mod storage_jobs;

@@ -23,6 +23,7 @@ use proto::record::Records;
 use proto::time::{Duration, Instant};
 
 use crate::access::REVOKED_PLACE;
+use crate::checkers::attempts::Attempts;
 use crate::checkers::blocks::{Blocks, DiskId};
 use crate::checkers::dispatches::DispatchChecker;
 use crate::checkers::history::History;
@@ -128,6 +129,7 @@ pub(crate) struct World {
     blocks: Blocks,
     dispatches: DispatchChecker,
     order: Order,
+    attempts: Attempts,
     lock_holders: LockHolders,
     revocation: Revocation,
     /// The worker whose key is revoked, until its end is scheduled.
@@ -216,6 +218,7 @@ impl World {
             blocks: Blocks::default(),
             dispatches: DispatchChecker::default(),
             order: Order::default(),
+            attempts: Attempts::default(),
             lock_holders: LockHolders::default(),
             revocation: Revocation::default(),
             revoked_worker: None,

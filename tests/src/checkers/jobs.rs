@@ -19,6 +19,9 @@ use proto::status::{Cause, JobState};
 use super::violation::{Violation, check};
 use crate::plans::{JobPlan, KEYS};
 
+/// The exit code of every task on a sick worker, and of no other.
+pub(crate) const SICK_EXIT_CODE: i32 = 1_127;
+
 /// A planned job and the observations about it so far.
 #[derive(Debug)]
 struct Known {
@@ -269,6 +272,8 @@ impl Known {
                 let run = start as usize..end as usize;
                 let tasks = self.expected[run.clone()].iter().zip(&mut found[run]);
                 for (task, (&expected, is_found)) in (start..).zip(tasks) {
+                    let promise = "with one retry, a sick worker beside healthy ones fails no task";
+                    check(exit_code != SICK_EXIT_CODE, promise, || format!("task {task} of {id}"))?;
                     check(
                         exit_code == expected && cause == Cause::None,
                         "invariant 2: a recorded outcome is what the task did",

@@ -2,9 +2,10 @@
 //!
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
-//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, `linear` the
-//! registers, `locks` the named locks, and `revocations` the keys.
+//! `jobs`, `attempts`, `dispatches` and `order` the execution of jobs, `blocks` storage, `linear`
+//! the registers, `locks` the named locks, and `revocations` the keys.
 
+pub(crate) mod attempts;
 pub(crate) mod blocks;
 pub(crate) mod dispatches;
 pub(crate) mod history;

@@ -52,6 +52,7 @@ impl BalancerProcess {
             address: address.clone(),
         };
         let setting = BalancerParams {
+            worker_timeout: proto::time::Duration::from_secs(3),
             node,
             incarnation,
             masters: masters(start.member_count),
@@ -114,10 +115,10 @@ impl Tier for BalancerProcess {
             {
                 joined = Some(*cluster);
             }
-            let NetworkEvent::Record { sender, record } = event else {
+            let NetworkEvent::Record { mut sender, record } = event else {
                 return logic.handle(now, LogicEvent::Network(event), &mut effects);
             };
-            let heard = mistakes.alter_for_balancer(&record);
+            let heard = mistakes.alter_for_balancer(&mut sender, &record);
             let altered = heard.as_deref().and_then(|heard| Records::of(heard).next());
             let record = altered.and_then(Result::ok).unwrap_or(record);
             let event = NetworkEvent::Record { sender, record };

@@ -8,8 +8,11 @@ use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
-use proto::messages::task::{WorkerStatus, WorkerStatusReply};
+use proto::messages::task::{
+    TaskRun, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
+};
 use proto::record::{Message, Record, encode, set_request_id};
+use proto::status::TaskState;
 use proto::wire::{bytes_of, items_of};
 
 use crate::injected_bugs::InjectedBug;
@@ -106,8 +109,23 @@ impl BugInjector {
     }
 
     /// Returns the altered record that a balancer receives instead of `record`.
-    pub(super) fn alter_for_balancer(&self, record: &Record<'_>) -> Option<Vec<u8>> {
+    pub(super) fn alter_for_balancer(
+        &self,
+        sender: &mut Sender,
+        record: &Record<'_>,
+    ) -> Option<Vec<u8>> {
         match self.planted? {
+            InjectedBug::KilledElder if record.message_type() == WorkerHeartbeat::TYPE => {
+                let (heartbeat, [runs]) = record.open::<WorkerHeartbeat, 1>().ok()?;
+                let mut runs = items_of::<TaskRun>(runs)?.to_vec();
+                let running = runs.iter_mut().filter(|it| it.state == TaskState::Running.to_wire());
+                running.for_each(|run| run.state = TaskState::Queued.to_wire());
+                Some(encode(&heartbeat, &[bytes_of(&runs)]))
+            }
+            InjectedBug::BlindRetry if record.message_type() == TaskSettled::TYPE => {
+                sender.node = NodeId(0);
+                None
+            }
             InjectedBug::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
                 reply.feed_index = 0;

@@ -175,6 +175,8 @@ pub(crate) enum Observation {
         /// The attempt.
         attempt: u64,
     },
+    /// A worker kills a running attempt on its balancer's order: job, task and attempt.
+    Killed((JobId, u64, u64)),
     /// An increment of a counter in the report.
     Count(Counter, u64),
 }

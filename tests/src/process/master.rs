@@ -112,6 +112,8 @@ impl MasterProcess {
         };
         let join = masters(start.member_count).into_iter().filter(|it| *it != address).collect();
         let setting = MasterParams {
+            fewer_replicas_after: None,
+            introduction: Default::default(),
             node,
             incarnation,
             member: own,

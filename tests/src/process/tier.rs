@@ -21,6 +21,9 @@ pub(crate) trait Tier {
     /// Passes an event to the logic and performs the resulting effects.
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>);
 
+    /// Sends a stop signal to a worker's tasks, and a moment later to the worker.
+    fn signal(&mut self, _now: Instant) {}
+
     /// Executes a batch of jobs on the disk thread.
     fn work(&mut self, _jobs: Vec<Job>) -> Done {
         unreachable!("a process without a disk thread gives it no jobs")

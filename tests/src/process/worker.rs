@@ -19,7 +19,7 @@ use worker::logic::job::JobSpec;
 use worker::logic::packing::OUTPUT_BYTES;
 use worker::logic::results::RESULT_BYTES;
 use worker::logic::{
-    CrashedTask, Effect, Event as LogicEvent, STALL, TaskEnd, Worker, WorkerParams,
+    CrashedTask, Effect, Event as LogicEvent, STALL, TaskEnd, Tenure, Worker, WorkerParams,
 };
 
 use super::devices::Devices;
@@ -27,10 +27,14 @@ use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
 use super::merging::{SimulatedMerger, is_own};
 use super::pid_files::PidFiles;
+use super::signals::{HANDLER_AFTER, Signals};
 use super::spec::{ProcessSpec, Start, cluster_of, masters};
 use super::tier::Tier;
 use super::witness::Witness;
 use super::{Edge, devices};
+use crate::checkers::jobs::SICK_EXIT_CODE;
+use crate::faults::ALLOCATED_PLACE;
+use crate::injected_bugs::InjectedBug;
 use crate::network::Source;
 use crate::report::{Counter, Report};
 
@@ -50,6 +54,8 @@ struct Piece {
     is_cancelled: bool,
     /// True if all tasks fail, regardless of the job.
     is_faulty: bool,
+    /// The time at which the running task got a stop signal.
+    signalled: Option<Instant>,
 }
 
 impl Piece {
@@ -63,8 +69,11 @@ impl Piece {
     /// Returns the exit code and end time of the running task.
     fn running(&self) -> (i32, Instant) {
         let outcome = self.noop().outcome(TaskIndex(self.tasks.start));
-        let exit_code = if self.is_faulty { 1 } else { outcome.exit_code };
-        (exit_code, self.began + outcome.duration + OVERHEAD)
+        let exit_code = if self.is_faulty { SICK_EXIT_CODE } else { outcome.exit_code };
+        match self.signalled {
+            Some(at) => (if at.since(self.began) < HANDLER_AFTER { -15 } else { 0 }, at),
+            None => (exit_code, self.began + outcome.duration + OVERHEAD),
+        }
     }
 
     /// Returns true if the running task lends its slot. Some tasks of a lending job do, once
@@ -104,6 +113,8 @@ pub(crate) struct WorkerProcess {
     /// The lent slot. At most one is lent at a time.
     lent: Option<u32>,
     marks: PidFiles,
+    signals: Signals,
+    planted: Option<InjectedBug>,
     now: Instant,
 }
 
@@ -125,6 +136,7 @@ impl WorkerProcess {
             address: address.clone(),
         };
         let setting = WorkerParams {
+            tenure: if place == ALLOCATED_PLACE { Tenure::Allocation } else { Tenure::Own },
             node,
             incarnation,
             cluster,
@@ -149,6 +161,8 @@ impl WorkerProcess {
             devices: Devices::new(start.planted),
             lent: None,
             marks,
+            signals: Signals::default(),
+            planted: start.planted,
             now: start.now,
         };
         requests.push(Request::Note(Observation::Count(Counter::CrashedTasks, tasks.len() as u64)));
@@ -193,7 +207,7 @@ impl WorkerProcess {
                     stored_round: u64::MAX,
                 });
                 piece.tasks.start += 1;
-                piece.began = end;
+                (piece.began, piece.signalled) = (end, None);
                 if piece.is_cancelled && piece.tasks.start < piece.tasks.end {
                     given_up.push(slot);
                     return false;
@@ -222,6 +236,8 @@ impl WorkerProcess {
             match effect {
                 Effect::Network(effect) => {
                     if let NetworkEffect::Send { to, record } = &effect {
+                        let broken = self.signals.sends(record).err().map(Observation::Broken);
+                        requests.extend(broken.map(Request::Note));
                         let (logic, early) = (&mut self.logic, &mut early);
                         self.witness.hears_early(*to, record, |event| {
                             logic.handle(now, LogicEvent::Network(event), early);
@@ -247,8 +263,15 @@ impl WorkerProcess {
                         continue;
                     }
                     let is_faulty = self.is_faulty;
-                    let piece =
-                        Piece { spec, tasks, attempt, began: now, is_cancelled: false, is_faulty };
+                    let piece = Piece {
+                        spec,
+                        tasks,
+                        attempt,
+                        began: now,
+                        is_cancelled: false,
+                        is_faulty,
+                        signalled: None,
+                    };
                     let before = self.slots.insert(slot, piece);
                     assert!(before.is_none(), "slot {slot} has tasks");
                 }
@@ -256,6 +279,11 @@ impl WorkerProcess {
                     self.folder.cancel(slot);
                     if let Some(piece) = self.slots.get_mut(&slot) {
                         piece.is_cancelled = true;
+                        // The tasks of a slot run in turn, so one that has just begun loses nothing.
+                        if !self.signals.has_begun && now.since(piece.began) >= STALL {
+                            let killed = (piece.spec.job, piece.tasks.start, piece.attempt);
+                            requests.push(Request::Note(Observation::Killed(killed)));
+                        }
                     }
                 }
                 Effect::Join { cluster } => self.edge.set_cluster(cluster),
@@ -287,6 +315,9 @@ impl Tier for WorkerProcess {
                 self.logic.handle(now, LogicEvent::Lent { slot, is_lent: false }, &mut effects);
             }
             self.logic.handle(now, ended, &mut effects);
+        }
+        for event in self.signals.take(now, self.planted) {
+            self.logic.handle(now, event, &mut effects);
         }
         if self.lent.is_none() {
             self.lent = self.slots.iter().find(|(_, it)| it.lends(now)).map(|(slot, _)| *slot);
@@ -327,10 +358,17 @@ impl Tier for WorkerProcess {
         self.marks.set(self.slots.values().map(Piece::mark).chain(self.folder.marks()));
     }
 
+    fn signal(&mut self, now: Instant) {
+        let mut running: Vec<&mut Piece> =
+            self.slots.values_mut().filter(|it| it.running().1 > now && !it.is_cancelled).collect();
+        running.iter_mut().for_each(|piece| piece.signalled = Some(now));
+        self.signals.begin(now, running.iter().map(|it| (it.spec.job, it.tasks.start, it.attempt)));
+    }
+
     fn next_deadline(&self) -> Option<Instant> {
         let slots = self.slots.values();
         let ends = slots.map(|it| if it.is_cancelled { self.now } else { it.running().1 });
-        let own = [self.logic.next_deadline(self.now), self.edge.next_deadline()];
+        let own = [self.logic.next_deadline(self.now), self.edge.next_deadline(), self.signals.due];
         own.into_iter().chain([self.folder.next_deadline()]).flatten().chain(ends).min()
     }
 

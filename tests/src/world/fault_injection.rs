@@ -104,6 +104,17 @@ impl World {
                 self.agenda.after(SILENCE, Delivery::Repair(FaultEnd::CutOff { process, pause }));
                 (FaultEnd::Continue { process, pause }, lasts)
             }
+            Fault::Signal { process, lasts } => {
+                let machine = &mut self.machines[process.0];
+                let is_fit = machine.is_awake() && self.revoked_worker != Some(process);
+                let Some(Process::Tier(worker)) = machine.process.as_mut().filter(|_| is_fit)
+                else {
+                    return Ok(());
+                };
+                worker.signal(machine.clock.local(now));
+                self.handle(process, Event::Tick)?;
+                (FaultEnd::Restart(process), lasts)
+            }
             Fault::Block { ways, lasts } => {
                 self.report.add(Counter::Partitions, 1);
                 for &(from, to) in &ways {
@@ -162,6 +173,12 @@ impl World {
         self.trace.event(now, "-", "mend", &[], || format!("{repair:?}"));
         match repair {
             FaultEnd::Start(process) => return self.start(process),
+            FaultEnd::Restart(process) => {
+                if self.machines[process.0].process.is_some() {
+                    self.crash(process, Death::Killed);
+                    return self.start(process);
+                }
+            }
             FaultEnd::Retire(process) => {
                 if self.machines[process.0].process.is_some() {
                     self.crash(process, Death::Killed);

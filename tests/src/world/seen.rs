@@ -243,7 +243,18 @@ impl World {
             }
             Observation::Begins { job, tasks, attempt } => {
                 self.order.begins(self.agenda.now(), (job, &tasks, attempt), &self.dispatches)?;
+                self.attempts.begins(job, &tasks, attempt);
                 self.show(process, ScenarioEvent::Begins(job, &tasks, attempt));
+            }
+            Observation::Killed(attempt) => {
+                // Without a leader, the state with the task's outcome may not be applied anywhere.
+                let all = self.machines.iter().filter_map(|it| it.process.as_ref());
+                let states = all.filter(|it| it.leads()).filter_map(|it| it.cluster());
+                if let Some(newest) =
+                    states.max_by_key(|it| it.applied).filter(|it| it.applied >= self.newest)
+                {
+                    self.attempts.killed(attempt, newest)?;
+                }
             }
             Observation::Count(happening, count) => self.report.add(happening, count),
         }

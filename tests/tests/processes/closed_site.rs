@@ -68,7 +68,12 @@ impl Site {
             _ => String::new(),
         };
         let command = self.ok(&format!("remuda invite {tier}"));
-        self.serve(name, &format!("REMUDA_NODE_DATA={name} {listen} {variables} {command}"));
+        self.serve(
+            name,
+            &format!(
+                "REMUDA_NODE_DATA={name} REMUDA_NODE_NAME={name} {listen} {variables} {command}"
+            ),
+        );
     }
 
     /// Runs a command line as a node, and keeps it for [`Site::restart`].

@@ -141,3 +141,21 @@ fn listings_are_json_on_request() {
         "TASKS  COUNT  STATE  EXIT CODE  ATTEMPTS  CAUSE\n0-2    3      done   0          1         -\n"
     );
 }
+
+#[test]
+fn a_cut_list_of_jobs_says_so_and_a_filter_lists_all_unfinished_ones() {
+    let cluster = Cluster::small();
+    cluster.shell("remuda submit --name old -- sleep 60; submit -- true; submit -- true").ok();
+    cluster.says("remuda jobs --json --limit 2", 0, "only the newest 2 jobs");
+    cluster.prints("remuda jobs --limit 3 2>&1 >/dev/null", "");
+    cluster.prints("remuda jobs --unfinished --limit 1 2>&1 | sed 1d | cut -c39-41", "old\n");
+}
+
+#[test]
+fn a_cluster_that_a_program_started_for_itself_is_not_picked_for_another() {
+    let home = Cluster::home();
+    let script = "remuda dev --parent $$ --dir own --masters 1 --storage 1 --workers 1 >address &
+                  trap \"kill $!; wait\" EXIT; until test -s address; do sleep 0.1; done
+                  remuda jobs --cluster own; remuda jobs";
+    home.says(script, 3, "no cluster is named");
+}

@@ -1,4 +1,4 @@
-//! The faults of a chaos run. Each hits one node, or one person, and ends before the next begins.
+//! The faults of a chaos run. Each ends before the next begins.
 
 use std::fs;
 
@@ -21,6 +21,14 @@ pub(super) enum Fault {
     ReplaceMaster,
     RevokeWorker,
     RevokePerson,
+    /// A storage node or a balancer gets a clone on a new machine.
+    Clone,
+    /// A node that is not a master is rolled back to before its last start.
+    RollBack,
+    /// The primary balancer pauses for longer than the worker timeout.
+    PausePrimary,
+    /// A master is killed while another node is frozen.
+    TwoAtOnce,
 }
 
 fn pick(mut names: Vec<String>, rng: &mut Rng) -> String {
@@ -28,7 +36,7 @@ fn pick(mut names: Vec<String>, rng: &mut Rng) -> String {
 }
 
 impl Fault {
-    pub(super) const ALL: [Fault; 10] = [
+    pub(super) const ALL: [Fault; 14] = [
         Fault::Kill,
         Fault::KillLeader,
         Fault::KillWorker,
@@ -39,17 +47,26 @@ impl Fault {
         Fault::ReplaceMaster,
         Fault::RevokeWorker,
         Fault::RevokePerson,
+        Fault::Clone,
+        Fault::RollBack,
+        Fault::PausePrimary,
+        Fault::TwoAtOnce,
     ];
 
     fn victim(self, machines: &Machines, rng: &mut Rng) -> String {
         let names = match self {
-            Fault::KillLeader => until("a leader", LONG, || {
+            Fault::KillLeader | Fault::PausePrimary => until("a leader", LONG, || {
+                let tier = if self == Fault::KillLeader { "master" } else { "balancer" };
                 let (name, _) =
-                    machines.listed(|it| it["tier"] == "master" && it["leads"] == true).pop()?;
+                    machines.listed(|it| it["tier"] == tier && it["leads"] == true).pop()?;
                 Some(vec![name])
             }),
             Fault::KillWorker | Fault::RevokeWorker => machines.names("worker"),
-            Fault::ReplaceMaster => machines.names("master"),
+            Fault::ReplaceMaster | Fault::TwoAtOnce => machines.names("master"),
+            Fault::Clone => [machines.names("storage"), machines.names("balancer")].concat(),
+            Fault::RollBack => {
+                ["storage", "balancer", "worker"].map(|it| machines.names(it)).concat()
+            }
             Fault::FullDisk => [machines.names("master"), machines.names("storage")].concat(),
             Fault::RevokePerson => vec![format!("guest{}", rng.u32(..))],
             Fault::Kill | Fault::Freeze | Fault::OneWayCut | Fault::ClockStep => machines.names(""),
@@ -73,6 +90,24 @@ impl Fault {
                 let _frozen = Frozen::freeze(machines.site.pid(&name));
                 last();
             }
+            Fault::PausePrimary => {
+                let _frozen = Frozen::freeze(machines.site.pid(&name));
+                std::thread::park_timeout(length.max(std::time::Duration::from_secs(4)));
+            }
+            Fault::TwoAtOnce => {
+                let others =
+                    ["storage", "balancer", "worker"].map(|it| machines.names(it)).concat();
+                let _frozen = Frozen::freeze(machines.site.pid(&pick(others, rng)));
+                machines.site.stop(&name, Signal::KILL);
+                last();
+                machines.site.restart(&name);
+            }
+            Fault::Clone => {
+                let clone = machines.add_clone(&name);
+                machines.site.await_log(&clone, "has dismissed this");
+                machines.destroy(&clone);
+            }
+            Fault::RollBack => machines.roll_back(&name),
             Fault::OneWayCut => {
                 let mut others = machines.names("");
                 others.retain(|it| *it != name);

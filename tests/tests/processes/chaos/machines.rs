@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::closed_site::Site;
+use crate::cluster::Frozen;
 use crate::namespaces::Network;
 use crate::small_disk::SmallDisk;
 
@@ -71,6 +72,39 @@ impl Machines {
         let command = self.site.ok(&format!("remuda invite {tier}"));
         self.site.serve(&name, &format!("{prefix} {command}"));
         name
+    }
+
+    /// Starts a node on a new machine with a copy of a node's folder, and returns its name.
+    pub(super) fn add_clone(&mut self, original: &str) -> String {
+        let tier = original.split('-').next().unwrap_or_default();
+        let (name, prefix) = self.new_machine(tier);
+        let frozen = Frozen::freeze(self.site.pid(original));
+        self.site.ok(&format!("cp -a {original}/data {name}/"));
+        drop(frozen);
+        self.site.serve(&name, &format!("{prefix} remuda serve {tier}"));
+        name
+    }
+
+    /// Returns a node's folder to its state before a restart, and follows the node's advice.
+    pub(super) fn roll_back(&mut self, name: &str) {
+        self.site.stop(name, Signal::TERM);
+        self.site.ok(&format!("cp -a {name}/data {name}/old"));
+        self.site.restart(name);
+        self.await_health();
+        // The masters know the new start by then.
+        self.site.ok("sleep 1");
+        self.site.stop(name, Signal::TERM);
+        self.site.ok(&format!("rm -r {name}/data; mv {name}/old {name}/data"));
+        self.site.restart(name);
+        if name.starts_with("storage") {
+            self.site.await_ok(&format!("test -e {name}/data/dismissed"));
+            self.site.await_ok(&format!(
+                "! kill -0 {} || grep -q ') Z ' /proc/{0}/stat",
+                self.site.pid(name)
+            ));
+            self.site.ok(&format!("rm {name}/data/dismissed"));
+            self.site.restart(name);
+        }
     }
 
     /// Kills a node and destroys its machine.

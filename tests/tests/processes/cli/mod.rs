@@ -390,6 +390,8 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda kv list", &["kv", "list", "--json"]),
     ("remuda nodes", &["nodes", "--json"]),
     ("remuda health", &["health", "--json"]),
+    ("remuda doctor", &["doctor", "--json"]),
+    ("remuda doctor", &["doctor", "--local", "--json"]),
     ("remuda df", &["df", "--json"]),
     ("remuda ring status", &["ring", "status", "--json"]),
     ("remuda dev status", &["dev", "status", "--json"]),

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_tests::injected_bugs::InjectedBug;
 use cluster_tests::runs::{run_while, run_with};
-use cluster_tests::scenarios::takeover;
+use cluster_tests::scenarios::{machines, takeover};
 use cluster_tests::trace::Print;
+use proto::time::Duration;
 
 /// The same as `SEEDS` in the Makefile. Most bugs show within the first few seeds.
 const SEEDS: u64 = 400;
@@ -34,6 +35,24 @@ fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
     assert!(told.count(again) > 0, "{}", told.notes);
 }
 
+#[test]
+fn bugs_about_long_tasks_and_sick_workers_are_found_by_their_stories() {
+    let (elder, blind, second) =
+        (InjectedBug::KilledElder, InjectedBug::BlindRetry, Duration::from_secs(1));
+    let stories = [
+        (
+            InjectedBug::UnheardSignal,
+            machines::an_allocation_ends(Some(InjectedBug::UnheardSignal)),
+        ),
+        (elder, machines::a_worker_returns_to_a_younger_attempt(second.times(5), Some(elder))),
+        (blind, machines::one_worker_fails_everything(&[4, 1], (8, second), Some(blind))),
+    ];
+    for (mistake, told) in stories {
+        let failure = told.outcome.failure.unwrap_or_default();
+        assert!(failure.contains(mistake.broken()), "{}: {failure:?}", mistake.name());
+    }
+}
+
 macro_rules! found {
     ($($story:ident $mistake:ident;)+) => {
         $(#[test]
@@ -44,8 +63,9 @@ macro_rules! found {
         #[test]
         fn every_planted_bug_has_a_test() {
             let mut all = vec![$(InjectedBug::$mistake),+];
-            // Only its scripted scenario finds this bug; the seeds do not.
-            all.push(InjectedBug::HastyTakeover);
+            // Only their scripted scenarios find these bugs; the seeds do not.
+            all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
+            all.push(InjectedBug::UnheardSignal);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));
         }
     };

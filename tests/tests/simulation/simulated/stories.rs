@@ -1,7 +1,7 @@
 //! Runs each scripted scenario, and checks its result and that its key events occurred.
 
 use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, ScenarioResult};
-use cluster_tests::scenarios::{changes, groups, results, takeover};
+use cluster_tests::scenarios::{changes, groups, machines, results, takeover};
 use proto::status::JobState;
 use proto::time::Duration;
 
@@ -217,4 +217,46 @@ fn workers_move_to_a_late_balancer_with_their_running_tasks() {
     happened(&told, &["a worker got tasks from another group, under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 60], "{}", told.notes);
+}
+
+#[test]
+fn with_one_retry_a_sick_worker_fails_no_task() {
+    for slots in [&[1, 1][..], &[8, 1], &[4, 2, 2]] {
+        for (task_count, each_ms) in [(12, 500), (30, 200), (300, 20), (5_000, 0)] {
+            let job = (task_count, Duration::from_millis(each_ms));
+            let told = machines::one_worker_fails_everything(slots, job, None);
+            happened(&told, &["the sick worker got a task"]);
+            assert_eq!(told.job(JOB).state, JobState::Done, "{slots:?}, {job:?}");
+        }
+    }
+}
+
+#[test]
+fn a_worker_that_was_cut_off_for_up_to_a_minute_keeps_its_progress() {
+    for silence in [5, 30, 60].map(Duration::from_secs) {
+        let told = machines::a_worker_returns_to_a_younger_attempt(silence, None);
+        happened(&told, &[]);
+        assert_eq!(told.notes.attempts(JOB), [2], "{silence}: {}", told.notes);
+        let job = told.job(JOB);
+        let took = Duration(job.finished_us - job.submitted_us);
+        assert!(
+            took < silence + Duration::from_secs(22),
+            "{silence}: the first one ends it: {took}"
+        );
+    }
+}
+
+#[test]
+fn a_balancer_that_pauses_gives_up_no_worker() {
+    let told = machines::the_balancer_pauses();
+    happened(&told, &[]);
+    assert_eq!(told.notes.attempts(JOB), [1, 1, 1], "{}", told.notes);
+    assert_eq!(told.job(JOB).lost_attempts, 0);
+}
+
+#[test]
+fn a_task_that_the_end_of_an_allocation_interrupts_runs_again() {
+    let told = machines::an_allocation_ends(None);
+    happened(&told, &[]);
+    assert_eq!(told.notes.attempts(JOB).iter().sum::<usize>(), 4, "{}", told.notes);
 }

@@ -1,0 +1,90 @@
+//! Scenarios with machines that are sick, cut off for a moment, or paused.
+
+use proto::time::Duration;
+
+use super::stage::{ScenarioResult, begins, cast, job, ms, stage, tell};
+use crate::faults::Fault;
+use crate::injected_bugs::InjectedBug;
+use crate::plans::JobPlan;
+use crate::process::ProcessSpec;
+use crate::world::World;
+
+fn planted(mut world: World, mistake: Option<InjectedBug>) -> World {
+    mistake.into_iter().for_each(|it| world.plant(it));
+    world
+}
+
+/// Runs a job with one retry on workers with these slots, of which the first fails every task.
+#[must_use]
+pub fn one_worker_fails_everything(
+    slots: &[u32],
+    (task_count, each): (u64, Duration),
+    mistake: Option<InjectedBug>,
+) -> ScenarioResult {
+    let mut specs = cast(slots, vec![JobPlan { retries: 1, ..job(task_count, each) }]);
+    for spec in &mut specs {
+        if let ProcessSpec::Worker { place: 0, is_faulty, .. } = spec {
+            *is_faulty = true;
+        }
+    }
+    tell(
+        planted(stage(specs), mistake),
+        Box::new(|scene, turn| {
+            if begins(scene) && scene.at == "w1" {
+                turn.fact("the sick worker got a task");
+            }
+        }),
+    )
+}
+
+/// Cuts off the worker of a long task for `silence`, so that a second attempt begins elsewhere.
+#[must_use]
+pub fn a_worker_returns_to_a_younger_attempt(
+    silence: Duration,
+    mistake: Option<InjectedBug>,
+) -> ScenarioResult {
+    let mut world = stage(cast(&[1, 1], vec![job(1, silence + Duration::from_secs(20))]));
+    world.heal_at(proto::time::Instant(0) + silence + Duration::from_secs(40));
+    let mut is_first = true;
+    tell(
+        planted(world, mistake),
+        Box::new(move |scene, turn| {
+            if begins(scene) && std::mem::take(&mut is_first) {
+                let others = [scene.names("m"), scene.names("b")].concat();
+                turn.part(scene, &[scene.at.to_owned()], &others, silence);
+            }
+        }),
+    )
+}
+
+/// Pauses the only balancer for longer than the worker timeout, while all workers run long tasks.
+#[must_use]
+pub fn the_balancer_pauses() -> ScenarioResult {
+    let specs = super::stage::cast_with(1, &[1, 1, 1], vec![job(3, Duration::from_secs(15))]);
+    let mut is_first = true;
+    tell(
+        stage(specs),
+        Box::new(move |scene, turn| {
+            if begins(scene) && std::mem::take(&mut is_first) {
+                let pause = Fault::Pause { process: scene.named("b1"), lasts: ms(4_000) };
+                turn.begin_after(ms(1_000), pause);
+            }
+        }),
+    )
+}
+
+/// Ends the allocation of the third worker in the middle of its task.
+#[must_use]
+pub fn an_allocation_ends(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let world = stage(cast(&[1, 1, 1], vec![job(3, Duration::from_secs(3))]));
+    let mut is_first = true;
+    tell(
+        planted(world, mistake),
+        Box::new(move |scene, turn| {
+            if begins(scene) && scene.at == "w3" && std::mem::take(&mut is_first) {
+                let signal = Fault::Signal { process: scene.named("w3"), lasts: ms(3_000) };
+                turn.begin_after(ms(1_000), signal);
+            }
+        }),
+    )
+}

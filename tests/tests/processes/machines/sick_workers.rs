@@ -1,0 +1,90 @@
+//! Tests workers that cannot start tasks, or fail them all.
+
+use cluster_tests::{Need, has};
+use rustix::process::Signal;
+
+use crate::closed_site::Site;
+use crate::small_disk::SmallDisk;
+
+/// Installs a filter that answers the system calls of Linux 5.3 to 5.12 with ENOSYS, and runs its
+/// arguments. These calls have the same numbers on all architectures.
+const OLD_KERNEL: &str = r#"
+import ctypes, os, struct, sys
+step = lambda code, value, yes=0, no=0: struct.pack("HBBI", code, yes, no, value)
+steps = [step(0x20, 0), step(0x35, 434, 0, 1), step(6, 0x50000 | 38), step(6, 0x7FFF0000)]
+code = ctypes.create_string_buffer(b"".join(steps))
+program = ctypes.create_string_buffer(struct.pack("HP", len(steps), ctypes.addressof(code)))
+prctl, word = ctypes.CDLL(None).prctl, ctypes.c_ulong
+assert prctl(38, word(1), word(0), word(0), word(0)) == 0
+assert prctl(22, word(2), program, word(0), word(0)) == 0
+os.execvp(sys.argv[1], sys.argv[1:])
+"#;
+
+#[test]
+fn a_worker_that_cannot_start_a_program_hands_its_tasks_back() {
+    let mut site = Site::closed();
+    site.ok("mkdir bin; ln -s /bin/sh bin/lab-shell; printf '#!/usr/bin/env lab-shell\n' >bin/x");
+    site.ok("printf '#!/bin/sh\nsleep 0.05\n' >bin/analyse; chmod -R 755 bin");
+    site.invite("worker-2", "PATH=$PWD/bin:$PATH REMUDA_WORKER_SLOTS=1");
+    site.await_count("worker", 2);
+    site.ok("submit --array 1-20 -- analyse");
+    site.prints("remuda accounting last | grep -c ' worker-2$'", "20\n");
+    site.await_log("worker-1", "cannot start a task");
+    // With no fit worker, the job fails at once.
+    site.says("timeout 20 remuda submit --wait --array 1-20 -- nowhere", 1, "20 of 20 tasks");
+    site.ok("cp -p bin/analyse bin/nowhere; submit --array 1-4 -- nowhere");
+}
+
+#[test]
+fn a_worker_that_fails_everything_is_avoided_named_and_set_aside() {
+    let mut site = Site::closed();
+    site.invite("worker-2", "LD_LIBRARY_PATH=/sick REMUDA_WORKER_SLOTS=4");
+    site.await_count("worker", 2);
+    let task = "-- sh -c 'test \"$LD_LIBRARY_PATH\" != /sick && sleep 0.2'";
+    site.says(&format!("submit --array 1-24 {task}"), 1, ") on worker-2");
+    site.ok("remuda tasks last --failed | grep ' worker-2$'");
+    site.await_named("worker-2", "keeps failing tasks");
+    site.ok(&format!("for job in 1 2 3; do submit --array 1-12 --retries 1 {task}; done"));
+    site.await_named("worker-2", "set aside");
+    site.ok(&format!("submit --array 1-12 {task}"));
+    site.ok("remuda submit --array 1-12 -- sleep 60");
+    site.await_ok("remuda explain last | grep 'worker-2.* gets none of its tasks.*set aside'");
+    site.ok("remuda cancel last; sed -i 's/LD_LIBRARY_PATH=.sick//' worker-2.sh");
+    site.restart("worker-2");
+    site.await_count("worker", 2);
+}
+
+#[test]
+fn a_node_of_any_tier_that_cannot_write_is_named_and_takes_no_work() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut site = Site::closed();
+    let names = ["worker-2", "storage-2", "balancer-2"];
+    let disks = names.map(|name| SmallDisk::mount(site.home.place().join(name), "64g"));
+    names.iter().for_each(|name| site.invite(name, "REMUDA_WORKER_INPUTS=materialise"));
+    site.invite("storage-3", "");
+    site.await_count("storage", 3);
+    site.await_count("worker", 2);
+    // A file system with open files cannot be remounted, but this also refuses root.
+    site.ok("chattr +i worker-2 storage-2 balancer-2");
+    names.iter().for_each(|name| site.await_named(name, "cannot write to"));
+    site.ok("submit --array 1-20 -- sh -c 'echo $REMUDA_TASK; sleep 0.1'");
+    site.prints("remuda accounting last | grep -c ' worker-1$'", "20\n");
+    site.ok("chattr -i worker-2 storage-2 balancer-2");
+    site.await_count("worker", 2);
+    names.iter().for_each(|name| site.stop(name, Signal::TERM));
+    drop(disks);
+}
+
+#[test]
+fn a_worker_runs_and_stops_tasks_without_the_system_calls_of_linux_5_3() {
+    let mut site = Site::closed();
+    std::fs::write(site.home.place().join("old.py"), OLD_KERNEL).unwrap();
+    site.ok("sed -i 's/^exec env/exec python3 old.py env/' worker-1.sh");
+    site.restart("worker-1");
+    site.prints("echo text >in; run --input in -- sh -c 'cat $REMUDA_INPUTS/in'", "text\n");
+    site.says("submit --time-limit 1s -- sh -c 'setsid sleep 60 & sleep 60'", 1, "time_limit");
+    site.ok("python3 old.py remuda dev --detach --dir old --masters 1 --storage 1 --workers 1");
+    site.ok("python3 old.py remuda dev stop --dir old");
+}
