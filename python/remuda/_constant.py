@@ -12,7 +12,8 @@ from typing import Any
 
 from . import _bytecode, _scope
 
-_ATOMS = frozenset({int, str, bytes, bool, type(None)})
+# Immutable values without parts. Stored fingerprints depend on this set; see `_digest.py`.
+ATOMS = frozenset({int, float, complex, str, bytes, bool, type(None)})
 
 # More parts than this take longer to compare than to pickle.
 _PARTS = 200
@@ -33,8 +34,9 @@ def key_of(values: list[Any]) -> tuple[object, ...] | None:
             return None
         if kind in (str, bytes) and len(value) > _TEXT_LENGTH:
             return None
-        if kind in _ATOMS or kind is float:
-            key.append((kind, repr(value) if kind is float else value))
+        if kind in ATOMS:
+            # 0.0 equals -0.0.
+            key.append((kind, repr(value) if kind in (float, complex) else value))
         elif kind is tuple:
             key.append(len(value))
             values += value

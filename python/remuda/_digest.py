@@ -18,11 +18,9 @@ import types
 from typing import Any
 
 from . import _draws, _reducers, _scope
-
-ATOMS = frozenset({int, float, complex, str, bytes, bool, type(None)})
+from ._constant import ATOMS
 
 _CONTAINERS = (tuple, list, dict)
-_DEFINITIONS = (type, types.FunctionType, _reducers.CACHED, types.ModuleType)
 
 
 def encoded(form: Any) -> bytes:
@@ -97,7 +95,9 @@ class Digester:
             return self._pairs(value.items(), self.is_ordered)
         if kind in _CONTAINERS:
             return list(map(self.form, value))
-        return self.definition(value) if issubclass(kind, _DEFINITIONS) else self.other(value)
+        if issubclass(kind, (_reducers.DEFINITIONS, types.ModuleType)):
+            return self.definition(value)
+        return self.other(value)
 
     def _pairs(self, items: Any, is_ordered: bool) -> list[tuple[object, object]]:
         pairs = [(self.form(key), self.form(value)) for key, value in items]

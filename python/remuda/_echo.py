@@ -16,7 +16,7 @@ from ._output import Entry
 from ._parcels import ERROR, WARNINGS, Pointer
 from ._rebuild import load_result
 from ._report import printed
-from ._stored import read_pieces
+from ._stored import read_whole
 
 # One map shows this many different lines, of this length, and this many different warnings.
 _LINES = 200
@@ -75,12 +75,12 @@ class Echo:
         if isinstance(entry, bytes):
             return
         files = {path: content for path, kind, content in entry if kind == "file"}
-        raised = pickle.loads(_read(connection, files[WARNINGS])) if WARNINGS in files else []
+        raised = pickle.loads(read_whole(connection, files[WARNINGS])) if WARNINGS in files else []
         # The script gets these as warnings and as an exception.
         told = [it["printed"] for it in raised]
         if is_new and self.shows_output:
             if ERROR in files:
-                told.append(printed(pickle.loads(_read(connection, files[ERROR]))))
+                told.append(printed(pickle.loads(read_whole(connection, files[ERROR]))))
             streams = [(kind, it) for _, kind, it in entry if kind in ("stdout", "stderr")]
             self._show_rest(connection, job, task, streams, told)
         for warning in raised:
@@ -103,7 +103,7 @@ class Echo:
             for kind, content in streams:
                 if not isinstance(content, bytes):
                     content = (content[0], min(content[1], _STREAM_BYTES), False)
-                data = _read(connection, content)
+                data = read_whole(connection, content)
                 text = data.removeprefix(self._begun.pop((job, task, kind), b"")).decode(
                     errors="replace"
                 )
@@ -146,10 +146,6 @@ class Echo:
             )
             others = f", and {len(repeats) - _QUOTED} other lines" if len(repeats) > _QUOTED else ""
             say(f"the calls of {self._label} repeated {quoted}{others}")
-
-
-def _read(connection: Connection, content: bytes | Pointer) -> bytes:
-    return b"".join(read_pieces(connection, content))
 
 
 def _warn_again(raised: dict[str, Any]) -> None:

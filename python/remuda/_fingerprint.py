@@ -21,9 +21,10 @@ from typing import Any
 
 from . import _bytecode, _layout, _local_state, _modules, _scope, _source
 from ._code import Code
-from ._digest import ATOMS, Digester, code_form, encoded
+from ._constant import ATOMS
+from ._digest import Digester, code_form, encoded
 from ._options import Options
-from ._reducers import CACHED
+from ._reducers import CACHED, DEFINITIONS
 from ._stored import File, Ref
 
 FUNCTION = "the function"
@@ -198,7 +199,7 @@ class _Walk(Digester):
 
 
 def _is_own_code(value: Any) -> bool:
-    is_code = issubclass(type(value), (type, types.FunctionType, CACHED))
+    is_code = issubclass(type(value), DEFINITIONS)
     return is_code and _modules.is_own(value.__module__)
 
 

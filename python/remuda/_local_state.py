@@ -18,7 +18,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable
 
 from . import _modules, _source
-from ._digest import ATOMS, Digester, code_form, encoded
+from ._constant import ATOMS
+from ._digest import Digester, code_form, encoded
 from ._imports import ModuleState, digest_of, entries
 from ._scope import MAIN, look_up
 

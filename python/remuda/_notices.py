@@ -27,7 +27,7 @@ def begin_job() -> None:
 
 
 def note_once(text: str, key: str = "") -> None:
-    """Has the script warn, whatever the filters here are. It shows one of the texts with a `key`."""
+    """Sends the script a warning, past the filters here. Texts with the same `key` count as one."""
     if (key or text) not in _noted and len(_noted) < _MOST:
         _noted.add(key or text)
         _show(RemudaWarning(text), RemudaWarning, "remuda", 0, key=key)

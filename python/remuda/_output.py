@@ -21,7 +21,7 @@ from ._connection import Connection
 from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note
 from ._parcels import ERROR, RESULT, Pointer
 from ._rebuild import load_result
-from ._stored import File, Stored, read_pieces
+from ._stored import File, Stored, read_pieces, read_whole
 
 # The outputs of a task: its result's pickle if it left nothing else, or (path, kind, content) of each.
 Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer]]]]
@@ -69,12 +69,12 @@ class TaskOutput:
     @functools.cached_property
     def stdout(self) -> bytes:
         """The first and the last 8 MiB of the standard output."""
-        return b"".join(read_pieces(self._connection, self._streams.get("stdout", b"")))
+        return read_whole(self._connection, self._streams.get("stdout", b""))
 
     @functools.cached_property
     def stderr(self) -> bytes:
         """The first and the last 8 MiB of the standard error."""
-        return b"".join(read_pieces(self._connection, self._streams.get("stderr", b"")))
+        return read_whole(self._connection, self._streams.get("stderr", b""))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A call gets the same attributes, with paths for the files.

@@ -27,8 +27,6 @@ from ._reducers import Reduction
 
 _TABLE = cloudpickle.Pickler.dispatch_table.maps[0]
 
-_DEFINITIONS = (type, types.FunctionType, _reducers.CACHED)
-
 
 class _Call:
     """Is unpickled as the result of a call."""
@@ -72,7 +70,7 @@ class Pickler(pickle.Pickler):
         kind = type(value)
         if kind in self._ordinary:
             return NotImplemented
-        if issubclass(kind, _DEFINITIONS):
+        if issubclass(kind, _reducers.DEFINITIONS):
             return self._definition(value)
         if kind is types.CodeType:
             return self._code(value)

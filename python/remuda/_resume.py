@@ -21,7 +21,7 @@ from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
 from ._options import Options
 from ._parts import Part, joined
-from ._stored import Stored, read_pieces, store_bytes
+from ._stored import Stored, read_whole, store_bytes
 from ._submission import Arguments, Calls, name_of, prepare_map
 
 Resume = Union[bool, Literal["anyway", "auto"]]
@@ -231,7 +231,7 @@ class NamedMap:
             self._connection.jobs.cancel(part.job)
 
     def _record(self, mark: Mark) -> Record:
-        return Record(**json.loads(b"".join(read_pieces(self._connection, mark["record"]))))
+        return Record(**json.loads(read_whole(self._connection, mark["record"])))
 
     def _warn_of_other_changes(self, history: History, record: Record, function: str) -> None:
         marks = (mark for part, mark in zip(history.parts, history.marks) if part.pieces)

@@ -13,6 +13,7 @@ from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable
 
 from . import _draws, _notices, _parcels, _script, _tally, _task
+from ._constant import ATOMS
 from ._errors import ClusterError, NotPicklable
 from ._folder import Folder
 from ._imports import imports
@@ -22,8 +23,6 @@ from ._script import Script
 if TYPE_CHECKING:
     from ._pickler import ResultPickler
     from ._upstream import Reader
-
-_ATOMS = frozenset({int, float, str, bytes, bool, type(None)})
 
 # The calls of `submit` in one job may come from several states of the script.
 _KEPT_SCRIPTS = 8
@@ -116,7 +115,7 @@ class Runner:
                 value = _script.awaited(value)
             while _task.before_end:
                 _task.before_end.pop()()
-            if type(value) in _ATOMS:
+            if type(value) in ATOMS:
                 data = dumps(value, 5)
                 return data if len(data) <= PACKED_BYTES else (False, {RESULT: data})
             return self._pickled(value)

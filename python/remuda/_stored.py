@@ -96,6 +96,11 @@ def read_pieces(connection: Connection, content: bytes | Pointer) -> Iterator[by
         yield connection.files.read(file, start, min(start + 8 * _BLOCK_BYTES, length))
 
 
+def read_whole(connection: Connection, content: bytes | Pointer) -> bytes:
+    """Returns what `read_pieces` yields, in one piece."""
+    return b"".join(read_pieces(connection, content))
+
+
 _local = threading.local()
 
 
@@ -282,7 +287,7 @@ class File:
         content = self._resolve()
         if content is None:
             raise IsADirectoryError(f"{self!r} is a folder or a link: use Client.download")
-        return b"".join(read_pieces(self._connection, content))
+        return read_whole(self._connection, content)
 
     def _resolve(self) -> bytes | Pointer | None:
         """The bytes or the pointer of a file; None for anything else."""

@@ -22,7 +22,7 @@ from . import _native
 from ._client import Client
 from ._errors import warn
 from ._parcels import Pointer
-from ._stored import read_pieces
+from ._stored import read_whole
 
 __all__ = ["RemudaFileSystem"]
 
@@ -333,7 +333,7 @@ class RemudaFileSystem(AbstractFileSystem):
         if start is not None or end is not None:
             data: bytes = super().cat_file(path, start, end)
             return data
-        return b"".join(read_pieces(self._client._connection(), self._pointer(path)))
+        return read_whole(self._client._connection(), self._pointer(path))
 
 
 class _File(AbstractBufferedFile):
