@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import collections
-import contextlib
 import dataclasses
 import itertools
 import os
@@ -52,6 +51,10 @@ def _tree(connection: Connection, files: dict[str, str]) -> Stored:
     return cached(connection, key, lambda: Stored.by(connection, lambda to: to.put_files(pairs)))
 
 
+def _pack_global(packer: Packer, value: object) -> bytes:
+    return packer.pack(value, "a global", ResultPickler(LARGE_BYTES), keep=True)
+
+
 class Finder:
     """Finds the code of one connection's jobs with the same modules and packages."""
 
@@ -76,7 +79,7 @@ class Finder:
             code = self._scan(connection)
             self._imported, self._scanned = self._specs(code), time.monotonic()
             self._survey_due = 0.0
-        if code.sources or not code.state:
+        if (code.sources or not code.state) and not self._can_skip_survey(connection):
             code = self._survey(connection, code)
         self._code = code
         return code
@@ -133,23 +136,31 @@ class Finder:
     def _viewed(self) -> list[object]:
         return list(itertools.chain.from_iterable(self._views))
 
+    def _can_skip_survey(self, connection: Connection) -> bool:
+        """True if no survey is due, and a quick look finds the modules as the last survey did."""
+        if time.monotonic() >= self._survey_due:
+            return False
+        packer = Packer(connection)
+        try:
+            return _constant.are_same(self._viewed(), self._bindings) and all(
+                _pack_global(packer, value) == parcel for value, parcel in self._with_code
+            )
+        except NotPicklable:
+            return False
+
     def _survey(self, connection: Connection, code: Code) -> Code:
+        """Returns the code with the present state of its modules."""
         began = time.monotonic()
         packer, sent = Packer(connection), set(code.files.values())
         with_code: list[tuple[object, bytes]] = []
 
         def pack(value: object) -> bytes:
-            parcel = packer.pack(value, "a global", ResultPickler(LARGE_BYTES), keep=True)
+            parcel = _pack_global(packer, value)
             # A function or class of the script brings globals along that no view shows.
             if b"cloudpickle" in parcel:
                 with_code.append((value, parcel))
             return parcel
 
-        if began < self._survey_due and _constant.are_same(self._viewed(), self._bindings):
-            with contextlib.suppress(NotPicklable):
-                if all(pack(value) == parcel for value, parcel in self._with_code):
-                    return code
-            with_code.clear()
         found = {name: _local_state.survey(name, sent, pack) for name in code.sources}
         states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
         state = packer.wrap(states, _MODULES_BYTES, keep=True)

@@ -96,13 +96,19 @@ def _without_own_hooks(metaclass: type, bases: tuple[Any, ...]) -> Iterator[None
             type.__setattr__(owner, name, hook)
 
 
+def _makes_enum(make: Callable[..., type]) -> bool:
+    """Tells cloudpickle's two makers of classes apart. They take different arguments."""
+    return make.__name__ == "_make_skeleton_enum"
+
+
 def _new_class(key: ClassKey, make: Callable[..., type], arguments: tuple[Any, ...]) -> type:
-    with (
-        _without_own_hooks(arguments[0], arguments[2])
-        if len(arguments) == 6
-        else contextlib.nullcontext()
-    ):
-        kind = _scope.current.objects[key[0]] = make(*arguments)
+    if _makes_enum(make):
+        kind = make(*arguments)
+    else:
+        metaclass, _, bases, *_ = arguments
+        with _without_own_hooks(metaclass, bases):
+            kind = make(*arguments)
+    _scope.current.objects[key[0]] = kind
     _scope.origins[kind] = key[:2]
     _empty.add(kind)
     return kind
@@ -223,7 +229,7 @@ class _ReleasedUnpickler(pickle.Unpickler):
 
 
 def _released_class(make: Callable[..., type], *arguments: Any) -> type:
-    name, token, is_enum = arguments[1], arguments[-2], len(arguments) == 7
+    name, token, is_enum = arguments[1], arguments[-2], _makes_enum(make)
     module = arguments[4] if is_enum else arguments[3].get("__module__")
     found = _scope.look_up(name) if module == _scope.MAIN else None
     if isinstance(found, type) and not is_enum:

@@ -10,7 +10,7 @@ import gc
 import sys
 import types
 from pickle import dumps, loads
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from . import _draws, _notices, _parcels, _script, _tally, _task
 from ._constant import ATOMS
@@ -32,26 +32,46 @@ _KEPT_SCRIPTS = 8
 _GROWTH_BYTES = 32 << 20
 _collected_bytes = 0
 
-# The setup of the last job, and its script.
-_last: dict[bytes, Script] = {}
 
-# The latest jobs. One that has come back takes turns with others, so its scripts are kept for it.
-_recent: dict[str, dict[bytes, Script]] = {}
+class _Job(NamedTuple):
+    """What an interpreter keeps of a job."""
+
+    # By their setups.
+    scripts: dict[bytes, Script]
+    # A job that has come back takes turns with others, so it keeps its scripts while they run.
+    has_returned: bool
+
+
+# The latest jobs, the current one last.
+_recent: dict[str, _Job] = {}
 _RECENT_JOBS = 4
 
 
 def _scripts_of(job: str, setup: bytes) -> dict[bytes, Script]:
     """Returns the scripts that a job need not load again, by their setups."""
-    kept, last = _recent.pop(job, None), _last.pop(setup, None)
-    _recent[job] = {key: it for key, it in (kept or {}).items() if it.can_return}
+    spare = _end_turn(setup)
+    has_returned = job in _recent
+    scripts = _recent.pop(job).scripts if has_returned else {}
+    scripts = {key: it for key, it in scripts.items() if it.can_return}
+    _recent[job] = _Job(scripts, has_returned)
     for old in list(_recent)[:-_RECENT_JOBS]:
         del _recent[old]
-    _last.clear()
-    if kept is None and last and last.begin_again():
-        return {setup: last}
-    del last
-    _forget_last_job()
-    return {} if kept is None else _recent[job]
+    if spare and not has_returned and spare.begin_again():
+        scripts[setup] = spare
+    else:
+        del spare
+        _forget_last_job()
+    return scripts
+
+
+def _end_turn(setup: bytes) -> Script | None:
+    """Drops the scripts of the last job, unless it takes turns. Returns the dropped one for `setup`."""
+    last = next(reversed(_recent.values()), None)
+    if last is None or last.has_returned:
+        return None
+    spare = last.scripts.get(setup)
+    last.scripts.clear()
+    return spare
 
 
 def _forget_last_job() -> None:
@@ -88,10 +108,7 @@ class Runner:
         self._is_first = True
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
-            script = self._script(setup)
-            if self._scripts is not _recent[agent.job]:
-                _last[setup] = script
-            function, is_plain = script.function(header["function"])
+            function, is_plain = self._script(setup).function(header["function"])
         except BaseException:
             # Each call tries again and reports the error.
             return
