@@ -140,7 +140,9 @@ class Decoder:
             return Failure(self._cancelled(task))
         if state == "done" and not self.has_calls:
             return self.output(task, entry)
-        contents = {RESULT: entry} if isinstance(entry, bytes) else {p: it for p, _, it in entry}
+        contents: dict[str, bytes | Pointer] = (
+            {RESULT: entry} if isinstance(entry, bytes) else {path: it for path, _, it in entry}
+        )
         if state == "done":
             return self._result(task, contents)
         if self.has_calls and ERROR in contents:

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import sys
+from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable
 
 import joblib
@@ -44,7 +45,7 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> None:
         super().__init__(nesting_level=nesting_level)
         self._client = (client or Client()).options(**options)
-        self._futures: set[Future[Any]] = set()
+        self._futures: set[futures.Future[Any]] = set()
         # The open calls of one `Parallel` share their large arrays.
         self._arrays = KnownArrays()
 
