@@ -1,5 +1,6 @@
 """A real analysis gives on a cluster what it gives alone, in a script and in a notebook's kernel."""
 
+import functools
 import textwrap
 
 import pytest
@@ -91,7 +92,10 @@ class Notebook:
             outputs["html"] += content.get("data", {}).get("text/html", "")
             outputs["error"] += "\n".join(content.get("traceback", ()))
 
-        self.client.execute_interactive(textwrap.dedent(cell), output_hook=take, timeout=100)
+        # By default the kernel skips a cell that comes right after an error.
+        self.client.execute_interactive(
+            textwrap.dedent(cell), output_hook=take, timeout=100, stop_on_error=False
+        )
         return outputs
 
 
@@ -146,10 +150,9 @@ def test_a_notebook_shows_state_progress_and_tracebacks(notebook):
 def test_an_interrupt_in_a_notebook_cancels_the_work(notebook, client, until, wait):
     before = {job.id for job in client.jobs(1000)}
     notebook.run("def nap(n):\n    print('napping')\n    time.sleep(100)")
-    assert (
-        "KeyboardInterrupt"
-        in notebook.run(wait, lambda _: notebook.manager.interrupt_kernel())["error"]
-    )
+    # More output may follow, and a kernel that is interrupted during its traceback sends no reply.
+    interrupt_once = functools.cache(notebook.manager.interrupt_kernel)
+    assert "KeyboardInterrupt" in notebook.run(wait, lambda _: interrupt_once())["error"]
     jobs = [job for job in client.jobs(1000) if job.id not in before]
     until(lambda: jobs and all(job.status().state == "cancelled" for job in jobs))
     assert notebook.run("print(client.submit(abs, -1).result())")["stdout"] == "1\n"
