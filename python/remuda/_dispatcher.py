@@ -29,6 +29,7 @@ from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
 from ._future import interrupt
 from ._job import interrupt_jobs, was_interrupted
+from ._notebook import Daemon
 from ._options import Options
 from ._output import Decoder, Entry, Failure
 from ._parts import joined
@@ -138,8 +139,7 @@ class Dispatcher:
             if self._threads is None:
                 threads = object()
                 for work in (self._send_all, self._receive_all):
-                    name = f"remuda{work.__name__}"
-                    threading.Thread(target=work, args=(threads,), name=name, daemon=True).start()
+                    Daemon(f"remuda{work.__name__}", work, threads).start()
                 self._threads = threads
             self._changed.notify_all()
 

@@ -11,7 +11,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import weakref
 from concurrent import futures
@@ -225,7 +224,7 @@ def _spawn(command: list[str], stderr: int) -> subprocess.Popen[str]:
         with contextlib.suppress(ChildProcessError):
             os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
 
-    threading.Thread(target=keep, name="remuda-cluster", daemon=True).start()
+    _notebook.Daemon("remuda-cluster", keep).start()
     return started.result()
 
 

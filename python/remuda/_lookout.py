@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import subprocess
-import threading
 import time
 from collections.abc import Mapping
 
@@ -13,6 +12,7 @@ from . import _task
 from ._connection import Connection
 from ._echo import Echo
 from ._errors import RemudaError, say
+from ._notebook import Daemon
 
 # The seconds before the first look at running calls, and before the first question to the masters.
 FIRST_LOOK = 1.0
@@ -64,9 +64,7 @@ class Lookout:
         self._due = float("inf")
         # Python 3.12 starts no thread while it exits.
         with contextlib.suppress(RuntimeError):
-            threading.Thread(
-                target=self._look, args=(jobs,), name="remuda-look", daemon=True
-            ).start()
+            Daemon("remuda-look", self._look, jobs).start()
 
     def _look(self, jobs: Mapping[str, Echo]) -> None:
         began = time.monotonic()

@@ -1,12 +1,28 @@
-"""The HTML with which a notebook shows clients, clusters and jobs."""
+"""What notebooks need: HTML for clients, clusters and jobs, and threads that belong to no cell."""
 
 from __future__ import annotations
 
 import html
+import threading
 from collections.abc import Mapping
 from typing import Callable
 
 from ._errors import RemudaError
+
+
+class Daemon(threading.Thread):
+    """A background thread whose output appears in the cell that runs at that time.
+
+    ipykernel 6 patches `Thread.run` to tie a thread to the cell that started it, and the tie passes
+    to later threads with the same identifier. This class has a `run` of its own.
+    """
+
+    def __init__(self, name: str, work: Callable[..., None], *arguments: object) -> None:
+        super().__init__(name=name, daemon=True)
+        self._work, self._arguments = work, arguments
+
+    def run(self) -> None:
+        self._work(*self._arguments)
 
 
 def table(columns: Mapping[str, object]) -> str:

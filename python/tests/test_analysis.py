@@ -156,3 +156,20 @@ def test_an_interrupt_in_a_notebook_cancels_the_work(notebook, client, until, wa
     jobs = [job for job in client.jobs(1000) if job.id not in before]
     until(lambda: jobs and all(job.status().state == "cancelled" for job in jobs))
     assert notebook.run("print(client.submit(abs, -1).result())")["stdout"] == "1\n"
+
+
+@pytest.mark.parametrize("wait", ["client.submit(tell, {}).result()", "client.map(tell, [{}])[0]"])
+def test_a_notebook_shows_output_in_the_cell_that_waits(notebook, tmp_path, wait):
+    notebook.run(
+        """
+        def tell(n):
+            print("cell", n, flush=True)
+            deadline = time.monotonic() + 20
+            while not os.path.exists(f"{HERE}/seen {n}"):
+                assert time.monotonic() < deadline
+                time.sleep(0.02)
+        """
+    )
+    for n in range(3):
+        outputs = notebook.run(wait.format(n), lambda _, n=n: (tmp_path / f"seen {n}").touch())
+        assert (outputs["stderr"], outputs["error"]) == (f"[tell, task 0] cell {n}\n", "")
