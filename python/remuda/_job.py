@@ -367,7 +367,7 @@ class Job(Generic[T]):
             )
 
         def explain() -> str:
-            return "".join(connection.run("explain", job) for job in active)
+            return "".join(self._connection.run("explain", job) for job in active)
 
         counts = (len(self), done, failed, running)
         return Status(self.name or str(self.id), state, *counts, explain, self._obstacles)

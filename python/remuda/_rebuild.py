@@ -197,7 +197,11 @@ def exception(base: type[BaseException], kind: type[BaseException], *arguments: 
 
 def fill_exception(error: BaseException, state: tuple[dict[str, Any], dict[str, Any]]) -> None:
     for name, value in state[0].items():
-        object.__setattr__(error, name, value)
+        if name == "args":
+            # A class may hide them behind a property without a setter.
+            vars(BaseException)[name].__set__(error, value)
+        else:
+            object.__setattr__(error, name, value)
     vars(error).update(state[1])
 
 

@@ -7,6 +7,7 @@ import functools
 from typing import Callable
 
 from . import _notebook
+from ._errors import RemudaError
 
 
 @dataclasses.dataclass
@@ -44,14 +45,18 @@ class Status:
 
     @functools.cached_property
     def _why(self) -> str:
-        why = "" if self.has_ended or self.running else self._obstacles()
+        try:
+            why = "" if self.has_ended or self.running else self._obstacles()
+        except RemudaError:
+            # The counts outlast the connection.
+            return ""
         return why and f"; it cannot start: {why}"
 
     def _repr_html_(self) -> str:
         names = ("name", "state", "total", "done", "failed", "running")
         table = _notebook.table({name: getattr(self, name) for name in names})
-        return (
-            table
-            + _notebook.bar(self.done + self.failed, self.total)
-            + _notebook.text(self.reasons)
-        )
+        try:
+            reasons = self.reasons
+        except RemudaError as error:
+            reasons = str(error)
+        return table + _notebook.bar(self.done + self.failed, self.total) + _notebook.text(reasons)

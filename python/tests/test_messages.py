@@ -169,6 +169,29 @@ def test_exceptions_arrive_as_they_were_raised(client):
         job[3]
 
 
+def test_an_exception_whose_args_are_read_only_keeps_its_class(client):
+    class Refused(Exception):
+        def __init__(self, reason):
+            self.reason = reason
+
+        @property
+        def args(self):
+            return (self.reason,)
+
+    def refuse():
+        raise Refused("full")
+
+    error = client.submit(refuse).exception()
+    assert (type(error), error.args, str(error)) == (Refused, ("full",), "full")
+
+
+def test_a_status_can_be_shown_after_its_cluster_has_ended():
+    with remuda.LocalCluster(1) as cluster:
+        status = cluster.client.options(cpus=1000).map(abs, [1]).status()
+    assert "0 of 1 done" in str(status) and "total=1" in repr(status)
+    assert "<td>queued</td>" in status._repr_html_()
+
+
 def test_an_attribute_that_cannot_travel_costs_only_itself(client):
     def fail(n):
         if n:
