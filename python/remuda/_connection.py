@@ -32,6 +32,8 @@ class Connection:
         # Stored values by a key that each user of the cache chooses; see `_stored.cached`.
         self.cache: dict[Any, Any] = {}
         self.dispatcher: Dispatcher | None = None
+        # Why calls fail, once the dispatcher has given them up.
+        self.abandoned = ""
         self.lock = threading.Lock()
 
     def run(
@@ -80,7 +82,7 @@ class Connector:
 
     def _dispatchers(self) -> list[Dispatcher]:
         own = (it for (process, _), it in list(self._connections.items()) if process == os.getpid())
-        return [it.dispatcher for it in own if it.dispatcher]
+        return [dispatcher for it in own if (dispatcher := it.dispatcher)]
 
     def flush(self) -> None:
         """Waits until the masters have the submitted calls."""

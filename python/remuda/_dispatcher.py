@@ -96,7 +96,6 @@ class Dispatcher:
         # Identifies the two threads while they run.
         self._threads: object = None
         self._is_sending = False
-        self._abandoned = ""
         _dispatchers.add(self)
 
     @classmethod
@@ -240,8 +239,8 @@ class Dispatcher:
             )
 
     def _check_open(self) -> None:
-        if self._abandoned:
-            raise ClusterNotFound(self._abandoned)
+        if self._connection.abandoned:
+            raise ClusterNotFound(self._connection.abandoned)
 
     def drop_unwanted(self) -> None:
         """Has the cluster stop the calls whose futures were cancelled."""
@@ -287,10 +286,10 @@ class Dispatcher:
             with self._changed:
                 is_busy = bool(arrival or self._sent or self._queues or self._is_sending)
                 idle_ticks = 0 if is_busy else idle_ticks + 1
-                if idle_ticks == _IDLE_TICKS:
+                if idle_ticks == _IDLE_TICKS or (idle_ticks and self._connection.abandoned):
                     self._threads, self._has_unwanted = None, False
                     self._changed.notify_all()
-                    return
+                    break
                 oldest = next((it.since for it in self._sent.values()), math.inf)
                 if oldest + _lookout.FIRST_LOOK <= time.monotonic() and lookout.is_due():
                     calls = {job: next(iter(it.calls.values())) for job, it in self._sent.items()}
@@ -299,6 +298,7 @@ class Dispatcher:
             del arrival
             if idle_ticks == 1:
                 self.sum_up()
+        self.sum_up()
 
     def _echo(self, call: Call) -> Echo:
         key = f"{call.name} {call.options.echo}"
@@ -346,11 +346,14 @@ class Dispatcher:
                 call.complete(Failure(error))
 
     def abandon(self, reason: str) -> None:
-        """Fails all open calls."""
+        """Fails all open calls, and all later ones of the connection."""
         with self._changed:
-            self._abandoned = reason
+            self._connection.abandoned = reason
             jobs = list(self._sent)
         self._fail(jobs, ClusterNotFound(reason))
+        # A circle of references would keep the sockets until the garbage collector runs.
+        with self._connection.lock:
+            self._connection.dispatcher = None
 
     def interrupt(self) -> None:
         """Cancels all calls."""

@@ -117,6 +117,8 @@ def gather(
     """
     if isinstance(futures, Job):
         return list(futures.results(errors=errors, timeout=timeout))
+    if isinstance(futures, Future):
+        raise TypeError("gather takes a list of futures, or a job: one future has future.result()")
     returns, deadline, waited = returns_errors(errors), Deadline(timeout), list(futures)
     return [_outcome(it, waited, returns, deadline) for it in waited]
 

@@ -2,6 +2,7 @@ import asyncio
 import concurrent.futures
 import operator
 import threading
+import weakref
 
 import calls
 import pytest
@@ -44,6 +45,23 @@ def test_gather_raises_or_returns_errors(client):
         float,
         ZeroDivisionError,
     ]
+
+
+def test_gather_of_one_future_names_the_way(client):
+    with pytest.raises(TypeError, match=r"future\.result\(\)"):
+        client.gather(client.submit(abs, 1))
+
+
+def test_a_closed_client_frees_its_threads_and_sockets(cluster, monkeypatch, until):
+    monkeypatch.setattr(_dispatcher, "_IDLE_TICKS", 10_000)
+    before = set(threading.enumerate())
+    with remuda.Client(cluster) as client:
+        client.submit(abs, 1).result()
+        started = set(threading.enumerate()) - before
+        connection = weakref.ref(client._connection())
+    until(lambda: started and not any(it.is_alive() for it in started), 20)
+    started.clear()
+    until(lambda: connection() is None, 20)
 
 
 def test_futures_among_the_arguments_become_their_results(client):
@@ -115,6 +133,7 @@ def test_a_script_may_end_while_daemon_threads_use_the_client(scripts):
     for _ in range(3):
         scripts.run("""
             import threading
+import weakref
             job = client.map(abs, [1])
             job.results()
             def ask():
