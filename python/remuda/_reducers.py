@@ -18,7 +18,7 @@ Reduction = tuple[Any, ...]
 CACHED = type(functools.lru_cache(abs))
 
 # The types of what `def` and `class` make.
-DEFINITIONS = (type, types.FunctionType, CACHED)
+DEFINITIONS: tuple[type, ...] = (type, types.FunctionType, CACHED)
 
 DISPATCH_CODE = functools.singledispatch(abs).__code__  # type: ignore[attr-defined]
 

@@ -133,7 +133,6 @@ def test_a_script_may_end_while_daemon_threads_use_the_client(scripts):
     for _ in range(3):
         scripts.run("""
             import threading
-import weakref
             job = client.map(abs, [1])
             job.results()
             def ask():
