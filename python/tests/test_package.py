@@ -1,5 +1,6 @@
 """The package as a whole: its import, its stubs, its manual and its benchmarks."""
 
+import ast
 import json
 import os
 import re
@@ -27,9 +28,22 @@ def test_the_import_loads_nothing_large(scripts):
     assert not {"numpy", "asyncio", "tqdm", "joblib", "fsspec"} & at_use
 
 
+def imported_names():
+    """Yields a pattern for each name that a module imports for its own use."""
+    for path in (PYTHON / "remuda").glob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.ImportFrom) and path.stem != "__init__":
+                for it in node.names:
+                    yield rf"remuda\.{path.stem}\.{it.asname or it.name}(\..+)?"
+
+
 def test_stubtest_accepts_the_types(tmp_path):
     # stubtest misreads private functions under `lru_cache`, and an alias of a `Literal`.
-    (tmp_path / "allowed").write_text(r"remuda\._\w+\.(_\w+|uses|is_installed|platform|Form)")
+    allowed = [r"remuda\._\w+\.(_\w+|uses|is_installed|platform|Form)"]
+    if sys.version_info < (3, 10):
+        # The last mypy for Python 3.9 also checks imports, and classes that it makes up itself.
+        allowed += [*imported_names(), r"remuda\.\w+\.<subclass of .+>"]
+    (tmp_path / "allowed").write_text("|".join(allowed))
     command = [
         sys.executable,
         "-I",  # imports the installed package, not the folder of the checkout
