@@ -8,10 +8,21 @@ use std::ops::Range;
 
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{AccountingEntry, Section};
+use proto::time::Duration;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
 use crate::segment_map::{SegmentCache, SegmentMap};
+
+/// The longest wait for accounting that lags behind its outcome.
+const LATE: Duration = Duration::from_secs(5);
+
+/// No accounting is still in transit for a job that ended longer ago than this.
+const LONG_AGO: Duration = Duration::from_secs(10);
+
+/// The interval between checks for late accounting.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// A reader of the accounting entries of a job.
 #[derive(Debug)]
@@ -57,6 +68,24 @@ impl Accounting<'_> {
         self.runs.extend(self.listed.read(self.client)?);
         self.runs.sort_by_key(|(tasks, _)| tasks.start);
         self.at = self.runs.partition_point(|(tasks, _)| tasks.end <= self.next_task);
+        Ok(())
+    }
+
+    /// Waits up to 5 s for accounting that is still in transit, if the job has just ended.
+    ///
+    /// # Errors
+    /// [`ClientError`] if the masters do not answer.
+    pub fn await_late(&mut self, job: &JobSummary) -> Result<(), ClientError> {
+        let ended_count = job.done_count + job.failed_count;
+        // These values are in log time, which is unrelated to any local clock.
+        let ended_ago = job.finished.map(|at| job.age - (at - job.submitted));
+        let is_new = ended_ago.is_some_and(|span| span < LONG_AGO);
+        let mut waited = Duration::ZERO;
+        while is_new && waited < LATE && self.listed_count() < ended_count {
+            std::thread::park_timeout(PAUSE.to_std());
+            waited = waited + PAUSE;
+            self.look_again()?;
+        }
         Ok(())
     }
 

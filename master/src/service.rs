@@ -148,13 +148,14 @@ impl Service {
             .map(|(node, text)| format!(r#""{node}":{}"#, daemon::json_string(&text)))
             .collect();
         let status = format!(
-            r#"{{"leads":{},"term":{},"applied_index":{},"jobs":{},"has_room":{},"deletion_paused":{},"sick_nodes":{{{}}}}}"#,
+            r#"{{"leads":{},"term":{},"applied_index":{},"jobs":{},"has_room":{},"deletion_paused":{},"votes":{},"sick_nodes":{{{}}}}}"#,
             self.logic.leads(),
             member.term(),
             member.applied_index(),
             self.logic.cluster().jobs.len(),
             member.room() == LogSpace::Enough,
             self.logic.cluster().is_deletion_paused(),
+            member.members().get(&member.identity().member).is_some_and(|it| it.voter),
             sick.join(","),
         );
         let room = member.room();

@@ -193,9 +193,10 @@ pub(crate) fn become_member(
     limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
     let (own, mut others) = (fixed_address(settings), daemon::masters(settings)?);
-    others.retain(|it| own.as_deref() != Some(proto::access::without_key(it)));
+    others.retain(|it| own != Some(proto::access::without_key(it)));
     if others.is_empty() {
-        let had_log = folder.cluster().is_some() && settings.cluster.is_none();
+        let is_starting = matches!(limit, SearchLimit::UntilStopped(_));
+        let had_log = is_starting && folder.cluster().is_some() && settings.cluster.is_none();
         let error = if had_log { MasterError::NoLog } else { MasterError::NoCluster };
         return Err(error(settings.data.clone()));
     }

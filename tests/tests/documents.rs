@@ -161,6 +161,10 @@ fn defaults() -> Vec<(&'static str, String)> {
         ("finished jobs per owner, named and unnamed each", FINISHED_JOBS.to_string()),
         ("minimum retention of jobs above that quota", format!("{} hour", hours(YOUNGEST_US))),
         ("worker timeout", time(balancer::logic::WORKER_TIMEOUT)),
+        (
+            "wait for a missing replica (`fewer_replicas_after_s`)",
+            format!("{} s", master::config::MasterConfig::default().fewer_replicas_after_s),
+        ),
         ("worker heartbeat", time(worker::logic::HEARTBEAT)),
         (
             "timeout before a storage node is removed (`repair_grace_s`)",

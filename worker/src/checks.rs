@@ -72,7 +72,7 @@ fn limits(cgroups: &Cgroups) -> Finding {
     }
 }
 
-/// Runs a task beside the slots, so that a busy or drained worker can be checked too.
+/// Runs a task outside the slots, so that a busy or drained worker can be checked too.
 fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
     let arguments = vec![b"-c".to_vec(), SCRIPT.into()];
     let runtime = Runtime::Command { program: Program::Path(b"/bin/sh".to_vec()), arguments };

@@ -15,9 +15,9 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 use serde::Serialize;
 
 use super::feed::Feed;
-use super::fitness::Streaks;
 use super::group_role::GroupRole;
 use super::outcome_query::OutcomeQuery;
+use super::streaks::Streaks;
 use super::tasks::Tasks;
 use super::workers::Workers;
 

@@ -7,21 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use proto::ids::{JobId, NodeId};
-use proto::time::{Duration, Instant};
+use proto::time::Instant;
 
 use super::DispatchState;
 use super::balancer::Balancer;
 use super::job_tasks::JobTasks;
+use super::streaks::{MEMORY, Streak};
 use super::trials::{RunEnd, STREAK};
-
-/// The number of jobs that a worker must fail, without any success, to be set aside.
-const JOBS: usize = 3;
-
-/// How long a worker is set aside at first. Each further job doubles it, up to [`MEMORY`].
-const FIRST_PAUSE: Duration = Duration::from_secs(60);
-
-/// How long a worker's failures count after the last one.
-const MEMORY: Duration = Duration::from_secs(900);
 
 /// The most jobs that are remembered for one worker.
 const REMEMBERED_JOBS: usize = 16;
@@ -44,30 +36,6 @@ impl fmt::Display for Avoidance {
         }
     }
 }
-
-/// The failures of one worker since its last success.
-#[derive(Clone, Debug, Default)]
-struct Streak {
-    count: u64,
-    last: Instant,
-    /// The jobs of these failures, each with true if its tasks succeed on other workers.
-    jobs: BTreeMap<JobId, bool>,
-}
-
-impl Streak {
-    fn blaming_count(&self) -> usize {
-        self.jobs.values().filter(|blames| **blames).count()
-    }
-
-    fn is_set_aside(&self, now: Instant) -> bool {
-        let further = self.blaming_count().checked_sub(JOBS);
-        further.is_some_and(|it| now < self.last + FIRST_PAUSE.times(1 << it).min(MEMORY))
-    }
-}
-
-/// The workers whose last task failed.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Streaks(BTreeMap<NodeId, Streak>);
 
 /// A worker that fails tasks which succeed elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]

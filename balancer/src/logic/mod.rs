@@ -25,7 +25,8 @@ mod outcome_query;
 mod owners;
 pub mod plan;
 pub mod ranges;
-pub mod tasks;
+pub mod streaks;
+mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trials;

@@ -100,7 +100,7 @@ impl Dispatching<'_> {
 pub struct Unadopted {
     /// The tasks that are finished or dispatched elsewhere, which the worker need not run.
     pub superseded: Vec<Range<u64>>,
-    /// The tasks that go on beside a younger attempt.
+    /// The tasks that go on next to a younger attempt.
     pub twins: Vec<Range<u64>>,
 }
 

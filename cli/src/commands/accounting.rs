@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
+use client::Client;
 use client::logic::answers::{JobSummary, OutcomeRun};
-use client::{Accounting, Client};
 use proto::ids::{JobId, NodeId};
 use proto::segment::AccountingEntry;
 use proto::status::TaskState;
@@ -26,15 +26,6 @@ const PAGE: u32 = 1_000;
 
 /// The number of output bytes buffered before printing.
 const PRINTED: usize = 64 << 10;
-
-/// The longest wait for accounting that lags behind its outcome.
-const LATE: Duration = Duration::from_secs(3);
-
-/// No accounting is still in transit for a job that ended longer ago than this.
-const LONG_AGO: Duration = Duration::from_secs(10);
-
-/// The interval between checks for late accounting.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// The JSON and CSV form of a task's accounting.
 #[derive(Debug, Serialize)]
@@ -94,7 +85,7 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     let client = connect(&flags.cluster_args)?;
     let job = client.status(selector(&flags.job)).or_fail()?;
     let mut accounting = client.accounting(job.job).or_fail()?;
-    await_late(&job, &mut accounting)?;
+    accounting.await_late(&job).or_fail()?;
     let form = match (flags.csv, flags.json) {
         (true, _) => Form::Csv,
         (_, true) => Form::Json,
@@ -110,21 +101,6 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     outcomes.skip_to_end()?;
     let without = outcomes.finished_count.saturating_sub(rows.wall.count);
     rows.end(without)
-}
-
-/// Waits for accounting that is still in transit, if the job has just ended.
-pub(super) fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), Failure> {
-    let ended_count = job.done_count + job.failed_count;
-    // These values are in log time, which is unrelated to any local clock.
-    let ended_ago = job.finished.map(|at| job.age - (at - job.submitted));
-    let is_new = ended_ago.is_some_and(|span| span < LONG_AGO);
-    let mut waited = Duration::ZERO;
-    while is_new && waited < LATE && accounting.listed_count() < ended_count {
-        std::thread::park_timeout(PAUSE.to_std());
-        waited = waited + PAUSE;
-        accounting.look_again().or_fail()?;
-    }
-    Ok(())
 }
 
 fn row(entry: &AccountingEntry, run: Option<&OutcomeRun>, roster: &client::Roster) -> Row {

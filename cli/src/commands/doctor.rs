@@ -1,14 +1,16 @@
 //! `remuda doctor`: tries the whole way on every machine, and prints each finding with its remedy.
 
 mod cluster;
+mod entry;
 mod local;
 mod survival;
 
 use std::collections::BTreeMap;
 
-use node::checks::{Finding, Grade};
+use node::checks::Grade;
 use serde::Serialize;
 
+use self::entry::Entry;
 use crate::failure::Failure;
 use crate::flags::Doctor;
 use crate::output::human::Table;
@@ -16,26 +18,6 @@ use crate::output::{self, json};
 
 /// The most findings of one check that are spelled out. The JSON has all.
 const SHOWN: usize = 10;
-
-/// A finding, with the node that it is about.
-#[derive(Clone, Debug, Serialize)]
-struct Entry {
-    /// The node's UUID, name and tier; `None` for a finding about the cluster or this machine.
-    node: Option<String>,
-    name: Option<String>,
-    tier: Option<&'static str>,
-    /// The node in words.
-    #[serde(skip)]
-    subject: String,
-    #[serde(flatten)]
-    finding: Finding,
-}
-
-impl From<Finding> for Entry {
-    fn from(finding: Finding) -> Entry {
-        Entry { node: None, name: None, tier: None, subject: String::new(), finding }
-    }
-}
 
 #[derive(Debug, Serialize)]
 struct Diagnosis {

@@ -17,6 +17,9 @@ use crate::output;
 /// The interval between requests for the workers' status.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The highest age of a worker's status, which it publishes every second.
+const STATUS_AGE: Duration = Duration::from_millis(1_200);
+
 /// How long a worker may take to hear of a change, or may be silent before it counts as stopped.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,6 +37,8 @@ pub(super) fn drain(flags: &DrainNodes) -> Result<(), Failure> {
         return Err(Failure::usage(format!("--reason takes at most {NAME_BYTES} bytes")));
     }
     let (client, roster, workers) = change(&flags.workers, Some(&flags.reason))?;
+    // A status from before may show an earlier drain, and no tasks.
+    std::thread::park_timeout(STATUS_AGE.to_std());
     let (clock, mut open) = (Clock::start(), workers.clone());
     let mut heard_at = clock.now();
     loop {

@@ -24,7 +24,7 @@ impl FailedWorkers<'_> {
         let mut accounting = (job.failed_count > 0).then(|| client.accounting(job.job))?.ok()?;
         // If all tasks have failed, the worker hardly matters, and the user should not wait for it.
         if job.done_count > 0 {
-            super::accounting::await_late(job, &mut accounting).ok()?;
+            accounting.await_late(job).ok()?;
         }
         Some(FailedWorkers { accounting, roster: client.roster().ok()?, left: TASKS })
     }

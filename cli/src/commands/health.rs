@@ -268,6 +268,12 @@ fn masters(survey: &Survey) -> Tier {
             masters.text = format!("no leader{missing}");
         }
     }
+    // A listed master that has lost its log counts again only when it has caught up.
+    let learners = nodes.iter().filter(|it| status(it)["votes"] == false).map(|it| it.node.node);
+    let learners = listed(&survey.roster, learners);
+    if !learners.is_empty() {
+        masters.degrade(&format!("not voting yet: {learners}"));
+    }
     masters
 }
 

@@ -321,8 +321,9 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     if flags.listing.json {
         return json::print(&shown);
     }
-    let mut table =
-        Table::new(&["tasks", "count", "state", "exit code", "attempts", "cause", "failed on"]);
+    let head = ["tasks", "count", "state", "exit code", "attempts", "cause", "failed on"];
+    let columns = head.len() - usize::from(shown.iter().all(|it| it.failed_on.is_empty()));
+    let mut table = Table::new(&head[..columns]);
     for run in shown {
         let has_ended = [TaskState::Done, TaskState::Failed].map(TaskState::name);
         let (exit_code, attempts) = match has_ended.contains(&run.state) {
@@ -333,7 +334,7 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
             1 => run.first_task.to_string(),
             count => format!("{}-{}", run.first_task, run.first_task + count - 1),
         };
-        table.row(vec![
+        let cells = [
             tasks,
             run.task_count.to_string(),
             run.state.to_owned(),
@@ -341,7 +342,8 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
             if attempts == 0 { String::new() } else { attempts.to_string() },
             run.cause.unwrap_or_default().to_owned(),
             run.failed_on_text,
-        ]);
+        ];
+        table.row(cells[..columns].to_vec());
     }
     output::print(&table.render())?;
     if wanted(TaskState::Queued) && job.running_count > 0 {

@@ -21,7 +21,7 @@ const CACHES: usize = 16;
 
 /// Mounts the cluster's files until a signal arrives or the folder is unmounted.
 pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
-    node::log::start("warn", None, None)
+    node::log::start("warn,note=info", None, None)
         .map_err(|error| Failure::usage(node::log::chain(&error)))?;
     let client = Arc::new(connect(&flags.cluster_args)?);
     // Fail early: without a cluster, the mount would only return errors.

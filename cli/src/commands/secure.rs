@@ -32,7 +32,7 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
         return Err(Failure::failed("a master does not vote yet, and would get no key")
             .hint("remove it, and invite it afterwards: remuda cluster masters"));
     }
-    let keys = all_answer(&roster, client.offered_keys(&nodes, "").or_fail()?)?;
+    let keys = all_answer(&roster, client.offered_keys(nodes, "").or_fail()?)?;
     let mut table = Table::new(&["tier", "address", "key"]);
     for (node, key) in nodes.iter().zip(&keys) {
         table.row(vec![node.role.to_string(), node.address.clone(), format!("{key:?}")]);
@@ -52,7 +52,7 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
     let key = add_invitation(&client, KeyRole::Admin, "", (1, DAY))?;
     let masters = nodes.iter().zip(&keys).filter(|(node, _)| node.role == Role::Master);
     let masters: Vec<String> = masters.map(|(node, key)| with_key(&node.address, *key)).collect();
-    all_answer(&roster, client.offered_keys(&nodes, &masters.join(",")).or_fail()?)?;
+    all_answer(&roster, client.offered_keys(nodes, &masters.join(",")).or_fail()?)?;
     output::note(
         "remove `insecure` and restart the nodes, masters first; then run this within a day:",
     );

@@ -87,7 +87,7 @@ where
         if entrance.temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
     );
     if let Some(dismissal) = stop.dismissal().filter(|_| stop.signal().is_none()) {
-        return dismissal::obey(dismissal, settings, tier);
+        return dismissal::obey(&dismissal, settings, tier);
     }
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),

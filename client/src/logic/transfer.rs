@@ -690,7 +690,7 @@ impl Transfer {
     /// notes once why the transfer waits.
     fn is_hopeless(&mut self, now: Instant, since: Instant, why: &str) -> bool {
         if now >= since + NOTE_AFTER && !std::mem::replace(&mut self.has_noted, true) {
-            tracing::warn!(target: node::log::NOTES, "{why}; still trying");
+            tracing::info!(target: node::log::NOTES, "{why}; still trying");
         }
         now >= since + self.give_up_after
     }

@@ -364,7 +364,7 @@ impl Master {
                 }
             }
             NetworkEvent::Joined { sender, address, introduction, .. } => {
-                if !self.welcome(&sender, introduction, effects) {
+                if !self.welcome(&sender, *introduction, effects) {
                     return;
                 }
                 if sender.role == Role::Master {

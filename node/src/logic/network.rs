@@ -118,7 +118,7 @@ pub enum NetworkEvent<'a> {
         /// The peer's program version, for display.
         version: String,
         /// The peer's introduction. It is empty for a client and for a node of release 0.2.0.
-        introduction: Introduction,
+        introduction: Box<Introduction>,
     },
     /// A peer's session ended because it reconnected (a `Joined` follows) or was evicted by too
     /// many other peers.

@@ -209,6 +209,10 @@ impl Cluster {
             .env_remove("REMUDA_CLUSTER")
             .env_remove("COLUMNS")
             .stdin(Stdio::null());
+        // A joined cluster is named, because any local cluster of this machine would come first.
+        if self.place().join("config/remuda/default.toml").exists() && !self.folder().exists() {
+            command.env("REMUDA_CLUSTER", "default");
+        }
         command
     }
 

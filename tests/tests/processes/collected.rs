@@ -31,6 +31,7 @@ fn a_long_script_that_was_collected_is_not_accepted() {
 fn readers_go_on_when_their_segments_are_merged_and_collected() {
     const TASKS: u64 = 13;
     let cluster = Cluster::small();
+    cluster.allow_warning("they stay until the next round agrees");
     let task = "echo $REMUDA_TASK; until test $REMUDA_TASK != 12 -o -e $0; do sleep 0.1; done";
     let submit = format!("remuda submit --array 1-13 --at-most 1 -- sh -c '{task}' $PWD/go");
     let (client, job) = (connect(&cluster), cluster.shell(&submit).ok().trim().parse().unwrap());

@@ -54,7 +54,7 @@ fn explain_says_why_a_job_is_waiting() {
         text.contains("\n- 9 tasks, starting at 1: all slots are busy, with 1 task\n"),
         "{text}"
     );
-    assert!(text.contains("\n- task 0: runs at worker ipc://"), "{text}");
+    assert!(text.contains("\n- task 0: runs at worker worker-1 at ipc://"), "{text}");
 
     let urgent = cluster.submit(&[ENDLESS, &["--priority", "5", "--array", "0-2"]].concat());
     assert_eq!(reason(&cluster, &[&job, "5"], "behind")["number"], 3);
@@ -78,7 +78,7 @@ fn unresponsive_nodes_are_named() {
     let whole = health(&cluster, "a healthy cluster", |said| said.exit == 0);
     let lines: Vec<&str> = whole.stdout.lines().collect();
     assert_eq!(lines.len(), 5, "a head and a line for each tier: {whole:?}");
-    assert!(lines[1].starts_with("master    ok     3 of 3  ipc://"), "{whole:?}");
+    assert!(lines[1].starts_with("master    ok     3 of 3  master-"), "{whole:?}");
     assert!(lines[2].contains(" is primary of group 1 in epoch "), "{whole:?}");
 
     let job = cluster.submit(&[ENDLESS, &["--array", "0-9"]].concat());
@@ -93,7 +93,10 @@ fn unresponsive_nodes_are_named() {
     let degraded = cluster.run(&["health"]);
     assert_eq!(degraded.exit, 1, "{degraded:?}");
     assert!(degraded.stdout.contains("\nworker    degraded  1 of 2"), "{degraded:?}");
-    assert!(degraded.stderr.contains(&format!("worker {}", worker.address)), "{degraded:?}");
+    assert!(
+        degraded.stderr.contains(&format!("worker {} at {}", worker.name, worker.address)),
+        "{degraded:?}"
+    );
     let nodes = cluster.run(&["nodes", "--json"]).json();
     let deaf: Vec<&Value> =
         nodes.as_array().expect("a list").iter().filter(|it| it["answers"] == false).collect();

@@ -69,7 +69,10 @@ pub(super) fn gather(
     cancel: &Cancel,
 ) -> Ending {
     match (ending.state, ending.cause) {
-        (TaskState::Lost, Cause::Cancelled) => return streams_only(ending, folder, client, cancel),
+        // A task that could not start has the reason on standard error.
+        (TaskState::Lost, Cause::Cancelled) | (TaskState::Returned, Cause::NotStarted) => {
+            return streams_only(ending, folder, client, cancel);
+        }
         (TaskState::Lost | TaskState::Returned, _) => return ending,
         _ => {}
     }

@@ -33,7 +33,7 @@ impl Workers {
         let gap = now.since(std::mem::replace(&mut self.awake_at, now));
         if gap >= LAG {
             let responsive = self.workers.values_mut().filter(|it| !it.is_silent());
-            responsive.for_each(|worker| worker.last_contact = worker.last_contact + gap);
+            responsive.for_each(|worker| worker.last_contact += gap);
         }
     }
 

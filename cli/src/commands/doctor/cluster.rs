@@ -8,7 +8,8 @@ use node::checks::Finding;
 use proto::status::{RingState, Role};
 use proto::time::Duration;
 
-use super::{Entry, survival};
+use super::entry::{Entry, entry};
+use super::survival;
 use crate::commands::connect::OrFail;
 use crate::commands::survey::Survey;
 use crate::commands::{health, ring, roster};
@@ -77,16 +78,6 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Entry>, Failure> {
     let ring = client.ring().ok();
     entries.extend(survival::check(&survey.roster, &checked, ring.as_ref()).map(Entry::from));
     Ok(entries)
-}
-
-fn entry(roster: &Roster, node: &NodeSummary, finding: Finding) -> Entry {
-    Entry {
-        node: Some(node.node.to_string()),
-        name: Some(roster.name(node.node)),
-        tier: Some(node.role.name()),
-        subject: format!("{} {}: ", node.role, roster::place(roster, node)),
-        finding,
-    }
 }
 
 /// Returns the addresses of the living nodes to which `from` connects.

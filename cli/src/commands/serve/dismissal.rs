@@ -39,10 +39,14 @@ pub(super) fn refuse_marked(data: &Path, tier: Role) -> Result<(), Failure> {
 }
 
 /// Starts this program again with a repaired identity, or marks the folder and fails.
-pub(super) fn obey(dismissal: Dismissal, settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
+pub(super) fn obey(
+    dismissal: &Dismissal,
+    settings: &NodeConfig,
+    tier: Role,
+) -> Result<(), Failure> {
     let failed = || format!("handle the dismissal of this {tier}");
     let folder = node::daemon::open_folder(settings, tier).context(failed)?;
-    let (Dismissal::Namesake(reason) | Dismissal::Outdated(reason)) = &dismissal;
+    let (Dismissal::Namesake(reason) | Dismissal::Outdated(reason)) = dismissal;
     let is_outdated = matches!(dismissal, Dismissal::Outdated(_));
     let key = settings.data.join(NODE_FILE);
     let can_join = settings.join.is_some() || !key.exists();

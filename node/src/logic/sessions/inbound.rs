@@ -1,6 +1,6 @@
 //! Handles incoming connections. A peer gets a session once it sends `hello`.
 
-use proto::access::{Permit, PublicKey};
+use proto::access::Permit;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, RequestId};
 use proto::messages::access::AccessPull;
@@ -11,7 +11,7 @@ use proto::time::{Duration, Instant};
 
 use super::guard::hello_fault;
 use super::namesakes::{Claim, introduction_of};
-use super::state::{Admission, InboundState, LastReceived, Session};
+use super::state::{Admission, InboundState, LastReceived, Origin, Session};
 use super::{
     ANSWERED_ERRORS_PER_FRAME, Deliver, Inbound, NetworkEvent, Outgoing, Peer, RoutingId, Sender,
     Sessions, claimed_type, is_error_reply, mismatch,
@@ -30,9 +30,6 @@ const CLIENT_BYTES: usize = 16 << 20;
 
 /// The silence after which a node is evicted before any client. Living nodes send much more often.
 const DEPARTED: Duration = Duration::from_secs(30);
-
-/// The routing ID of a connection, and its key in a closed cluster.
-pub(super) type Origin<'a> = (&'a [u8], Option<PublicKey>);
 
 impl Sessions {
     pub(super) fn receive_inbound(
@@ -290,7 +287,12 @@ impl Sessions {
         self.begin_session(inbound, Session { sender, heard, start, copy });
         self.answer_hello(inbound, record.request_id());
         let version = read_text(version);
-        deliver(NetworkEvent::Joined { sender, address, version, introduction });
+        deliver(NetworkEvent::Joined {
+            sender,
+            address,
+            version,
+            introduction: Box::new(introduction),
+        });
         Ok(())
     }
 

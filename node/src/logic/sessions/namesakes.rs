@@ -11,8 +11,7 @@ use proto::record::{Envelope, Message, Record, encode};
 use proto::status::{ErrorCode, KeyRole};
 use proto::time::{Duration, Instant};
 
-use super::inbound::Origin;
-use super::state::Challenge;
+use super::state::{Challenge, Origin};
 use super::{Dismissal, Inbound, Introduction, Link, Peer, Sender, Sessions};
 use crate::logic::refusal::{Refusal, read_text};
 

@@ -8,6 +8,9 @@ use proto::time::Instant;
 
 use super::{Inbound, Outgoing, RoutingId, Sender};
 
+/// The routing ID of a connection, and its key in a closed cluster.
+pub(super) type Origin<'a> = (&'a [u8], Option<PublicKey>);
+
 /// The generation and sequence number of the newest record received in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LastReceived {

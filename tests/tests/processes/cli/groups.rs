@@ -19,9 +19,9 @@ const SHAPE: &[&str] = &[
     "--no-restart",
 ];
 
-/// Removes the columns that vary between runs: the node and its address.
+/// Removes the columns that vary between runs: the node, its address and its name.
 fn without_places(line: &str) -> String {
-    let cells = line.split_whitespace().enumerate().filter(|(at, _)| ![1, 6].contains(at));
+    let cells = line.split_whitespace().enumerate().filter(|(at, _)| ![1, 6, 9].contains(at));
     cells.map(|(_, cell)| cell).collect::<Vec<_>>().join("  ")
 }
 

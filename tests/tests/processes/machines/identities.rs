@@ -74,7 +74,7 @@ fn a_node_of_any_tier_that_was_rolled_back_rejoins_or_says_how() {
         site.restart(name);
         site.await_ok("remuda health");
     }
-    site.await_ok("test $(remuda cluster masters | grep -c -E 'voter|leader') = 3");
+    site.await_ok("remuda cluster masters >masters; test $(wc -l <masters) = 4");
     site.stop("master-1", Signal::KILL);
     site.stop("storage-1", Signal::KILL);
     site.await_ok("remuda cat name:file | cmp - file");

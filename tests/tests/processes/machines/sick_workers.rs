@@ -6,12 +6,14 @@ use rustix::process::Signal;
 use crate::closed_site::Site;
 use crate::small_disk::SmallDisk;
 
-/// Installs a filter that answers the system calls of Linux 5.3 to 5.12 with ENOSYS, and runs its
-/// arguments. These calls have the same numbers on all architectures.
+/// Installs a filter that refuses the system calls from Linux 5.3 on, and `PR_GET_AUXV` of 6.4, and
+/// runs its arguments. These calls have the same numbers on all architectures.
 const OLD_KERNEL: &str = r#"
 import ctypes, os, struct, sys
 step = lambda code, value, yes=0, no=0: struct.pack("HBBI", code, yes, no, value)
-steps = [step(0x20, 0), step(0x35, 434, 0, 1), step(6, 0x50000 | 38), step(6, 0x7FFF0000)]
+newer_calls = [step(0x20, 0), step(0x35, 434, 0, 1), step(6, 0x50000 | 38)]
+get_auxv = [step(0x20, 16), step(0x15, 0x41555856, 0, 1), step(6, 0x50000 | 22)]
+steps = newer_calls + get_auxv + [step(6, 0x7FFF0000)]
 code = ctypes.create_string_buffer(b"".join(steps))
 program = ctypes.create_string_buffer(struct.pack("HP", len(steps), ctypes.addressof(code)))
 prctl, word = ctypes.CDLL(None).prctl, ctypes.c_ulong
@@ -32,6 +34,7 @@ fn a_worker_that_cannot_start_a_program_hands_its_tasks_back() {
     site.await_log("worker-1", "cannot start a task");
     // With no fit worker, the job fails at once.
     site.says("timeout 20 remuda submit --wait --array 1-20 -- nowhere", 1, "20 of 20 tasks");
+    site.says("remuda logs last/0", 0, "no program \"nowhere\"");
     site.ok("cp -p bin/analyse bin/nowhere; submit --array 1-4 -- nowhere");
 }
 
@@ -78,7 +81,7 @@ fn a_node_of_any_tier_that_cannot_write_is_named_and_takes_no_work() {
 }
 
 #[test]
-fn a_worker_runs_and_stops_tasks_without_the_system_calls_of_linux_5_3() {
+fn a_worker_runs_and_stops_tasks_without_the_system_calls_that_linux_4_18_lacks() {
     let mut site = Site::closed();
     std::fs::write(site.home.place().join("old.py"), OLD_KERNEL).unwrap();
     site.ok("sed -i 's/^exec env/exec python3 old.py env/' worker-1.sh");
