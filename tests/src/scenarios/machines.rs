@@ -7,6 +7,7 @@ use crate::faults::Fault;
 use crate::injected_bugs::InjectedBug;
 use crate::plans::JobPlan;
 use crate::process::ProcessSpec;
+use crate::story::ScenarioHandler;
 use crate::world::World;
 
 fn planted(mut world: World, mistake: Option<InjectedBug>) -> World {
@@ -45,16 +46,7 @@ pub fn a_worker_returns_to_a_younger_attempt(
 ) -> ScenarioResult {
     let mut world = stage(cast(&[1, 1], vec![job(1, silence + Duration::from_secs(20))]));
     world.heal_at(proto::time::Instant(0) + silence + Duration::from_secs(40));
-    let mut is_first = true;
-    tell(
-        planted(world, mistake),
-        Box::new(move |scene, turn| {
-            if begins(scene) && std::mem::take(&mut is_first) {
-                let others = [scene.names("m"), scene.names("b")].concat();
-                turn.part(scene, &[scene.at.to_owned()], &others, silence);
-            }
-        }),
-    )
+    tell(planted(world, mistake), cut_off_first_worker(silence))
 }
 
 /// Pauses the only balancer for longer than the worker timeout, while all workers run long tasks.
@@ -87,4 +79,22 @@ pub fn an_allocation_ends(mistake: Option<InjectedBug>) -> ScenarioResult {
             }
         }),
     )
+}
+
+/// Cuts off the worker of a task until both its attempt and a second one have ended.
+#[must_use]
+pub fn two_attempts_end(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let mut specs = cast(&[1, 1], vec![job(1, Duration::from_secs(2))]);
+    specs.push(ProcessSpec::Storage { place: 0, after: Duration::ZERO });
+    tell(planted(stage(specs), mistake), cut_off_first_worker(Duration::from_secs(12)))
+}
+
+fn cut_off_first_worker(silence: Duration) -> ScenarioHandler {
+    let mut is_first = true;
+    Box::new(move |scene, turn| {
+        if begins(scene) && std::mem::take(&mut is_first) {
+            let others = [scene.names("m"), scene.names("b")].concat();
+            turn.part(scene, &[scene.at.to_owned()], &others, silence);
+        }
+    })
 }

@@ -39,7 +39,9 @@ fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
 fn bugs_about_long_tasks_and_sick_workers_are_found_by_their_stories() {
     let (elder, blind, second) =
         (InjectedBug::KilledElder, InjectedBug::BlindRetry, Duration::from_secs(1));
+    let duplicate = InjectedBug::DuplicateCompletion;
     let stories = [
+        (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
             InjectedBug::UnheardSignal,
             machines::an_allocation_ends(Some(InjectedBug::UnheardSignal)),
@@ -65,7 +67,8 @@ macro_rules! found {
             let mut all = vec![$(InjectedBug::$mistake),+];
             // Only their scripted scenarios find these bugs; the seeds do not.
             all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
-            all.push(InjectedBug::UnheardSignal);
+            // The seeds need too long for these.
+            all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));
         }
     };
@@ -79,7 +82,6 @@ found! {
     a_storage_node_that_takes_any_answer_for_a_confirmation_is_found HastyDeletion;
     a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance;
     a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement;
-    a_worker_that_counts_a_second_completion_is_found DuplicateCompletion;
     a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome;
     a_worker_that_does_not_check_the_fence_is_found OldEpoch;
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice;

@@ -260,3 +260,10 @@ fn a_task_that_the_end_of_an_allocation_interrupts_runs_again() {
     happened(&told, &[]);
     assert_eq!(told.notes.attempts(JOB).iter().sum::<usize>(), 4, "{}", told.notes);
 }
+
+#[test]
+fn of_two_attempts_that_both_end_one_counts() {
+    let told = machines::two_attempts_end(None);
+    happened(&told, &[]);
+    assert_eq!((told.job(JOB).state, told.notes.attempts(JOB)), (JobState::Done, vec![2]));
+}
