@@ -1,10 +1,5 @@
 """A workflow like that of Snakemake's tutorial, on a cluster that cannot see its folder."""
 
-import subprocess
-import sys
-
-import pytest
-
 SNAKEFILE = """
 configfile: "config.yaml"
 
@@ -39,40 +34,31 @@ FILES = {
 }
 
 
-@pytest.fixture
-def snakemake(tmp_path):
-    cluster = tmp_path / "cluster"
-    for name, text in FILES.items():
-        (tmp_path / "flow" / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / "flow" / name).write_text(text)
-    (tmp_path / "flow").chmod(0o700)
-    # The cluster gets a mount namespace in which an empty folder covers the workflow.
-    hide = f"mount -t tmpfs none flow && remuda dev --detach --dir {cluster} --slots 2"
-    subprocess.run(["unshare", "--mount", "sh", "-c", hide], cwd=tmp_path, check=True, timeout=60)
-    line = [sys.executable, "-m", "snakemake", "--executor=remuda", "--jobs=4"]
-    line += [f"--remuda-cluster={cluster}", f"--remuda-python={sys.executable}"]
-    line += ["--seconds-between-status-checks=1"]
-    try:
-        yield lambda: subprocess.run(
-            line, cwd=tmp_path / "flow", capture_output=True, text=True, timeout=600, check=False
-        )
-    finally:
-        subprocess.run(["remuda", "dev", "stop", "--dir", cluster], check=True, timeout=60)
-
-
-def test_a_workflow_runs_without_a_shared_folder(snakemake, tmp_path):
-    done = snakemake()
-    assert done.returncode == 0, done.stderr
-    assert (tmp_path / "flow/plots/summary.txt").read_text() == "GGCC\nACGT\nTTAA\n"
-    folder, *seen = (tmp_path / "flow/logs/A.log").read_text().splitlines()
-    assert folder.startswith(str(tmp_path / "cluster"))
+def test_a_workflow_runs_without_a_shared_folder(project):
+    project.write(FILES)
+    project.run()
+    assert project.read("plots/summary.txt") == "GGCC\nACGT\nTTAA\n"
+    folder, *seen = project.read("logs/A.log").splitlines()
+    assert folder.startswith(str(project.cluster))
     assert seen == ["A.txt"]
-    assert "Nothing to be done" in snakemake().stderr
+    assert "Nothing to be done" in project.run()
 
 
-def test_a_failed_rule_brings_its_log_back(snakemake, tmp_path):
-    (tmp_path / "flow/data/samples/B.txt").write_text("no such read\n")
-    done = snakemake()
-    assert done.returncode == 1
-    assert "remuda logs" in done.stderr
-    assert "B.txt" in (tmp_path / "flow/logs/B.log").read_text()
+def test_a_failed_rule_brings_its_log_back(project):
+    project.write({**FILES, "data/samples/B.txt": "no such read\n"})
+    assert "remuda logs" in project.run(code=1)
+    assert "B.txt" in project.read("logs/B.log")
+
+
+def test_a_second_run_replaces_an_output_folder(project):
+    rule = 'rule fill:\n output: directory("box")\n shell: "mkdir box; touch box/{config[name]}"\n'
+    project.write({"Snakefile": rule})
+    project.run("--config", "name=old")
+    project.run("--force", "--config", "name=new")
+    assert [it.name for it in project.folder.glob("box/[!.]*")] == ["new"]
+
+
+def test_immediate_submission_is_refused(project):
+    project.write(FILES)
+    assert "no output would come back" in project.run("--immediate-submit", "--notemp", code=1)
+    assert project.jobs() == []
