@@ -97,6 +97,10 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         command = self.format_job_exec(job).replace(f"{Path.cwd()}/", "")
         # The job stays in its copy of the working folder, despite `--directory` or `workdir:`.
         command += " --directory ."
+        if (snakefile := Path(self.snakefile)).parts[0] == "..":
+            # Otherwise `workflow.basedir` leads through the working folder, unlike here.
+            home, name = shlex.quote(str(snakefile.parent)), shlex.quote(snakefile.name)
+            command += f' --snakefile "$(cd {home} && pwd)"/{name}'
         variables = self._variables(command)
         uuid = str(uuid4())
         flags = [f"--job={uuid}", f"--name=snakemake-{job.name}", *_limits(job)]
