@@ -66,9 +66,11 @@ impl Balancer {
                 (streak.count, streak.last) = (streak.count + count, now);
                 if streak.jobs.len() >= REMEMBERED_JOBS {
                     streak.jobs.retain(|_, blames| *blames);
+                    streak.counts.retain(|job, _| streak.jobs.contains_key(job));
                 }
                 if streak.jobs.len() < REMEMBERED_JOBS {
                     streak.jobs.entry(id).or_default();
+                    *streak.counts.entry(id).or_default() += count;
                 }
             }
         }
@@ -87,7 +89,7 @@ impl Balancer {
     #[must_use]
     pub fn sick_workers(&self, now: Instant) -> Vec<SickWorker> {
         let recent = self.streaks.0.iter().filter(|(_, it)| now < it.last + MEMORY);
-        let sick = recent.filter(|(_, it)| it.count >= STREAK && it.blaming_count() > 0);
+        let sick = recent.filter(|(_, it)| it.blamed_failures() >= STREAK);
         let describe = |(worker, streak): (&NodeId, &Streak)| {
             let (job, _) = streak.jobs.iter().find(|(_, blames)| **blames)?;
             let state = if streak.is_set_aside(now) { ", and is set aside for now" } else { "" };
@@ -116,8 +118,11 @@ impl Balancer {
         let failing = job.trials.failing(now, running.map(|it| it.worker)).into_iter();
         let mut sick: BTreeMap<NodeId, Avoidance> =
             failing.map(|(worker, count)| (worker, Avoidance::Failing(count))).collect();
-        let aside =
-            self.streaks.0.iter().filter(|(_, it)| it.count >= STREAK && it.is_set_aside(now));
+        let aside = self
+            .streaks
+            .0
+            .iter()
+            .filter(|(_, it)| it.blamed_failures() >= STREAK && it.is_set_aside(now));
         sick.extend(aside.map(|(worker, _)| (*worker, Avoidance::SetAside)));
         let is_out = |it| avoided.contains_key(&it) || sick.contains_key(&it);
         if !sick.is_empty() && self.has_taker(now, job, is_out) {

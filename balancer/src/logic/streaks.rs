@@ -21,11 +21,19 @@ pub(super) struct Streak {
     pub(super) last: Instant,
     /// The jobs of these failures, each with true if its tasks succeed on other workers.
     pub(super) jobs: BTreeMap<JobId, bool>,
+    /// The number of failures in each of these jobs.
+    pub(super) counts: BTreeMap<JobId, u64>,
 }
 
 impl Streak {
     pub(super) fn blaming_count(&self) -> usize {
         self.jobs.values().filter(|blames| **blames).count()
+    }
+
+    /// Returns the failures in jobs that succeed elsewhere. Those of a broken job prove nothing.
+    pub(super) fn blamed_failures(&self) -> u64 {
+        let blaming = self.counts.iter().filter(|(job, _)| self.jobs.get(job) == Some(&true));
+        blaming.map(|(_, count)| count).sum()
     }
 
     pub(super) fn is_set_aside(&self, now: Instant) -> bool {
