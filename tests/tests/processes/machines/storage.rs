@@ -63,10 +63,14 @@ fn empty_folders_in_the_place_of_all_members_take_no_data() {
 fn a_lost_disk_is_replaced_by_an_empty_one() {
     let mut site = two_storage_nodes();
     site.ok("echo old >old; remuda put old old");
+    let old = site.ok("remuda nodes | awk '/ storage-2 / { printf $2 }'");
     site.stop("storage-2", Signal::KILL);
     site.ok("rm -r storage-2");
     site.restart("storage-2");
-    site.await_ok("test $(remuda df | grep -c -E ' ok +[0-9]+ B +1 ') = 2");
+    site.await_ok("test $(remuda ring status | grep -c ' member ') = 3");
+    // The new node has another port, so the masters wait for the old one until they are told.
+    site.ok(&format!("remuda ring remove {old} --force"));
+    site.await_ok("test $(remuda ring status | grep -c -E ' member +1 ') = 2");
     site.stop("storage-1", Signal::KILL);
     site.await_ok("remuda cat name:old | cmp - old");
 }
