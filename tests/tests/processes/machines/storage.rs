@@ -68,7 +68,7 @@ fn a_lost_disk_is_replaced_by_an_empty_one() {
     site.ok("rm -r storage-2");
     site.restart("storage-2");
     site.await_ok("test $(remuda ring status | grep -c ' member ') = 3");
-    // The new node has another port, so the masters wait for the old one until they are told.
+    // The masters do not take the new node for a successor, so an admin removes the old one.
     site.ok(&format!("remuda ring remove {old} --force"));
     site.await_ok("test $(remuda ring status | grep -c -E ' member +1 ') = 2");
     site.stop("storage-1", Signal::KILL);
