@@ -40,7 +40,7 @@ pub use self::error::TransferError;
 use self::get_state::Gets;
 use self::ids::{BlockKey, FetchKey};
 pub use self::ids::{GetId, PutId};
-use self::nodes::{NodeRequest, Nodes, Overdue};
+use self::nodes::{NodeRequest, Nodes};
 use self::put_state::Puts;
 pub use self::put_state::{PutReport, PutTerms, SourceBlock};
 use super::registers::Registers;
@@ -415,13 +415,9 @@ impl Transfer {
 
     /// Handles expired timers.
     pub fn tick<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
-        for overdue in self.nodes.take_overdue(now) {
-            let (node, all, why) = match overdue {
-                Overdue::Dead(node, all) => (node, all, UNREACHABLE),
-                Overdue::Late(node, all) => (node, all, UNREACHABLE),
-            };
+        for (node, all) in self.nodes.take_overdue(now) {
             for asked in all {
-                self.request_failed(now, node, asked, why);
+                self.request_failed(now, node, asked, UNREACHABLE);
             }
         }
         self.nodes.release(now);
@@ -618,7 +614,10 @@ impl Transfer {
                 let wait = refusal.retry_after;
                 let wait = wait.clamp(Duration::from_millis(1), Duration::from_secs(5));
                 self.nodes.hold(now, node, &asked, now + wait);
-                self.ask_again(now, node, asked);
+                match asked {
+                    NodeRequest::Get(key) => self.get_busy(now, node, key),
+                    other => self.ask_again(now, node, other),
+                }
             }
             // The node may just not know the newest ring yet.
             (ErrorCode::Unavailable, asked @ (NodeRequest::Put(_) | NodeRequest::Query(_)))

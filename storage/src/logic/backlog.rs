@@ -6,20 +6,23 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::Peer;
-use proto::ids::RequestId;
+use proto::ids::{BlockId, RequestId};
 use proto::limits::RECEIPTED_BYTES;
 use proto::time::{Duration, Instant};
 
+/// The bytes in transit from which no reader gets a spare copy. One reader's window fits.
+const SPARE_BYTES: u64 = 32 << 20;
+
 /// The bytes in transit from which each reader gets only one block at a time.
-const SHARED_BYTES: u64 = 64 << 20;
+const SHARED_BYTES: u64 = 48 << 20;
 
 /// The bytes in transit from which no reader gets a further block.
-const MOST_BYTES: u64 = 192 << 20;
+const MOST_BYTES: u64 = 96 << 20;
 
 /// The time in transit from which a reply counts as slow. Readers ask another node after 300 ms.
 const SLOW: Duration = Duration::from_millis(150);
 
-/// The time after which a reader has given up on a reply.
+/// The time after which a reply counts no longer, because its reader has probably died.
 const ABANDONED: Duration = Duration::from_secs(30);
 
 /// The terms on which a reader asks for a block.
@@ -30,9 +33,17 @@ pub(super) struct ReadTerms {
     pub(super) is_spare: bool,
 }
 
-/// The large replies in transit, each with its length and the time when it was sent.
+/// A large reply in transit.
+#[derive(Clone, Copy, Debug)]
+struct Reply {
+    block: BlockId,
+    bytes: u64,
+    sent: Instant,
+}
+
+/// The large replies in transit.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(BTreeMap<(Peer, RequestId), (u64, Instant)>);
+pub(super) struct Backlog(BTreeMap<(Peer, RequestId), Reply>);
 
 impl Backlog {
     /// Records a reply of `bytes`, or returns false if it must not be sent now.
@@ -40,21 +51,40 @@ impl Backlog {
         &mut self,
         now: Instant,
         (peer, request): (Peer, RequestId),
-        bytes: u64,
+        (block, bytes): (BlockId, u64),
         terms: ReadTerms,
     ) -> bool {
         if bytes < RECEIPTED_BYTES || !terms.sends_receipt {
             return true;
         }
-        self.0.retain(|_, (_, sent)| now < *sent + ABANDONED);
-        let has_block = self.0.keys().any(|(reader, _)| *reader == peer);
-        let limit = if has_block { SHARED_BYTES } else { MOST_BYTES };
-        let is_full = self.0.values().map(|(bytes, _)| bytes).sum::<u64>() >= limit;
-        if is_full || terms.is_spare && self.is_congested(now) {
-            return false;
+        let has_room = self.has_room(now, peer, terms);
+        if has_room {
+            self.0.insert((peer, request), Reply { block, bytes, sent: now });
         }
-        self.0.insert((peer, request), (bytes, now));
-        true
+        has_room
+    }
+
+    /// Returns true if reading a block is useless, because it is known to be large and must wait.
+    pub(super) fn would_refuse(
+        &mut self,
+        now: Instant,
+        peer: Peer,
+        block: BlockId,
+        terms: ReadTerms,
+    ) -> bool {
+        let is_large = self.0.values().any(|it| it.block == block);
+        terms.sends_receipt && is_large && !self.has_room(now, peer, terms)
+    }
+
+    fn has_room(&mut self, now: Instant, peer: Peer, terms: ReadTerms) -> bool {
+        self.0.retain(|_, it| now < it.sent + ABANDONED);
+        let limit = match self.0.keys().any(|(reader, _)| *reader == peer) {
+            _ if terms.is_spare && self.is_congested(now) => 0,
+            _ if terms.is_spare => SPARE_BYTES,
+            true => SHARED_BYTES,
+            false => MOST_BYTES,
+        };
+        self.0.values().map(|it| it.bytes).sum::<u64>() < limit
     }
 
     /// Handles a receipt.
@@ -64,7 +94,7 @@ impl Backlog {
 
     /// Returns true if the replies to several readers are slow. One reader may simply be frozen.
     fn is_congested(&self, now: Instant) -> bool {
-        let slow = self.0.iter().filter(|(_, (_, sent))| now >= *sent + SLOW);
+        let slow = self.0.iter().filter(|(_, it)| now >= it.sent + SLOW);
         let mut readers = slow.map(|((reader, _), _)| reader);
         readers.next().is_some_and(|first| readers.any(|other| other != first))
     }
@@ -76,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    const BLOCK: u64 = 4 << 20;
+    const BLOCK: (BlockId, u64) = (BlockId(1), 4 << 20);
     const FIRST: ReadTerms = ReadTerms { sends_receipt: true, is_spare: false };
 
     fn of(reader: u32, request: u64) -> (Peer, RequestId) {
@@ -86,9 +116,11 @@ mod tests {
     #[test]
     fn the_bytes_in_transit_are_bounded_and_one_reader_cannot_take_all() {
         let (mut backlog, now) = (Backlog::default(), Instant(0));
-        assert_eq!((0..99).filter(|it| backlog.admit(now, of(0, *it), BLOCK, FIRST)).count(), 16);
-        assert_eq!((1..99).filter(|it| backlog.admit(now, of(*it, 0), BLOCK, FIRST)).count(), 32);
-        assert!(backlog.admit(now, of(99, 0), 1_000, FIRST), "small blocks pass");
+        assert_eq!((0..99).filter(|it| backlog.admit(now, of(0, *it), BLOCK, FIRST)).count(), 12);
+        assert_eq!((1..99).filter(|it| backlog.admit(now, of(*it, 0), BLOCK, FIRST)).count(), 12);
+        assert!(backlog.admit(now, of(99, 0), (BlockId(2), 1_000), FIRST), "small blocks pass");
+        let refused = [1, 2].map(|it| backlog.would_refuse(now, of(99, 0).0, BlockId(it), FIRST));
+        assert_eq!(refused, [true, false]);
         backlog.arrived(of(1, 0).0, RequestId(0));
         assert!(backlog.admit(now, of(99, 1), BLOCK, FIRST));
         assert!(backlog.admit(now + ABANDONED, of(0, 99), BLOCK, FIRST));

@@ -21,7 +21,7 @@ use super::{BlockInfo, DiskUsage, Effect, Form, Ticket};
 use crate::disk::{BlockMetadata, ReadError, Verifier};
 use proto::time::Duration;
 
-/// The range of the delay before a reader asks a congested node again. Each request costs a read.
+/// The range of the delay before a reader asks a congested node again.
 const CONGESTION_DELAY_MS: std::ops::Range<u64> = 100..400;
 
 impl Storage {
@@ -129,6 +129,12 @@ impl Storage {
         };
         let version = RingVersion(get.ring_version);
         self.membership.saw(now, version);
+        let block = BlockId::from(get.block_uuid);
+        let terms =
+            ReadTerms { sends_receipt: get.sends_receipt == 1, is_spare: get.is_spare == 1 };
+        if get.is_beside == 0 && self.backlog.would_refuse(now, requester.peer, block, terms) {
+            return self.congested(requester, effects);
+        }
         if !self.reads.admit(requester.peer, 0) {
             return self.busy(
                 requester,
@@ -136,9 +142,6 @@ impl Storage {
                 effects,
             );
         }
-        let block = BlockId::from(get.block_uuid);
-        let terms =
-            ReadTerms { sends_receipt: get.sends_receipt == 1, is_spare: get.is_spare == 1 };
         let ticket = self.works.begin(Pending::Get { requester, version, block, terms });
         // A storage node assembles several blocks before any digest check, so verify here.
         let proof = if requester.is_storage { Verifier::Here } else { Verifier::Receiver };
@@ -147,6 +150,13 @@ impl Storage {
             false => Form::Record { offset: get.offset, length: get.length, proof },
         };
         effects.push(Effect::Read { ticket, block, form });
+    }
+
+    fn congested(&mut self, requester: Requester, effects: &mut Vec<Effect>) {
+        let text = "as many blocks as the network carries at once are in flight";
+        let mut refusal = Refusal::new(ErrorCode::Busy, requester.message_type, text);
+        refusal.retry_after = Duration::from_millis(self.rng.u64(CONGESTION_DELAY_MS));
+        self.refuse(requester, refusal, effects);
     }
 
     pub(super) fn read_done(
@@ -178,12 +188,9 @@ impl Storage {
         self.reads.release(requester.peer, 0);
         let request = (requester.peer, requester.request_id);
         match result {
-            Ok(found) if !self.backlog.admit(now, request, found.answer_length, terms) => {
+            Ok(found) if !self.backlog.admit(now, request, (block, found.answer_length), terms) => {
                 effects.push(Effect::Discard { ticket });
-                let text = "as many blocks as the network carries at once are in flight";
-                let mut refusal = Refusal::new(ErrorCode::Busy, requester.message_type, text);
-                refusal.retry_after = Duration::from_millis(self.rng.u64(CONGESTION_DELAY_MS));
-                self.refuse(requester, refusal, effects);
+                self.congested(requester, effects);
             }
             Ok(found) if requester.wants_answer() => {
                 self.get_count += 1;

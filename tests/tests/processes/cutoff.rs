@@ -128,6 +128,24 @@ fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
 }
 
 #[test]
+fn many_readers_of_one_file_on_slow_links_get_it_about_once() {
+    const READERS: u64 = 24;
+    const BYTES: u64 = 5 << 20;
+    let Some(islands) = NamespacedCluster::start("") else { return };
+    let mut content = vec![0; BYTES as usize];
+    fastrand::Rng::with_seed(3).fill(&mut content);
+    std::fs::write(islands.place().join("file"), &content).unwrap();
+    let source = islands.run(&["put", "file"]).ok();
+    islands.network.slow_down(150_000);
+    let read = |_| islands.command(&["cat", source.trim()]).stdout(Stdio::piped()).spawn().unwrap();
+    for reader in (0..READERS).map(read).collect::<Vec<_>>() {
+        assert!(reader.wait_with_output().unwrap().stdout == content);
+    }
+    let received = islands.network.received_bytes("client");
+    assert!((READERS * BYTES..READERS * BYTES * 3 / 2).contains(&received), "{received}");
+}
+
+#[test]
 fn slow_and_lossy_links_lose_nothing() {
     let Some(islands) = NamespacedCluster::start("") else { return };
     islands.network.lose(2);

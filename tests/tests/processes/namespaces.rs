@@ -20,6 +20,7 @@ const FILTER: &str = "table inet links {
     set cut { type ipv4_addr; }
     set unheard { type ipv4_addr; }
     chain hear { type filter hook input priority 0; ip saddr @cut drop; ip saddr @unheard drop; }
+    chain wall { type filter hook input priority 0; }
     chain reach { type filter hook output priority 0; ip daddr @cut drop; }
     chain lose { type filter hook input priority 1; }
 }
@@ -136,6 +137,15 @@ impl Network {
         self.block(one, "unheard", others);
     }
 
+    /// Drops the packets from `others` to one port of a machine. Its own connections go on.
+    #[track_caller]
+    pub(crate) fn refuse(&self, one: &str, port: u16, others: &[&str]) {
+        let from = others.iter().map(|name| self.address(name)).collect::<Vec<_>>().join(", ");
+        let rule =
+            format!("add rule inet links wall ip saddr {{ {from} }} tcp dport {port} drop\n");
+        self.filter(one, &rule);
+    }
+
     #[track_caller]
     fn block(&self, one: &str, set: &str, others: &[&str]) {
         let addresses: Vec<&str> =
@@ -146,7 +156,8 @@ impl Network {
     /// Restores all links that were cut for this machine.
     #[track_caller]
     pub(crate) fn heal(&self, one: &str) {
-        self.filter(one, "flush set inet links cut\nflush set inet links unheard\n");
+        let parts = ["set inet links cut", "set inet links unheard", "chain inet links wall"];
+        self.filter(one, &parts.map(|it| format!("flush {it}\n")).concat());
     }
 
     #[track_caller]
@@ -164,6 +175,14 @@ impl Network {
             );
             self.filter(name, &rule);
         }
+    }
+
+    /// Returns the bytes that have reached a machine.
+    pub(crate) fn received_bytes(&self, name: &str) -> u64 {
+        let table = std::fs::read_to_string(self.path(name).replace("ns/net", "net/dev"));
+        let table = table.expect("the counters of its links");
+        let mut words = table.split([' ', ':']).skip_while(|it| *it != "wire");
+        words.find_map(|it| it.parse().ok()).expect("a number")
     }
 
     /// Limits the send rate of every machine to `kbit` kbit/s.

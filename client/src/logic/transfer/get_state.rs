@@ -49,6 +49,8 @@ pub(super) struct Fetch {
     pub(super) is_rechecking_owners: bool,
     /// The time of the first failure, if any.
     pub(super) failing_since: Option<Instant>,
+    /// The time of the first `busy` reply, if any.
+    pub(super) busy_since: Option<Instant>,
     pub(super) is_resting: bool,
 }
 

@@ -29,6 +29,13 @@ const FILE_WINDOW: u64 = 8 * limits::BLOCK_BYTES as u64;
 /// The assumed size of a block of unknown length while it is in flight.
 const UNKNOWN_LENGTH: u64 = 512 << 10;
 
+/// The factor by which a fetch waits longer while its nodes reply `busy`. They are alive, and serve
+/// other readers first.
+const BUSY_PATIENCE: u64 = 20;
+
+/// The same while a large block is probably on its way over a slow link.
+const SENDING_PATIENCE: u64 = 4;
+
 /// The error text for a block that is missing but may come back.
 const AWAY: &str = "the storage nodes that may have it stopped responding and left the ring: start them again, or give them up with `remuda ring remove`";
 
@@ -83,6 +90,7 @@ impl Transfer {
             is_away: false,
             is_rechecking_owners: false,
             failing_since: None,
+            busy_since: None,
             is_resting: false,
         };
         self.gets.fetches.insert(key, fetch);
@@ -125,7 +133,8 @@ impl Transfer {
                 let (down, suspect, bytes) =
                     state.map_or((false, false, 0), |it| it.read_rank(now));
                 let is_far = !self.view.is_on(*node, self.machine);
-                (down, suspect, *at >= fetch.owner_count, is_far, bytes, *at)
+                let pause = state.and_then(|it| it.held_until);
+                (down, suspect, *at >= fetch.owner_count, pause, is_far, bytes, *at)
             };
             let count = fetch.asked_count();
             let open = fetch.places.iter().take(count).enumerate();
@@ -186,9 +195,26 @@ impl Transfer {
             return true;
         };
         let (since, block) = (*fetch.failing_since.get_or_insert(now), fetch.block);
-        let is_over = self.is_hopeless(now, since, why);
+        let mut nodes = fetch.places.iter().filter_map(|(node, _)| self.nodes.get(*node));
+        let (patience, why) = match nodes.any(|it| it.is_sending(now, key)) {
+            true => (SENDING_PATIENCE, "a storage node sends it slowly, or has stopped"),
+            false => (1, why),
+        };
+        self.gives_up_after(now, (key.get, block), (since, patience), why)
+    }
+
+    /// Fails the get and returns true if its block has waited `patience` times the usual limit.
+    fn gives_up_after(
+        &mut self,
+        now: Instant,
+        (get, block): (GetId, BlockId),
+        (since, patience): (Instant, u64),
+        why: &str,
+    ) -> bool {
+        let is_over =
+            self.is_hopeless(now, since, why) && now >= since + self.give_up_after.times(patience);
         if is_over {
-            self.fail_get(key.get, TransferError::Unavailable { block, why: why.to_owned() });
+            self.fail_get(get, TransferError::Unavailable { block, why: why.to_owned() });
         }
         is_over
     }
@@ -333,9 +359,23 @@ impl Transfer {
     pub(super) fn get_again(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let is_asked = |it: &Fetch| it.places.contains(&(node, Tried::Asked));
         if self.gets.fetches.get(&key).is_some_and(is_asked)
-            && !self.gives_up_get(now, key, "its storage nodes are busy")
+            && !self.gives_up_get(now, key, "its storage nodes keep restarting")
         {
             self.nodes.queue_get(node, key);
+        }
+    }
+
+    /// Handles a `busy` reply. The owner whose pause ends first is asked next.
+    pub(super) fn get_busy(&mut self, now: Instant, node: NodeId, key: FetchKey) {
+        let Some(fetch) = self.gets.fetches.get_mut(&key) else { return };
+        let Some(place) = fetch.places.iter_mut().find(|it| **it == (node, Tried::Asked)) else {
+            return;
+        };
+        (place.1, fetch.failing_since) = (Tried::No, None);
+        let (since, block) = (*fetch.busy_since.get_or_insert(now), fetch.block);
+        let why = "its storage nodes are busy";
+        if !self.gives_up_after(now, (key.get, block), (since, BUSY_PATIENCE), why) {
+            self.ask_next(now, key, why);
         }
     }
 

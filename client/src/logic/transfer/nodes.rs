@@ -50,6 +50,10 @@ const LONGEST_PUT_TIMEOUT: Duration = Duration::from_secs(50);
 /// The time after which a late fetch is abandoned.
 const GET_LOST: Duration = Duration::from_secs(30);
 
+/// The same for a large block from a node that has answered before. The node may send it together
+/// with those of many other readers.
+const LARGE_GET_LOST: Duration = Duration::from_secs(120);
+
 /// The time without a reply to a put after which a node counts as dead.
 const PUT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -119,7 +123,7 @@ pub(super) struct Node {
     last_heard: Instant,
     last_asked: Instant,
     /// The end of the pause after a `busy` reply. [`Nodes::release`] clears it once it has passed.
-    held_until: Option<Instant>,
+    pub(super) held_until: Option<Instant>,
     /// The maximum number of requests in flight. A `busy` reply halves it, and each reply adds one.
     put_window: usize,
     get_window: usize,
@@ -211,9 +215,26 @@ impl Node {
 
     /// Returns true if the reply to a late request for this block may be large, and on its way.
     pub(super) fn may_be_sending(&self, now: Instant, key: FetchKey) -> bool {
-        let is_it =
-            |it: &&InFlight| it.bytes >= RECEIPTED_BYTES && it.asked == NodeRequest::Get(key);
-        self.late_gets.values().filter(is_it).any(|it| now < it.since + GET_LOST)
+        self.late_for(now, key).any(|it| it.bytes >= RECEIPTED_BYTES)
+    }
+
+    /// Returns true if this block is large, late, and expected from a node that has answered.
+    pub(super) fn is_sending(&self, now: Instant, key: FetchKey) -> bool {
+        self.has_answered() && self.late_for(now, key).any(InFlight::is_large_get)
+    }
+
+    fn late_for(&self, now: Instant, key: FetchKey) -> impl Iterator<Item = &InFlight> {
+        let all = self.late_gets.values().filter(move |it| it.asked == NodeRequest::Get(key));
+        all.filter(move |it| now < self.lost_at(it))
+    }
+
+    fn has_answered(&self) -> bool {
+        self.last_heard != Instant::default() && self.down_since.is_none()
+    }
+
+    fn lost_at(&self, late: &InFlight) -> Instant {
+        let is_large = late.is_large_get() && self.has_answered();
+        late.since + if is_large { LARGE_GET_LOST } else { GET_LOST }
     }
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
@@ -227,7 +248,7 @@ impl Node {
     }
 
     fn lost_deadline(&self) -> Option<Instant> {
-        Node::first(&self.late_gets).map(|since| since + GET_LOST)
+        self.late_gets.values().next().map(|late| self.lost_at(late))
     }
 
     fn window(&mut self, asked: &NodeRequest) -> &mut usize {
@@ -243,15 +264,6 @@ impl Node {
             NodeRequest::Query(_) | NodeRequest::Put(_) => &mut self.puts,
         }
     }
-}
-
-/// The requests to one node that have timed out.
-#[derive(Debug)]
-pub(super) enum Overdue {
-    /// The node counts as dead. Holds all of its queued and in-flight requests.
-    Dead(NodeId, Vec<NodeRequest>),
-    /// These requests are late, but the node may be alive.
-    Late(NodeId, Vec<NodeRequest>),
 }
 
 /// The recently used nodes, by UUID.
@@ -618,8 +630,8 @@ impl Nodes {
         lost
     }
 
-    /// Returns the requests that have timed out, and marks unresponsive nodes as dead.
-    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Overdue> {
+    /// Returns the requests that have timed out, by node, and marks unresponsive nodes as dead.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<(NodeId, Vec<NodeRequest>)> {
         let mut overdue = Vec::new();
         let deadlines = self
             .nodes
@@ -636,9 +648,9 @@ impl Nodes {
                     // The node is responsive, so this request was lost.
                     let lost = state.puts.first_key_value().map(|(request, _)| *request);
                     let lost = lost.and_then(|request| self.forget(node, request));
-                    overdue.push(Overdue::Late(node, lost.into_iter().collect()));
+                    overdue.push((node, lost.into_iter().collect()));
                 } else {
-                    overdue.push(Overdue::Dead(node, self.declare_down(now, node)));
+                    overdue.push((node, self.declare_down(now, node)));
                 }
                 continue;
             }
@@ -649,7 +661,7 @@ impl Nodes {
                     let lost = state.late_gets.first_key_value().map(|(request, _)| *request);
                     lost.and_then(|request| self.forget(node, request));
                 } else {
-                    overdue.push(Overdue::Dead(node, self.declare_down(now, node)));
+                    overdue.push((node, self.declare_down(now, node)));
                 }
                 continue;
             }
@@ -657,7 +669,7 @@ impl Nodes {
                 (state.is_suspect, state.large_gets) = (true, 0);
                 let late = state.gets.values().map(|request| request.asked.clone()).collect();
                 state.late_gets.append(&mut state.gets);
-                overdue.push(Overdue::Late(node, late));
+                overdue.push((node, late));
             }
         }
         overdue

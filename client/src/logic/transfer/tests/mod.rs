@@ -304,12 +304,15 @@ fn transfers_time_out_on_busy_nodes_and_unresponsive_masters() {
     for node in [1, 2] {
         cluster.node(node).mood = Behavior::Busy(u32::MAX);
     }
+    cluster.transfer.set_give_up_after(Duration::from_secs(1));
     let (_, put) = cluster.put(b"y");
-    let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
     assert!(matches!(cluster.stored[&put], Err(TransferError::Unavailable { .. })));
+    assert_eq!(time.as_millis() / 1_000, 1);
+    let get = cluster.get(file, 0..u64::MAX);
+    let time = cluster.run();
     assert!(matches!(cluster.fetched[&get], Err(TransferError::Unavailable { .. })));
-    assert!(time < Duration::from_secs(40), "{time}");
+    assert_eq!(time.as_millis() / 1_000, 20, "a reader waits for its turn much longer");
     let mut cluster = Cluster::new(2, 2);
     cluster.masters_are_silent = true;
     let (file, put) = cluster.put(b"x");
@@ -524,6 +527,32 @@ fn a_slow_link_carries_few_blocks_twice() {
         // The first block on its own cannot tell a slow link from a dead node.
         let carried = cluster.carried_bytes / BLOCK_BYTES;
         assert_eq!(carried, blocks.max(2), "at {link_rate} bytes per second");
+    }
+}
+
+#[test]
+fn a_block_that_takes_longer_than_the_time_to_give_up_still_arrives() {
+    let mut cluster = Cluster::new(2, 2);
+    let content = bytes(BLOCK_BYTES + 1, 5);
+    let (file, _) = cluster.put(&content);
+    cluster.run();
+    cluster.link_rate = 50 << 10;
+    let get = cluster.get(file, 0..u64::MAX);
+    cluster.run();
+    assert!(cluster.fetched[&get].is_ok() && cluster.content(get) == content);
+}
+
+#[test]
+fn a_busy_owner_leaves_the_block_to_the_other_one() {
+    let mut cluster = Cluster::new(2, 2);
+    let (file, _) = cluster.put(b"x");
+    cluster.run();
+    for (busy, other) in [(1, 2), (2, 1)] {
+        cluster.node(busy).mood = Behavior::Busy(u32::MAX);
+        cluster.node(other).mood = Behavior::Well;
+        let get = cluster.get(file, 0..u64::MAX);
+        let time = cluster.run();
+        assert!(cluster.content(get) == b"x" && time < Duration::from_millis(50), "{time}");
     }
 }
 
