@@ -65,12 +65,10 @@ impl Balancer {
                 let streak = streaks.entry(worker).or_default();
                 (streak.count, streak.last) = (streak.count + count, now);
                 if streak.jobs.len() >= REMEMBERED_JOBS {
-                    streak.jobs.retain(|_, blames| *blames);
-                    streak.counts.retain(|job, _| streak.jobs.contains_key(job));
+                    streak.jobs.retain(|_, it| it.are_blamed);
                 }
                 if streak.jobs.len() < REMEMBERED_JOBS {
-                    streak.jobs.entry(id).or_default();
-                    *streak.counts.entry(id).or_default() += count;
+                    streak.jobs.entry(id).or_default().count += count;
                 }
             }
         }
@@ -79,8 +77,8 @@ impl Balancer {
         }
         streaks.retain(|_, streak| now < streak.last + MEMORY);
         for (worker, streak) in streaks {
-            if let Some(blames) = streak.jobs.get_mut(&id) {
-                *blames = job.trials.blames(*worker, streak.count.max(STREAK));
+            if let Some(failures) = streak.jobs.get_mut(&id) {
+                failures.are_blamed = job.trials.blames(*worker, streak.count.max(STREAK));
             }
         }
     }
@@ -89,9 +87,9 @@ impl Balancer {
     #[must_use]
     pub fn sick_workers(&self, now: Instant) -> Vec<SickWorker> {
         let recent = self.streaks.0.iter().filter(|(_, it)| now < it.last + MEMORY);
-        let sick = recent.filter(|(_, it)| it.blamed_failures() >= STREAK);
+        let sick = recent.filter(|(_, it)| it.is_sick());
         let describe = |(worker, streak): (&NodeId, &Streak)| {
-            let (job, _) = streak.jobs.iter().find(|(_, blames)| **blames)?;
+            let (job, _) = streak.blamed().next()?;
             let state = if streak.is_set_aside(now) { ", and is set aside for now" } else { "" };
             let text = format!(
                 "it keeps failing tasks that succeed on other workers{state}: see `remuda tasks \
@@ -118,11 +116,7 @@ impl Balancer {
         let failing = job.trials.failing(now, running.map(|it| it.worker)).into_iter();
         let mut sick: BTreeMap<NodeId, Avoidance> =
             failing.map(|(worker, count)| (worker, Avoidance::Failing(count))).collect();
-        let aside = self
-            .streaks
-            .0
-            .iter()
-            .filter(|(_, it)| it.blamed_failures() >= STREAK && it.is_set_aside(now));
+        let aside = self.streaks.0.iter().filter(|(_, it)| it.is_set_aside(now));
         sick.extend(aside.map(|(worker, _)| (*worker, Avoidance::SetAside)));
         let is_out = |it| avoided.contains_key(&it) || sick.contains_key(&it);
         if !sick.is_empty() && self.has_taker(now, job, is_out) {

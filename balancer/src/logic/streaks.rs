@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use proto::ids::{JobId, NodeId};
 use proto::time::{Duration, Instant};
 
+use super::trials::STREAK;
+
 /// The number of jobs that a worker must fail, without any success, to be set aside.
 const JOBS: usize = 3;
 
@@ -19,25 +21,30 @@ pub(super) const MEMORY: Duration = Duration::from_secs(900);
 pub(super) struct Streak {
     pub(super) count: u64,
     pub(super) last: Instant,
-    /// The jobs of these failures, each with true if its tasks succeed on other workers.
-    pub(super) jobs: BTreeMap<JobId, bool>,
-    /// The number of failures in each of these jobs.
-    pub(super) counts: BTreeMap<JobId, u64>,
+    /// These failures by job.
+    pub(super) jobs: BTreeMap<JobId, Failures>,
+}
+
+/// A worker's failures in one job.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Failures {
+    pub(super) count: u64,
+    /// True if the job's tasks succeed on other workers. Failures of a broken job prove nothing.
+    pub(super) are_blamed: bool,
 }
 
 impl Streak {
-    pub(super) fn blaming_count(&self) -> usize {
-        self.jobs.values().filter(|blames| **blames).count()
+    /// Returns the jobs whose failures are the worker's fault, each with their number.
+    pub(super) fn blamed(&self) -> impl Iterator<Item = (JobId, u64)> {
+        self.jobs.iter().filter(|(_, it)| it.are_blamed).map(|(job, it)| (*job, it.count))
     }
 
-    /// Returns the failures in jobs that succeed elsewhere. Those of a broken job prove nothing.
-    pub(super) fn blamed_failures(&self) -> u64 {
-        let blaming = self.counts.iter().filter(|(job, _)| self.jobs.get(job) == Some(&true));
-        blaming.map(|(_, count)| count).sum()
+    pub(super) fn is_sick(&self) -> bool {
+        self.blamed().map(|(_, count)| count).sum::<u64>() >= STREAK
     }
 
     pub(super) fn is_set_aside(&self, now: Instant) -> bool {
-        let further = self.blaming_count().checked_sub(JOBS);
+        let further = self.blamed().count().checked_sub(JOBS).filter(|_| self.is_sick());
         further.is_some_and(|it| now < self.last + FIRST_PAUSE.times(1 << it).min(MEMORY))
     }
 }
