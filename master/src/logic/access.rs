@@ -215,6 +215,15 @@ impl Access {
         Ok(())
     }
 
+    /// Drops the key of a temporary worker that has left. Its only copy is gone with its folder.
+    pub(super) fn remove_temporary(&mut self, node: NodeId, index: LogIndex) {
+        let is_its = |it: &Key| it.is_temporary && !it.is_revoked && it.node == node;
+        if let Some(key) = self.keys.iter().find(|(_, it)| is_its(it)).map(|(key, _)| *key) {
+            self.keys.remove(&key);
+            self.index = index;
+        }
+    }
+
     /// Revokes the selected keys.
     pub(super) fn revoke(
         &mut self,

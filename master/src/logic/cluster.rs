@@ -340,7 +340,7 @@ impl Cluster {
                     let output = self.nodes.forget(node, incarnation, removal_blocker, index);
                     if matches!(output, Output::NodeForgotten { .. }) {
                         self.rings.forget(node);
-                        self.profiles.forget(node);
+                        self.forget_profile(node, index);
                     }
                     self.grant_more_of_all(index);
                     output

@@ -64,9 +64,17 @@ impl Cluster {
             if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
                 let void = key_of(&node.registration.address).filter(|_| is_master);
                 self.nodes.nodes.remove(&id);
-                self.profiles.forget(id);
+                self.forget_profile(id, index);
                 self.access.revoke(|key, _| Some(key) == void, (index, now_us));
             }
         }
+    }
+
+    /// Drops the profile of a node that has left the roster, and the key of a temporary worker.
+    pub(super) fn forget_profile(&mut self, node: NodeId, index: LogIndex) {
+        if self.profiles.is_temporary(node) {
+            self.access.remove_temporary(node, index);
+        }
+        self.profiles.forget(node);
     }
 }
