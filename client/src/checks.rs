@@ -11,9 +11,9 @@ use proto::status::BlockKind;
 use proto::time::Duration;
 
 use crate::blocking::Client;
-use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
+use crate::nodes::exchange;
 
 /// The pause between requests for reports that are not ready.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -119,25 +119,4 @@ fn read_checked(record: &Record<'_>) -> Result<Option<Checked>, String> {
         toml::from_slice(report).map_err(|it| format!("its report is unreadable: {it}"))?;
     let theirs = Duration::from_micros(checked.time_us);
     Ok(Some(Checked { report, clock_ahead_s: theirs.as_secs_f64() - time_of_day().as_secs_f64() }))
-}
-
-/// Sends each node its request. Returns its reply, or the reason why there is none.
-fn exchange<T>(
-    direct: &mut DirectConnections,
-    requests: Vec<(&NodeSummary, Vec<u8>)>,
-    read: impl Fn(&Record<'_>) -> Result<T, String>,
-) -> Vec<Result<T, String>> {
-    let unreachable =
-        |node: &NodeSummary| format!("cannot reach {} from here", node.plain_address());
-    let mut replies: Vec<_> = requests.iter().map(|(node, _)| Err(unreachable(node))).collect();
-    let questions = requests.into_iter().map(|(node, record)| (&*node.address, record)).collect();
-    direct.ask(questions, &mut |at, reply| {
-        match reply {
-            NodeReply::Record(record) => replies[at] = read(record),
-            NodeReply::Refused(text) => replies[at] = Err(format!("it refuses: {text}")),
-            NodeReply::Silence => {}
-        }
-        ReadProgress::<()>::All
-    });
-    replies
 }

@@ -222,17 +222,30 @@ pub(crate) fn ask_each<T>(
     request: &[u8],
     read: impl Fn(&Record<'_>) -> Result<T, RecordError>,
 ) -> Vec<Option<T>> {
-    let mut answers: Vec<Option<T>> = nodes.iter().map(|_| None).collect();
-    let questions = nodes.iter().map(|node| (&*node.address, request.to_vec())).collect();
-    direct.ask(questions, &mut |at, heard| {
-        if let (NodeReply::Record(record), Some(answer)) = (heard, answers.get_mut(at))
-            && is_of(record, &nodes[at])
-        {
-            *answer = read(record).ok();
+    let requests = nodes.iter().map(|node| (node, request.to_vec())).collect();
+    let replies = exchange(direct, requests, |record| read(record).map_err(|it| it.to_string()));
+    replies.into_iter().map(Result::ok).collect()
+}
+
+/// Sends each node its request. Returns its reply, or the reason why there is none.
+pub(crate) fn exchange<T>(
+    direct: &mut DirectConnections,
+    requests: Vec<(&NodeSummary, Vec<u8>)>,
+    read: impl Fn(&Record<'_>) -> Result<T, String>,
+) -> Vec<Result<T, String>> {
+    let (nodes, records): (Vec<&NodeSummary>, Vec<Vec<u8>>) = requests.into_iter().unzip();
+    let unreachable = |it: &&NodeSummary| format!("cannot reach {} from here", it.plain_address());
+    let mut replies: Vec<_> = nodes.iter().map(unreachable).map(Err).collect();
+    direct.ask(nodes.iter().map(|it| &*it.address).zip(records).collect(), &mut |at, reply| {
+        match reply {
+            NodeReply::Record(record) if is_of(record, nodes[at]) => replies[at] = read(record),
+            NodeReply::Record(_) => replies[at] = Err("another node has its address".to_owned()),
+            NodeReply::Refused(text) => replies[at] = Err(format!("it refuses: {text}")),
+            NodeReply::Silence => {}
         }
         ReadProgress::<()>::All
     });
-    answers
+    replies
 }
 
 /// Returns the newest roster that any master at these addresses has.

@@ -158,7 +158,8 @@ pub(super) fn findings(survey: &Survey) -> Vec<Finding> {
 fn health(survey: &Survey) -> Health {
     let mut tiers = vec![masters(survey), balancers(survey), workers(survey), storage(survey)];
     if is_walled_in(survey) {
-        for tier in tiers[1..=2].iter_mut().filter(|it| it.nodes > 0) {
+        let unknown = [Role::Balancer, Role::Worker].map(Role::name);
+        for tier in tiers.iter_mut().filter(|it| unknown.contains(&it.tier) && it.nodes > 0) {
             let text = format!("unknown: cannot reach {} from here", tier.silent[0]);
             (tier.state, tier.text, tier.notes) = (State::Degraded, text, Vec::new());
         }

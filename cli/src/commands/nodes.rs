@@ -113,6 +113,10 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     let roster = &survey.roster;
     let alive: BTreeSet<NodeId> =
         survey.nodes.iter().filter(|it| survey.is_alive(it)).map(|it| it.node.node).collect();
+    if flags.silent && survey.of(Role::Balancer).iter().all(|it| it.status.is_none()) {
+        return Err(Failure::failed("no balancer answers, and only they know the silent workers")
+            .hint("start one, run this where they can be reached, or name the workers"));
+    }
     let is_gone = |it: &&NodeSummary| !alive.contains(&it.node);
     let workers = roster.nodes.iter().filter(|it| flags.silent && it.role == Role::Worker);
     let mut gone: Vec<NodeSummary> = workers.filter(is_gone).cloned().collect();
