@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::Roster;
 use client::logic::answers::NodeSummary;
 use node::clock::{self, Clock};
 use node::logic::following::FollowingEffect;
@@ -37,6 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Serialize)]
 struct Line<'a> {
     node: String,
+    name: &'a str,
     tier: &'static str,
     incarnation: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,13 +72,14 @@ pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
     let mut followed: BTreeSet<String> = BTreeSet::new();
     let mut latest: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
     let (mut roster_due, mut refresh_due) = (Instant(0), Instant(0));
-    let mut effects = Vec::new();
+    let (mut roster, mut effects) = (Roster::default(), Vec::new());
     while !stop.is_requested() {
         let now = clock.now();
         if roster_due <= now {
             roster_due = now + ROSTER;
-            for node in client.nodes().or_fail()? {
-                begin(&node, &mut followed, &mut subscriber, &mut effects)
+            roster = client.roster().or_fail()?;
+            for node in &roster.nodes {
+                begin(node, &mut followed, &mut subscriber, &mut effects)
                     .map_err(|error| failed(&error))?;
             }
         }
@@ -90,7 +93,7 @@ pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
                 FollowingEffect::Network(effect) => network.perform(effect),
                 FollowingEffect::Deliver(update) => {
                     if flags.json || is_new(&update, &mut latest) {
-                        print(&update, flags.json)?;
+                        print(&update, &roster, flags.json)?;
                     }
                 }
             }
@@ -136,7 +139,7 @@ fn fields(status: &str) -> String {
     fields.collect::<Vec<_>>().join(" ")
 }
 
-fn print(update: &Update, as_json: bool) -> Result<(), Failure> {
+fn print(update: &Update, roster: &Roster, as_json: bool) -> Result<(), Failure> {
     let (status, level, alert) = match &update.news {
         UpdateContent::Status(status) => (Some(String::from_utf8_lossy(status)), None, None),
         UpdateContent::Alert { level, text } => (None, Some(name_of(*level)), Some(text.as_str())),
@@ -144,6 +147,7 @@ fn print(update: &Update, as_json: bool) -> Result<(), Failure> {
     if as_json {
         let line = Line {
             node: update.publisher.to_string(),
+            name: &roster.profile(update.publisher).name,
             tier: update.role.name(),
             incarnation: update.incarnation.0,
             status: status.and_then(|status| serde_json::from_str(&status).ok()),
@@ -161,7 +165,7 @@ fn print(update: &Update, as_json: bool) -> Result<(), Failure> {
         "{hours:02}:{minutes:02}:{:02}Z  {:<8}  {}  {level}{said}\n",
         seconds % 60,
         update.role.name(),
-        update.publisher,
+        roster.name(update.publisher),
     ))
 }
 

@@ -1,9 +1,6 @@
 //! `remuda ring lacking`: lists the under-replicated blocks.
 
-use std::collections::BTreeMap;
-
-use client::UnderReplicatedBlock;
-use client::logic::answers::NodeSummary;
+use client::{Roster, UnderReplicatedBlock};
 use proto::ids::NodeId;
 use proto::status::Role;
 use serde::Serialize;
@@ -45,23 +42,23 @@ impl LackingBlockJson {
 /// Runs `remuda ring lacking`.
 pub(super) fn list(flags: &OutputArgs) -> Result<(), Failure> {
     let client = connect(&flags.cluster_args)?;
-    let mut nodes = client.nodes().or_fail()?;
+    let roster = client.roster().or_fail()?;
+    let mut nodes = roster.nodes.clone();
     nodes.retain(|node| node.role == Role::Storage);
     let lacking = client.lacking(&nodes).or_fail()?;
     if flags.json {
         return json::print(&lacking.blocks.iter().map(LackingBlockJson::of).collect::<Vec<_>>());
     }
-    output::print(&text(&lacking.blocks, lacking.total, &nodes))
+    output::print(&text(&lacking.blocks, lacking.total, &roster))
 }
 
-fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &[NodeSummary]) -> String {
+fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &Roster) -> String {
     if total == 0 {
         return "all blocks have enough replicas\n".to_owned();
     }
-    let addresses: BTreeMap<NodeId, &str> =
-        roster.iter().map(|it| (it.node, it.plain_address())).collect();
-    let place = |node: &NodeId| {
-        addresses.get(node).map_or_else(|| node.to_string(), |address| (*address).to_owned())
+    let place = |node: &NodeId| match roster.nodes.iter().find(|it| it.node == *node) {
+        Some(found) => super::roster::place(roster, found),
+        None => node.to_string(),
     };
     let mut table = Table::new(&["block", "kind", "bytes", "replicas", "held by", "missing on"]);
     for it in blocks {
@@ -72,7 +69,7 @@ fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &[NodeSummary]) -> 
             format_bytes(it.bytes),
             format!("{} of {}", it.owner_count.saturating_sub(missing.len()), it.owner_count),
             place(&it.holder),
-            missing.join(" "),
+            missing.join(", "),
         ]);
     }
     let shown = match blocks.len() as u64 {
@@ -89,10 +86,11 @@ mod tests {
 
     use super::*;
     use crate::commands::ring::tests::summary;
+    use crate::commands::roster::tests::roster_of;
 
     #[test]
     fn blocks_are_shown_with_their_holder_and_missing_owners() {
-        assert_eq!(text(&[], 0, &[]), "all blocks have enough replicas\n");
+        assert_eq!(text(&[], 0, &Roster::default()), "all blocks have enough replicas\n");
         let block = UnderReplicatedBlock {
             block: BlockId(5),
             kind: BlockKind::Content,
@@ -101,12 +99,12 @@ mod tests {
             owner_count: 3,
             missing: vec![NodeId(2), NodeId(9)],
         };
-        let shown = text(&[block], 7, &[summary(1), summary(2)]);
+        let shown = text(&[block], 7, &roster_of([(summary(1), ""), (summary(2), "nas")]));
         let (id, gone) = (BlockId(5), NodeId(9));
         assert_eq!(
             shown.lines().skip(1).collect::<Vec<_>>(),
             [
-                format!("{id}  content  4.0 MiB  1 of 3    tcp://a:1  tcp://a:2 {gone}"),
+                format!("{id}  content  4.0 MiB  1 of 3    tcp://a:1  nas at tcp://a:2, {gone}"),
                 "7 blocks have fewer replicas than they should, the first 1 of which are listed"
                     .to_owned(),
             ]
