@@ -38,8 +38,13 @@ pub(crate) enum FaultEnd {
     Start(ProcessId),
     /// A worker that was told to stop is killed, and starts again.
     Restart(ProcessId),
-    /// A revoked worker stops for good. Simulated balancers check no keys, and would go on using it.
+    /// A clone or a revoked worker stops for good. Simulated balancers check no keys, and would go
+    /// on using the worker.
     Retire(ProcessId),
+    /// A machine returns to its snapshot.
+    RollBack(ProcessId),
+    /// Every process can connect to this one again.
+    Firewall(ProcessId),
     /// A process resumes, if it is still in this pause.
     Continue { process: ProcessId, pause: u64 },
     /// The connections of a process time out, if it is still in this pause.

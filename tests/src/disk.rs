@@ -166,7 +166,7 @@ impl Names {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct State {
     present: Names,
     durable: Names,
@@ -378,6 +378,12 @@ impl SimFiles {
     /// Returns the paths of all current files.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         self.lock().present.files.keys().cloned().collect()
+    }
+
+    /// Returns another disk with the same content, which has room and does not fail.
+    pub(crate) fn copy(&self) -> SimFiles {
+        let state = State { fuse: None, room: None, fails_sync: false, ..self.lock().clone() };
+        SimFiles { state: Arc::new(Mutex::new(state)) }
     }
 
     /// Replaces the disk with an empty one.

@@ -60,12 +60,18 @@ enum Kind {
     WholeGroup,
     /// A batch system ends the allocation of a worker.
     AllocationEnds,
+    /// A worker or a balancer gets a clone.
+    Clone,
+    /// A node that is not a master returns to a snapshot from before its last start.
+    RollBack,
+    /// Some processes cannot connect to a node, although it can connect to them.
+    Firewall,
     /// Two faults of the other kinds begin at the same moment.
     TwoAtOnce,
 }
 
 /// The fault kinds that apply only to a cluster of all tiers.
-const OF_PIPELINES: [Kind; 11] = [
+const OF_PIPELINES: [Kind; 14] = [
     Kind::BitRot,
     Kind::LateDispatches,
     Kind::StaysDead,
@@ -77,6 +83,9 @@ const OF_PIPELINES: [Kind; 11] = [
     Kind::WholeGroup,
     Kind::AllocationEnds,
     Kind::TwoAtOnce,
+    Kind::Clone,
+    Kind::RollBack,
+    Kind::Firewall,
 ];
 
 /// The fault kinds that apply to the bank.
@@ -122,6 +131,12 @@ pub(crate) enum Fault {
     Pause { process: ProcessId, lasts: Duration },
     /// A worker and its tasks get a stop signal. The worker starts again after `lasts`.
     Signal { process: ProcessId, lasts: Duration },
+    /// A new machine runs on a copy of a node's folder.
+    Clone { process: ProcessId, lasts: Duration },
+    /// A process restarts. Later its machine returns to the state before that start.
+    RollBack { process: ProcessId, after: Duration },
+    /// The processes `against` cannot connect to a process.
+    Firewall { process: ProcessId, against: Vec<ProcessId>, lasts: Duration },
     /// No bytes flow in these directions.
     Block { ways: Vec<(ProcessId, ProcessId)>, lasts: Duration },
     /// All connections between two processes break.
@@ -157,6 +172,8 @@ pub(crate) struct Swarm {
     pub(crate) storage: StorageLimits,
     /// How long masters wait for an unresponsive ring member.
     pub(crate) grace: Duration,
+    /// How long writes wait for a missing replica, or `None` for ever.
+    pub(crate) fewer_after: Option<Duration>,
     /// The minimum and maximum time that a disk takes for one batch.
     pub(crate) disk: (Duration, Duration),
     /// The probability, per mille, that an unsynced write survives a power loss.
@@ -218,6 +235,7 @@ impl Swarm {
             },
             storage: frequent_maintenance(),
             grace: GRACE,
+            fewer_after: None,
             disk: (disk, disk.times([1, 4, 30][rng.usize(0..3)])),
             survival: [0, 300, 500, 900][rng.usize(0..4)],
             drift: [0, 100, 20_000][rng.usize(0..3)],
@@ -264,11 +282,17 @@ impl Swarm {
             tuning: Tuning { log_file_bytes: 32 << 10, snapshot_after: 20_000, trailing: 1_000 },
             storage: frequent_maintenance(),
             grace: GRACE,
+            fewer_after: None,
             disk: (Duration(200), Duration(400)),
             survival: 500,
             drift: 0,
             recovery_crashes: 0,
         }
+    }
+
+    /// Returns true if the run has no random faults.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.kinds.is_empty()
     }
 
     /// Draws the time until the next fault.
@@ -334,6 +358,24 @@ impl Swarm {
                 Some(&process) => Fault::Signal { process, lasts },
                 None => return Vec::new(),
             },
+            Kind::Clone | Kind::RollBack | Kind::Firewall => {
+                let others = match kind {
+                    Kind::Clone => &[],
+                    Kind::RollBack => weak.as_slice(),
+                    _ => members,
+                };
+                let Some(process) = rng.choice([workers, balancers, others].concat()) else {
+                    return Vec::new();
+                };
+                match kind {
+                    Kind::Clone => Fault::Clone { process, lasts: lasts.times(2) },
+                    Kind::RollBack => Fault::RollBack { process, after: lasts },
+                    _ => {
+                        let against = all.into_iter().filter(|_| chance(rng, 700)).collect();
+                        Fault::Firewall { process, against, lasts }
+                    }
+                }
+            }
             Kind::LateDispatches => return late_dispatches(masters, balancers, workers),
             Kind::WholeGroup => return whole_group(rng, groups, masters, workers),
             Kind::StaysDead => {

@@ -96,6 +96,8 @@ mistakes! {
     UnheardSignal = "unheard-signal" Pipeline "an interrupted attempt is never done",
     /// A balancer does not learn on which worker a task has failed.
     BlindRetry = "blind-retry" Pipeline "a sick worker beside healthy ones",
+    /// A node's `hello` loses its introduction.
+    NoIntroduction = "no-introduction" Pipeline "rolled-back folder is dismissed",
     /// The masters' sessions keep their first access list, and writes lose their key.
     IgnoredRevocation = "ignored-revocation" Pipeline "invariant 13",
     /// The masters' sessions keep their first access list, and status frames lose their key.

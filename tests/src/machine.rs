@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use node::logic::network::Introduction;
 use proto::time::{Duration, Instant};
 
 use crate::delivery::Delivery;
 use crate::disk::SimFiles;
 use crate::faults::Death;
-use crate::process::{Job, Process, ProcessSpec};
+use crate::process::{Folder, Job, Process, ProcessId, ProcessSpec, START_SHIFT};
 
 /// A process's monotonic clock, with its own origin and rate.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +83,16 @@ pub(crate) struct Machine {
     pub(crate) lost_disks: u64,
     /// True if a process has created its data folder on the disk.
     pub(crate) has_folder: bool,
+    /// The identity in the data folder.
+    pub(crate) folder: Folder,
+    /// An earlier state of the disk and the folder, to which the machine will return.
+    pub(crate) snapshot: Option<(SimFiles, Folder)>,
+    /// True if the machine began with a copy of another one's folder.
+    pub(crate) is_clone: bool,
+    /// True if a clone or a rollback gives the cluster a reason to dismiss the node.
+    pub(crate) may_be_dismissed: bool,
+    /// True if the machine has a copied or rolled-back folder, and was not dismissed since.
+    pub(crate) must_be_dismissed: bool,
     /// The time since which the machine's member has been a voter.
     pub(crate) votes_since: Option<Instant>,
     /// True if the machine's first disk was lost.
@@ -110,9 +121,31 @@ impl Machine {
             is_full: false,
             lost_disks: 0,
             has_folder: false,
+            folder: Folder::default(),
+            snapshot: None,
+            is_clone: false,
+            may_be_dismissed: false,
+            must_be_dismissed: false,
             votes_since: None,
             is_successor: false,
             is_broken: false,
+        }
+    }
+
+    /// Returns the address on which the process listens, or "" if it does not listen.
+    pub(crate) fn address(&self) -> String {
+        self.spec.address().replace(&self.spec.name(), &self.name)
+    }
+
+    /// Returns the introduction of the current process on this machine, which is `id`.
+    pub(crate) fn introduction(&self, id: ProcessId) -> Introduction {
+        let place = id.0 as u128 + 1;
+        Introduction {
+            name: self.name.clone(),
+            start: (place << 24 | u128::from(self.life)) << START_SHIFT,
+            copy: place << 24 | u128::from(self.lost_disks),
+            place,
+            is_temporary: false,
         }
     }
 

@@ -107,6 +107,8 @@ pub(crate) struct Network {
     routes: BTreeMap<(ProcessId, Vec<u8>), SocketId>,
     blocked: BTreeMap<(ProcessId, ProcessId), u64>,
     next_blockage: u64,
+    /// The processes that cannot connect to each listener. It can still connect to them.
+    walls: BTreeMap<ProcessId, Vec<ProcessId>>,
     slow: BTreeMap<(ProcessId, ProcessId), Duration>,
     /// The frame loss rate of each direction, per mille.
     lossy: BTreeMap<(ProcessId, ProcessId), u32>,
@@ -125,6 +127,7 @@ impl Network {
             routes: BTreeMap::new(),
             blocked: BTreeMap::new(),
             next_blockage: 1,
+            walls: BTreeMap::new(),
             slow: BTreeMap::new(),
             lossy: BTreeMap::new(),
         }
@@ -339,6 +342,7 @@ impl Network {
         let opener = socket.opener;
         let reachable = socket.listener.filter(|&listener| {
             self.listening.contains(&listener)
+                && self.walls.get(&listener).is_none_or(|against| !against.contains(&opener))
                 && !self.blocked.contains_key(&(opener, listener))
                 && !self.blocked.contains_key(&(listener, opener))
         });
@@ -481,6 +485,31 @@ impl Network {
         for id in sockets.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.lose(agenda, report, id);
         }
+    }
+
+    /// Ends and prevents the connections that some processes open to `listener`.
+    pub(crate) fn wall_off(
+        &mut self,
+        agenda: &mut EventQueue<Delivery>,
+        report: &mut Report,
+        listener: ProcessId,
+        against: Vec<ProcessId>,
+    ) {
+        let is_hit = |it: &Socket| it.listener == Some(listener) && against.contains(&it.opener);
+        let sockets = self.sockets.iter().filter(|(_, socket)| is_hit(socket));
+        for id in sockets.map(|(&id, _)| id).collect::<Vec<_>>() {
+            self.lose(agenda, report, id);
+        }
+        self.walls.insert(listener, against);
+    }
+
+    /// Returns true if the process listens, without a firewall.
+    pub(crate) fn is_open_to_all(&self, process: ProcessId) -> bool {
+        self.listening.contains(&process) && !self.walls.contains_key(&process)
+    }
+
+    pub(crate) fn remove_wall(&mut self, listener: ProcessId) {
+        self.walls.remove(&listener);
     }
 
     /// Blocks traffic from one process to another.

@@ -96,6 +96,14 @@ happenings! {
     AllKilled = "everything killed",
     /// Temporary network partitions.
     Partitions = "partitions",
+    /// Nodes to which some others could not connect for a while.
+    Firewalls = "firewalls",
+    /// Machines that started on a copy of a running node's folder.
+    Clones = "clones",
+    /// Machines that returned to a snapshot.
+    Rollbacks = "rollbacks",
+    /// Processes that the cluster ordered to stop using their folder.
+    Dismissals = "dismissals",
     /// Links that were slow for a while.
     SlowLinks = "slow links",
     /// Links on which frames were lost for a while.

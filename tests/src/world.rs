@@ -10,6 +10,7 @@
 //! observations.
 
 mod fault_injection;
+mod folders;
 mod ring;
 mod seen;
 
@@ -498,6 +499,7 @@ impl World {
         if let Some(process) = &mut machine.process {
             process.handle(local, event, &mut requests);
             process.check_invariants();
+            process.with_edges(|edge| requests.extend(edge.dismissal().map(Request::Dismissed)));
         }
         let result = self.check_queues(process).and_then(|()| self.perform(process, &mut requests));
         requests.clear();
@@ -548,6 +550,7 @@ impl World {
                 Request::GiveUp { reason, is_disk } => {
                     return self.gave_up(process, &reason, is_disk);
                 }
+                Request::Dismissed(dismissal) => return self.dismissed(process, &dismissal),
             }
         }
         self.send_frames(process);

@@ -41,9 +41,15 @@ pub(crate) struct Blocks {
     asked: BTreeSet<FileId>,
     /// Segments that a committed entry names.
     committed: BTreeSet<FileId>,
+    allows_one_replica: bool,
 }
 
 impl Blocks {
+    /// Sets whether writes may go on without a replica now.
+    pub(crate) fn allow_one_replica(&mut self, is_allowed: bool) {
+        self.allows_one_replica = is_allowed;
+    }
+
     /// Records a ring version and its number of nodes.
     pub(crate) fn ring(&mut self, version: RingVersion, nodes: usize) {
         const REPLICAS: usize = 2;
@@ -153,7 +159,7 @@ impl Blocks {
     fn check_replicas(&self, block: BlockId, promise: &'static str) -> Result<(), Violation> {
         let none = BTreeMap::new();
         let holders = self.holders.get(&block).unwrap_or(&none);
-        let wanted = self.wanted(holders);
+        let wanted = if self.allows_one_replica { 1 } else { self.wanted(holders) };
         check(holders.len() >= wanted, promise, || {
             format!("block {block} is durable on {holders:?}, of {wanted} replicas")
         })

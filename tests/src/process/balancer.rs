@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use balancer::logic::{Balancer, BalancerParams, Event as LogicEvent, MASTER_LINK};
 use fastrand::Rng;
-use node::logic::network::{Greeting, Identity, NetworkEffect, NetworkEvent};
+use node::logic::network::{Greeting, NetworkEffect, NetworkEvent};
 use proto::ids::{ClusterId, Epoch, Incarnation, JobId, NodeId, TaskIndex};
 use proto::limits;
 use proto::messages::task::WorkerRequest;
@@ -16,7 +16,7 @@ use super::Edge;
 use super::bug_injector::BugInjector;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::spec::{ProcessSpec, Start, cluster_of, masters};
+use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::checkers::dispatches::Dispatch;
 use crate::report::{Counter, Report};
@@ -41,27 +41,18 @@ impl BalancerProcess {
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> BalancerProcess {
-        let (node, incarnation) = (node_id(b'b', place, 0), Incarnation(start.life));
-        let address = ProcessSpec::Balancer { place }.address();
-        let identity = Identity {
-            node,
-            role: Role::Balancer,
-            cluster: cluster_of(start),
-            incarnation,
-            version: "simulated".to_owned(),
-            address: address.clone(),
-        };
+        let (node, incarnation) = (node_id(b'b', place, 0), start.incarnation());
         let setting = BalancerParams {
             worker_timeout: proto::time::Duration::from_secs(3),
             node,
             incarnation,
             masters: masters(start.member_count),
-            address,
+            address: start.address.to_owned(),
             telemetry_address: String::new(),
             zone: String::new(),
         };
         let mut process = BalancerProcess {
-            edge: Edge::new(identity, start.limits),
+            edge: Edge::of_node(node, Role::Balancer, start),
             logic: Balancer::new(setting, Rng::with_seed(start.seed)),
             mistakes: BugInjector::new(start.planted),
             own: (node, incarnation),

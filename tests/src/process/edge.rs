@@ -5,17 +5,18 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::logic::network::{
-    Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer,
+    Dismissal, Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer,
 };
 use node::logic::sessions::{Route, Sessions, SocketChange, Source as From};
 use proto::access::{Permit, PublicKey, with_key, without_key};
 use proto::ids::{ClusterId, Generation, LogIndex, NodeId};
 use proto::limits;
+use proto::status::Role;
 use proto::time::Instant;
 
 use super::events::{Event, Queue, Request};
-use super::id::node_id;
-use super::spec::masters;
+use super::id::{START_SHIFT, node_id};
+use super::spec::{Start, masters};
 use crate::access::key_of;
 use crate::network::Source;
 use crate::report::{Counter, Report};
@@ -49,6 +50,18 @@ impl Edge {
         }
     }
 
+    /// Creates the connections of a node of any tier.
+    pub(crate) fn of_node(node: NodeId, role: Role, start: &Start<'_>) -> Edge {
+        let mut edge = Edge::new(start.identity(node, role), start.limits);
+        edge.sessions.introduce(start.introduction.clone());
+        edge
+    }
+
+    /// Takes the order to stop, if a peer gave one.
+    pub(crate) fn dismissal(&mut self) -> Option<Dismissal> {
+        self.sessions.take_dismissal()
+    }
+
     /// Makes the sessions check keys, in a cluster with this many masters.
     pub(crate) fn close_to_strangers(&mut self, master_count: usize) {
         let keys = (0..master_count).map(|place| key_of(node_id(b'm', place, 0)));
@@ -80,7 +93,7 @@ impl Edge {
         match self.sessions.perform(now, effect) {
             None => {}
             Some(SocketChange::Open { link, generation, address }) => {
-                let routing_id = node::logic::network::RoutingId::of(self.sessions.identity().node);
+                let routing_id = self.sessions.routing_id();
                 requests.push(Request::Open {
                     link: link.0,
                     generation: generation.0,
@@ -125,7 +138,7 @@ impl Edge {
                 Some(list) if list.index() == LogIndex(0) => return,
                 Some(_) => {
                     let node = routing_id.last_chunk().map_or(0, |it| u128::from_be_bytes(*it));
-                    From::Keyed(routing_id, key_of(NodeId(node)))
+                    From::Keyed(routing_id, key_of(NodeId(node % (1 << START_SHIFT))))
                 }
             },
         };

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use client::logic::answers::JobSummary;
 use master::logic::cluster::Cluster;
+use node::logic::network::Dismissal;
 use proto::ids::{BlockId, FileId, JobId, NodeId};
 
 use super::storage_jobs;
@@ -60,6 +61,8 @@ pub(crate) enum Request {
         /// True if a disk error is the cause.
         is_disk: bool,
     },
+    /// The process exits, because the cluster has dismissed it.
+    Dismissed(Dismissal),
 }
 
 /// An observation for the checkers.

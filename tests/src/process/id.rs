@@ -6,6 +6,9 @@ use proto::ids::NodeId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProcessId(pub(crate) usize);
 
+/// The bits of a routing ID that hold the node ID. The ID of the process's start is above them.
+pub(crate) const START_SHIFT: u32 = 80;
+
 /// Builds a node ID from the letter of the process's kind, its one-based index and its start count,
 /// so that traces are readable.
 pub(crate) fn node_id(kind: u8, place: usize, life: u64) -> NodeId {

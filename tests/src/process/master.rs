@@ -13,9 +13,8 @@ use fastrand::Rng;
 use master::logic::cluster::Cluster;
 use master::logic::{Effect, Event as LogicEvent, Master, MasterParams};
 use node::files::Files;
-use node::logic::network;
-use node::logic::network::{NetworkEffect, NetworkEvent};
-use proto::ids::{Incarnation, JobId, LogIndex, RingVersion, TaskIndex};
+use node::logic::network::{Dismissal, NetworkEffect, NetworkEvent};
+use proto::ids::{JobId, LogIndex, RingVersion, TaskIndex};
 use proto::record::Records;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
@@ -89,7 +88,7 @@ impl MasterProcess {
         requests: &mut Vec<Request>,
     ) -> Result<MasterProcess, String> {
         let (disk, recovered) = open(place, start).map_err(|error| explain(&error))?;
-        let incarnation = Incarnation(start.life);
+        let incarnation = start.incarnation();
         let config = Config {
             incarnation,
             snapshot_after_bytes: start.tuning.snapshot_after,
@@ -101,19 +100,11 @@ impl MasterProcess {
         let mut rng = Rng::with_seed(start.seed);
         let member = Member::new(config, recovered, Cluster::default(), rng.fork(), start.now)
             .map_err(|error| explain(&error))?;
-        let (node, address) = (node_id(b'm', place, 0), ProcessSpec::Master { place }.address());
-        let identity = network::Identity {
-            node,
-            role: Role::Master,
-            cluster: CLUSTER,
-            incarnation,
-            version: "simulated".to_owned(),
-            address: address.clone(),
-        };
+        let (node, address) = (node_id(b'm', place, 0), start.address.to_owned());
         let join = masters(start.member_count).into_iter().filter(|it| *it != address).collect();
         let setting = MasterParams {
-            fewer_replicas_after: None,
-            introduction: Default::default(),
+            fewer_replicas_after: start.fewer_after,
+            introduction: start.introduction.clone(),
             node,
             incarnation,
             member: own,
@@ -126,7 +117,7 @@ impl MasterProcess {
         let (applied, snapshot) = (member.applied_index(), member.snapshot_index());
         let logic = Master::new(setting, CLUSTER, member, rng);
         let mut process = MasterProcess {
-            edge: Edge::new(identity, start.limits),
+            edge: Edge::of_node(node, Role::Master, start),
             logic,
             disk,
             member_count: start.member_count,
@@ -259,6 +250,9 @@ impl Tier for MasterProcess {
                 }
                 Effect::Access(index, permits) => self.edge.set_access(index, &permits),
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
+                Effect::Halt(reason @ consensus::HaltReason::RolledBack) => {
+                    requests.push(Request::Dismissed(Dismissal::Outdated(reason.to_string())));
+                }
                 Effect::Halt(reason) => {
                     let is_disk = matches!(reason, consensus::HaltReason::Disk(_));
                     requests.push(Request::GiveUp { reason: reason.to_string(), is_disk });

@@ -104,7 +104,7 @@ impl SimulatedMerger {
             logic,
             rng,
             node,
-            worker: (node_id(b'w', place, 0), Incarnation(start.life)),
+            worker: (node_id(b'w', place, 0), start.incarnation()),
             place,
             limits: start.limits,
             nodes: 1,

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use node::logic::network::NetworkLimits;
-use proto::ids::{ClusterId, FileId};
+use node::logic::network::{Identity, Introduction, NetworkLimits};
+use proto::ids::{ClusterId, FileId, Incarnation, NodeId};
+use proto::status::Role;
 use proto::time::{Duration, Instant};
 use storage::logic::StorageLimits;
 
@@ -160,8 +161,25 @@ pub(crate) fn storage_address(place: usize) -> String {
     ProcessSpec::Storage { place, after: Duration::ZERO }.address()
 }
 
+/// The part of a data folder's identity that changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Folder {
+    /// The number of the last start on this folder.
+    pub(crate) incarnation: u64,
+    /// A number that tells a storage node's store from its earlier ones.
+    pub(crate) store: u64,
+}
+
 /// The environment of a starting process.
 pub(crate) struct Start<'a> {
+    /// The address on which the process listens.
+    pub(crate) address: &'a str,
+    /// The identity in the data folder, with this start.
+    pub(crate) folder: Folder,
+    /// The introduction of a node.
+    pub(crate) introduction: Introduction,
+    /// How long writes wait for a missing replica, or `None` for ever.
+    pub(crate) fewer_after: Option<Duration>,
     /// The time on the process's own clock.
     pub(crate) now: Instant,
     /// The machine's disk.
@@ -192,6 +210,24 @@ pub(crate) struct Start<'a> {
     pub(crate) stored_files: &'a BTreeSet<FileId>,
     /// The injected bug, if any.
     pub(crate) planted: Option<InjectedBug>,
+}
+
+impl Start<'_> {
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        Incarnation(self.folder.incarnation)
+    }
+
+    /// Returns the identity of a node that starts in this way.
+    pub(crate) fn identity(&self, node: NodeId, role: Role) -> Identity {
+        Identity {
+            node,
+            role,
+            cluster: if role == Role::Master { CLUSTER } else { cluster_of(self) },
+            incarnation: self.incarnation(),
+            version: "simulated".to_owned(),
+            address: self.address.to_owned(),
+        }
+    }
 }
 
 /// The cluster that all processes of a run belong to.

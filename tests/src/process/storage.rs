@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use node::files::Files;
-use node::logic::network::{Identity, NetworkEffect, NetworkEvent};
-use proto::ids::{BlockId, Incarnation, JobId, MachineId, RingVersion, StoreId, TaskIndex};
+use node::logic::network::{NetworkEffect, NetworkEvent};
+use proto::ids::{BlockId, JobId, MachineId, RingVersion, StoreId, TaskIndex};
 use proto::limits;
 use proto::messages::file::BlockOffered;
 use proto::messages::session::ErrorReply;
@@ -29,7 +29,7 @@ use super::Edge;
 use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
 use super::member::explain;
-use super::spec::{Start, cluster_of, masters, storage_address};
+use super::spec::{Start, cluster_of, masters};
 use super::storage_jobs::{StorageDone, StorageJob};
 use super::tier::Tier;
 use crate::disk::SimFiles;
@@ -83,27 +83,17 @@ impl StorageProcess {
         let limits = StoreLimits { slack_bytes: 16 << 10, ..StoreLimits::default() };
         let registers = Store::open(files, folder, limits).map_err(|error| explain(&error))?;
         let (registers, recovered) = registers;
-        let (node, incarnation) = (node_id(b's', place, start.disk), Incarnation(start.life));
-        let address = storage_address(place);
-        let cluster = cluster_of(start);
-        let identity = Identity {
-            node,
-            role: Role::Storage,
-            cluster,
-            incarnation,
-            version: "simulated".to_owned(),
-            address: address.clone(),
-        };
+        let (node, incarnation) = (node_id(b's', place, start.disk), start.incarnation());
         let registration = Registration {
             node,
             incarnation,
-            store: StoreId(node.0),
-            cluster,
+            store: StoreId(node.0 | u128::from(start.folder.store) << 96),
+            cluster: cluster_of(start),
             weight: 1,
             capacity_bytes: ROOM,
             zone: String::new(),
             machine: MachineId(0),
-            address,
+            address: start.address.to_owned(),
             telemetry_address: String::new(),
             masters: masters(start.member_count),
         };
@@ -114,7 +104,7 @@ impl StorageProcess {
             logic.distrust_stamps();
         }
         let mut process = StorageProcess {
-            edge: Edge::new(identity, start.limits),
+            edge: Edge::of_node(node, Role::Storage, start),
             logic,
             performer: Performer::new(disk.reader(), Arc::new(|| (ROOM, ROOM))),
             disk,

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use node::logic::network::{Identity, NetworkEffect, NetworkEvent};
+use node::logic::network::{NetworkEffect, NetworkEvent};
 use proto::description::{Noop, Runtime};
-use proto::ids::{Incarnation, JobId, MachineId, TaskIndex};
+use proto::ids::{JobId, MachineId, TaskIndex};
 use proto::record::Records;
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, Role, TaskState};
@@ -28,7 +28,7 @@ use super::id::node_id;
 use super::merging::{SimulatedMerger, is_own};
 use super::pid_files::PidFiles;
 use super::signals::{HANDLER_AFTER, Signals};
-use super::spec::{ProcessSpec, Start, cluster_of, masters};
+use super::spec::{Start, cluster_of, masters};
 use super::tier::Tier;
 use super::witness::Witness;
 use super::{Edge, devices};
@@ -124,24 +124,14 @@ impl WorkerProcess {
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> WorkerProcess {
-        let (node, incarnation) = (node_id(b'w', place, 0), Incarnation(start.life));
-        let address = ProcessSpec::Worker { place, slot_count, is_faulty }.address();
-        let cluster = cluster_of(start);
-        let identity = Identity {
-            node,
-            role: Role::Worker,
-            cluster,
-            incarnation,
-            version: "simulated".to_owned(),
-            address: address.clone(),
-        };
+        let (node, incarnation) = (node_id(b'w', place, 0), start.incarnation());
         let setting = WorkerParams {
             tenure: if place == ALLOCATED_PLACE { Tenure::Allocation } else { Tenure::Own },
             node,
             incarnation,
-            cluster,
+            cluster: cluster_of(start),
             masters: masters(start.member_count),
-            address,
+            address: start.address.to_owned(),
             telemetry_address: String::new(),
             zone: String::new(),
             machine: MachineId(0),
@@ -152,7 +142,7 @@ impl WorkerProcess {
         };
         let (marks, tasks) = PidFiles::open(start.files);
         let mut process = WorkerProcess {
-            edge: Edge::new(identity, start.limits),
+            edge: Edge::of_node(node, Role::Worker, start),
             logic: Worker::new(setting, Rng::with_seed(start.seed)),
             slots: BTreeMap::new(),
             folder: SimulatedMerger::new(place, start),

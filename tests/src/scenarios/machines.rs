@@ -1,13 +1,14 @@
-//! Scenarios with machines that are sick, cut off for a moment, or paused.
+//! Scenarios with machines that are sick, cloned, rolled back, hard to reach, or paused.
 
+use proto::description::Noop;
 use proto::time::Duration;
 
-use super::stage::{ScenarioResult, begins, cast, job, ms, stage, tell};
-use crate::faults::Fault;
+use super::stage::{ScenarioResult, begins, cast, job, ms, stage, stage_in, tell};
+use crate::faults::{Fault, Swarm};
 use crate::injected_bugs::InjectedBug;
 use crate::plans::JobPlan;
 use crate::process::ProcessSpec;
-use crate::story::ScenarioHandler;
+use crate::story::{Reaction, ScenarioHandler, Scene};
 use crate::world::World;
 
 fn planted(mut world: World, mistake: Option<InjectedBug>) -> World {
@@ -87,6 +88,61 @@ pub fn two_attempts_end(mistake: Option<InjectedBug>) -> ScenarioResult {
     let mut specs = cast(&[1, 1], vec![job(1, Duration::from_secs(2))]);
     specs.push(ProcessSpec::Storage { place: 0, after: Duration::ZERO });
     tell(planted(stage(specs), mistake), cut_off_first_worker(Duration::from_secs(12)))
+}
+
+/// Runs a job whose tasks print something, on a cluster with two storage nodes. Calls `disturb` when
+/// the first task begins.
+fn while_a_job_prints(
+    swarm: Swarm,
+    mistake: Option<InjectedBug>,
+    disturb: impl FnOnce(&Scene<'_>, &mut Reaction) + 'static,
+) -> ScenarioResult {
+    let plan = job(12, Duration::from_secs(1));
+    let plan = JobPlan { noop: Noop { output_bytes: 100, ..plan.noop }, ..plan };
+    let mut specs = cast(&[2, 2], vec![plan]);
+    specs.extend([0, 1].map(|place| ProcessSpec::Storage { place, after: Duration::ZERO }));
+    let mut disturb = Some(disturb);
+    tell(
+        planted(stage_in(swarm, specs), mistake),
+        Box::new(move |scene, turn| {
+            if let Some(disturb) = disturb.take_if(|_| begins(scene)) {
+                disturb(scene, turn);
+            }
+        }),
+    )
+}
+
+/// Starts a clone of the named node during a job.
+#[must_use]
+pub fn a_node_is_cloned(name: &'static str, mistake: Option<InjectedBug>) -> ScenarioResult {
+    while_a_job_prints(Swarm::calm(), mistake, move |scene, turn| {
+        turn.begin(Fault::Clone { process: scene.named(name), lasts: ms(20_000) });
+    })
+}
+
+/// Rolls the named node back during a job. Of the storage nodes, only one can be.
+#[must_use]
+pub fn a_node_is_rolled_back(name: &'static str, mistake: Option<InjectedBug>) -> ScenarioResult {
+    while_a_job_prints(Swarm::calm(), mistake, move |scene, turn| {
+        turn.begin(Fault::RollBack { process: scene.named(name), after: ms(4_000) });
+    })
+}
+
+/// Takes one of two storage nodes away for 30 s, with the default waits of a real cluster. The node
+/// is killed, or else nobody can connect to it.
+#[must_use]
+pub fn one_of_two_storage_nodes_is_away(is_killed: bool) -> ScenarioResult {
+    let (grace, fewer_after) = (Duration::from_secs(300), Some(Duration::from_secs(10)));
+    let mut swarm = Swarm::calm();
+    (swarm.grace, swarm.fewer_after) = (grace, fewer_after);
+    while_a_job_prints(swarm, None, move |scene, turn| {
+        let (process, lasts) = (scene.named("s2"), ms(30_000));
+        let against = scene.names("").iter().map(|it| scene.named(it)).collect();
+        match is_killed {
+            true => turn.kill(scene, "s2", lasts),
+            false => turn.begin(Fault::Firewall { process, against, lasts }),
+        }
+    })
 }
 
 fn cut_off_first_worker(silence: Duration) -> ScenarioHandler {

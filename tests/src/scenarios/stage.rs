@@ -98,7 +98,12 @@ pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> 
 
 /// Creates the world for a scenario.
 pub(super) fn stage(specs: Vec<ProcessSpec>) -> World {
-    let mut world = World::of(1, Swarm::calm(), Print::Nothing, specs);
+    stage_in(Swarm::calm(), specs)
+}
+
+/// Like `stage`, with other options.
+pub(super) fn stage_in(swarm: Swarm, specs: Vec<ProcessSpec>) -> World {
+    let mut world = World::of(1, swarm, Print::Nothing, specs);
     world.heal_at(Instant(0) + END);
     world
 }

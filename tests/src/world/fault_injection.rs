@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use node::logic::network::Introduction;
 use proto::ids::FileId;
 use proto::time::Duration;
 
@@ -10,6 +11,7 @@ use crate::checkers::blocks::DiskId;
 use crate::checkers::{Violation, check};
 use crate::delivery::{Delivery, FaultEnd};
 use crate::faults::{Death, Fault, Targets};
+use crate::injected_bugs::InjectedBug;
 use crate::machine::LocalClock;
 use crate::network::SILENCE;
 use crate::process::{Event, Process, ProcessId, Start};
@@ -53,7 +55,7 @@ impl World {
             _ => None,
         };
         let together: Vec<ProcessId> = faults.iter().filter_map(killed).collect();
-        if together.len() == self.machines.len() {
+        if together.len() == self.disks.len() + self.others.len() {
             self.report.add(Counter::AllKilled, 1);
         } else if together == self.members {
             self.report.add(Counter::MastersDown, 1);
@@ -114,6 +116,25 @@ impl World {
                 worker.signal(machine.clock.local(now));
                 self.handle(process, Event::Tick)?;
                 (FaultEnd::Restart(process), lasts)
+            }
+            Fault::Clone { process, lasts } => {
+                if !self.machines[process.0].is_awake() {
+                    return Ok(());
+                }
+                (FaultEnd::Retire(self.start_clone(process)?), lasts)
+            }
+            Fault::RollBack { process, after } => {
+                let machine = &self.machines[process.0];
+                if !machine.is_awake() || machine.spec.has_disk() && !self.may_lose_disk(process) {
+                    return Ok(());
+                }
+                self.take_snapshot(process)?;
+                (FaultEnd::RollBack(process), after)
+            }
+            Fault::Firewall { process, against, lasts } => {
+                self.report.add(Counter::Firewalls, 1);
+                self.network.wall_off(&mut self.agenda, &mut self.report, process, against);
+                (FaultEnd::Firewall(process), lasts)
             }
             Fault::Block { ways, lasts } => {
                 self.report.add(Counter::Partitions, 1);
@@ -195,6 +216,8 @@ impl World {
                     self.network.cut_off(&mut self.agenda, &mut self.report, process);
                 }
             }
+            FaultEnd::RollBack(process) => return self.roll_back(process),
+            FaultEnd::Firewall(process) => self.network.remove_wall(process),
             FaultEnd::Unblock(ways) => {
                 for (from, to) in ways {
                     self.network.unblock(&mut self.agenda, from, to);
@@ -234,7 +257,7 @@ impl World {
     }
 
     /// Crashes a process at once, possibly in the middle of a disk job.
-    fn crash(&mut self, process: ProcessId, death: Death) {
+    pub(super) fn crash(&mut self, process: ProcessId, death: Death) {
         self.trace(process, "dies", &[death as u64], || format!("{death:?}"));
         self.report.add(Counter::Crashes, 1);
         self.begin_deletion(process);
@@ -277,6 +300,7 @@ impl World {
                 self.blocks.spoil(disk);
                 machine.lost_disks += 1;
                 machine.files.wipe();
+                machine.snapshot = None;
                 machine.has_folder = false;
                 machine.votes_since = None;
                 machine.is_successor = true;
@@ -312,7 +336,7 @@ impl World {
         Ok(())
     }
 
-    fn start(&mut self, process: ProcessId) -> Result<(), Violation> {
+    pub(super) fn start(&mut self, process: ProcessId) -> Result<(), Violation> {
         let now = self.agenda.now();
         let drift = i64::try_from(self.swarm.drift).unwrap_or(0);
         let member_count = self.members.len();
@@ -322,14 +346,23 @@ impl World {
             return Ok(());
         }
         machine.life += 1;
+        machine.folder.incarnation += 1;
         let origin = self.process_rng.u64(0..3_600_000_000);
         machine.clock = LocalClock {
             origin: machine.origin.unwrap_or(origin),
             drift: self.process_rng.i64(-drift..=drift),
         };
         let stored_files: BTreeSet<FileId> = self.blocks.stored().collect();
+        let address = machine.address();
         let start = Start {
             is_closed,
+            address: &address,
+            folder: machine.folder,
+            introduction: match self.planted {
+                Some(InjectedBug::NoIntroduction) => Introduction::default(),
+                _ => machine.introduction(process),
+            },
+            fewer_after: self.swarm.fewer_after,
             now: machine.clock.local(now),
             files: &machine.files,
             life: machine.life,
@@ -370,7 +403,6 @@ impl World {
                 for block in self.blocks.doubts(disk) {
                     self.blocks.resolved(disk, block, running.missing(&[block]).is_none());
                 }
-                let address = machine.spec.address();
                 machine.process = Some(running);
                 machine.has_folder = true;
                 self.is_founded = true;
@@ -447,6 +479,7 @@ impl World {
             return Ok(());
         }
         self.healed_at = self.agenda.now();
+        self.check_dismissals()?;
         let all: Vec<ProcessId> = (0..self.machines.len()).map(ProcessId).collect();
         let is_well = self.is_complete() && self.no_member_stays_down();
         if is_well && chance(&mut self.faults_rng, 300) {
@@ -464,6 +497,7 @@ impl World {
                 self.network.lose_some(from, to, 0);
             }
             self.machines[from.0].pending_crash = None;
+            self.repair(FaultEnd::Firewall(from))?;
             self.repair(FaultEnd::DiskSpeed(from))?;
             self.repair(FaultEnd::DiskRoom(from))?;
             if self.machines[from.0].pause.is_some() {

@@ -196,6 +196,9 @@ impl World {
                 }
             }
             Observation::Segments(segments) => {
+                let is_down = |it: &ProcessId| !self.network.is_open_to_all(*it);
+                let is_short = self.swarm.fewer_after.is_some() && self.storage.iter().any(is_down);
+                self.blocks.allow_one_replica(is_short);
                 for segment in segments {
                     if self.blocks.committed(segment)? {
                         self.report.add(Counter::Segments, 1);

@@ -1,5 +1,6 @@
 //! Runs each scripted scenario, and checks its result and that its key events occurred.
 
+use cluster_tests::report::Counter;
 use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, ScenarioResult};
 use cluster_tests::scenarios::{changes, groups, machines, results, takeover};
 use proto::status::JobState;
@@ -266,4 +267,36 @@ fn of_two_attempts_that_both_end_one_counts() {
     let told = machines::two_attempts_end(None);
     happened(&told, &[]);
     assert_eq!((told.job(JOB).state, told.notes.attempts(JOB)), (JobState::Done, vec![2]));
+}
+
+#[test]
+fn a_clone_of_any_tier_is_dismissed_and_costs_no_attempt() {
+    for name in ["m1", "m2", "m3", "b1", "b2", "w1", "s1"] {
+        let told = machines::a_node_is_cloned(name, None);
+        happened(&told, &[]);
+        assert_eq!(told.outcome.report.count(Counter::Dismissals), 1, "{name}");
+        assert_eq!(told.notes.attempts(JOB), [1; 12], "{name}: {}", told.notes);
+    }
+}
+
+#[test]
+fn a_node_of_any_tier_that_was_rolled_back_is_dismissed_and_returns() {
+    let mut count = 0;
+    for name in ["m1", "m2", "m3", "b1", "b2", "w1", "s1", "s2"] {
+        let told = machines::a_node_is_rolled_back(name, None);
+        happened(&told, &[]);
+        assert_eq!(told.job(JOB).state, JobState::Done, "{name}");
+        count += told.outcome.report.count(Counter::Dismissals);
+    }
+    assert_eq!(count, 7);
+}
+
+#[test]
+fn with_one_of_two_storage_nodes_away_a_job_ends_within_15_seconds() {
+    for is_killed in [true, false] {
+        let told = machines::one_of_two_storage_nodes_is_away(is_killed);
+        happened(&told, &[]);
+        let took = Duration(told.job(JOB).finished_us - told.job(JOB).submitted_us);
+        assert!(took <= Duration::from_secs(15), "killed: {is_killed}: {took}");
+    }
 }
