@@ -6,7 +6,8 @@ use cluster_tests::wait::until;
 use fastrand::Rng;
 use rustix::process::Signal;
 
-use super::machines::Machines;
+use super::machines::{Machines, PORT};
+use super::users::SICK;
 use crate::cluster::{Frozen, LONG};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +28,10 @@ pub(super) enum Fault {
     RollBack,
     /// The primary balancer pauses for longer than the worker timeout.
     PausePrimary,
+    /// A further worker fails every task.
+    SickWorker,
+    /// Some machines cannot connect to a node, although it can connect to them.
+    Firewall,
     /// A master is killed while another node is frozen.
     TwoAtOnce,
 }
@@ -36,7 +41,7 @@ fn pick(mut names: Vec<String>, rng: &mut Rng) -> String {
 }
 
 impl Fault {
-    pub(super) const ALL: [Fault; 14] = [
+    pub(super) const ALL: [Fault; 16] = [
         Fault::Kill,
         Fault::KillLeader,
         Fault::KillWorker,
@@ -51,6 +56,8 @@ impl Fault {
         Fault::RollBack,
         Fault::PausePrimary,
         Fault::TwoAtOnce,
+        Fault::SickWorker,
+        Fault::Firewall,
     ];
 
     fn victim(self, machines: &Machines, rng: &mut Rng) -> String {
@@ -69,7 +76,10 @@ impl Fault {
             }
             Fault::FullDisk => [machines.names("master"), machines.names("storage")].concat(),
             Fault::RevokePerson => vec![format!("guest{}", rng.u32(..))],
-            Fault::Kill | Fault::Freeze | Fault::OneWayCut | Fault::ClockStep => machines.names(""),
+            Fault::SickWorker => vec!["worker".to_owned()],
+            Fault::Kill | Fault::Freeze | Fault::OneWayCut | Fault::Firewall | Fault::ClockStep => {
+                machines.names("")
+            }
         };
         pick(names, rng)
     }
@@ -108,13 +118,24 @@ impl Fault {
                 machines.destroy(&clone);
             }
             Fault::RollBack => machines.roll_back(&name),
-            Fault::OneWayCut => {
+            Fault::SickWorker => {
+                let name = machines.add_with("worker", SICK);
+                let address = machines.address(&name);
+                machines.site.await_ok(&format!("remuda nodes | grep {address}"));
+                last();
+                machines.destroy(&name);
+                machines.site.await_ok(&format!("remuda nodes forget {address}"));
+            }
+            Fault::OneWayCut | Fault::Firewall => {
                 let mut others = machines.names("");
                 others.retain(|it| *it != name);
                 rng.shuffle(&mut others);
                 let others: Vec<&str> =
                     others.iter().map(String::as_str).take(rng.usize(1..=9)).collect();
-                machines.network.cut_one_way(&name, &others);
+                match self {
+                    Fault::Firewall => machines.network.refuse(&name, PORT, &others),
+                    _ => machines.network.cut_one_way(&name, &others),
+                }
                 last();
                 machines.network.heal(&name);
             }

@@ -15,6 +15,9 @@ use crate::small_disk::SmallDisk;
 /// The number of nodes in each tier.
 const TIERS: [(&str, usize); 4] = [("master", 3), ("storage", 3), ("balancer", 2), ("worker", 2)];
 
+/// The port of every node.
+pub(super) const PORT: u16 = 7_000;
+
 /// The variables with which libfaketime shifts the wall clock by the content of a file.
 const FAKETIME: &str = "'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' FAKETIME_CACHE_DURATION=1 \
                         FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0";
@@ -68,9 +71,14 @@ impl Machines {
 
     /// Invites a node on a new machine, and returns its name.
     pub(super) fn add(&mut self, tier: &str) -> String {
+        self.add_with(tier, "")
+    }
+
+    /// Like [`Machines::add`], with further variables in the node's environment.
+    pub(super) fn add_with(&mut self, tier: &str, variables: &str) -> String {
         let (name, prefix) = self.new_machine(tier);
         let command = self.site.ok(&format!("remuda invite {tier}"));
-        self.site.serve(&name, &format!("{prefix} {command}"));
+        self.site.serve(&name, &format!("{prefix} {variables} {command}"));
         name
     }
 
@@ -120,7 +128,7 @@ impl Machines {
     }
 
     pub(super) fn address(&self, name: &str) -> String {
-        format!("tcp://{}:7000", self.network.address(name))
+        format!("tcp://{}:{PORT}", self.network.address(name))
     }
 
     /// Returns the name and the UUID of each node for which `is_wanted` accepts its line in `remuda nodes`.

@@ -14,6 +14,9 @@ use crate::cluster::{Cluster, LONG};
 
 const TASKS: u64 = 12;
 
+/// The variable of a worker on which every task fails. Tasks inherit it.
+pub(super) const SICK: &str = "LD_LIBRARY_PATH=/sick";
+
 /// A job that the masters acknowledged.
 #[derive(Clone, Debug)]
 pub(super) struct KnownJob {
@@ -103,11 +106,12 @@ impl Users {
     fn run_job(&self, factor: u64) {
         let failing = KnownJob::failing_task(factor).unwrap_or(TASKS);
         let task = format!(
-            "sleep 0.4; echo $(({{index}} * $(cat $REMUDA_INPUTS/{factor}))); test {{index}} != {failing}"
+            "echo $(({{index}} * $(cat $REMUDA_INPUTS/{factor}))); env | grep -q {SICK} && exit 9; \
+             sleep 0.4; test {{index}} != {failing}"
         );
         let cluster = format!("--cluster {}", self.cluster_file);
         let submit = format!(
-            "echo {factor} >{factor}; remuda submit {cluster} --array 0-{} --input {factor} -- sh -c '{task}'",
+            "echo {factor} >{factor}; remuda submit {cluster} --array 0-{} --retries 1 --input {factor} -- sh -c '{task}'",
             TASKS - 1
         );
         let submitted = self.home.shell(&submit);
