@@ -82,6 +82,24 @@ mod tests {
     }
 
     #[test]
+    fn a_worker_never_offers_a_gpu_that_it_was_not_given() {
+        let dev = tempfile::tempdir().unwrap();
+        std::fs::write(dev.path().join("nvidia0"), "").unwrap();
+        let devices = |all: &[&str]| Resource::Devices(all.iter().map(|&it| it.into()).collect());
+        for (configured, given, offered) in [
+            (None, None, None),
+            (Some(Resource::Amount(4)), None, None),
+            (Some(Resource::Amount(4)), Some("5,7"), Some(devices(&["5", "7"]))),
+            (Some(devices(&["0", "7"])), Some("5,7"), Some(devices(&["7"]))),
+        ] {
+            let configured = configured.into_iter().map(|it| (GPU.to_owned(), it)).collect();
+            let variable = |_: &str| given.map(str::to_owned);
+            let offer = find_in((&configured, Tenure::Allocation), dev.path(), variable);
+            assert_eq!((offer.resources.get(GPU), offer.hides_gpus), (offered.as_ref(), true));
+        }
+    }
+
+    #[test]
     fn gpus_come_from_the_allocation_or_else_from_the_device_files() {
         let cards = ["nvidiactl", "nvidia-uvm", "nvidia3", "nvidia5"];
         assert_eq!(gpus(&cards, &[]), (NVIDIA, "0 1".into()));

@@ -561,6 +561,19 @@ fn the_longest_idle_client_is_evicted_first_and_nodes_last() {
 }
 
 #[test]
+fn a_node_that_has_departed_is_evicted_before_any_client() {
+    let mut pair = Pair::new();
+    pair.server_receives_from(b"worker", &hello(1, 1, 1, Role::Worker));
+    pair.now += Duration::from_secs(30);
+    for (node, id) in [(2, b"a"), (3, b"b"), (4, b"c")] {
+        pair.server_receives_from(id, &hello(node, 1, 1, Role::Client));
+    }
+    pair.at_server.clear();
+    pair.server_receives_from(b"d", &hello(5, 1, 1, Role::Client));
+    assert!(matches!(pair.at_server[0], Seen::Gone(gone) if gone.node == NodeId(1)));
+}
+
+#[test]
 fn a_peer_that_does_not_read_is_reported_once() {
     let mut pair = Pair::connected();
     let peer = Peer::Inbound(pair.server.routes[&RoutingId::of(NodeId(1))]);

@@ -47,6 +47,22 @@ fn a_clone_of_any_tier_never_replaces_its_original() {
 }
 
 #[test]
+fn a_clone_of_a_master_never_runs() {
+    let mut site = Site::closed();
+    ["master-2", "master-3"].iter().for_each(|name| site.invite(name, ""));
+    site.await_count("master", 3);
+    snapshot(&site, "master-2");
+    let (own, other) = (site.master_address(2), site.master_address(4));
+    let line =
+        site.ok(&format!("sed 's/^exec env //; s/master-2/&.old/g; s|{own}|{other}|' master-2.sh"));
+    site.serve("master-2.old", &line);
+    await_dismissal(&mut site, "master-2.old");
+    site.await_count("master", 3);
+    site.stop("master-3", Signal::KILL);
+    site.await_ok("remuda kv put key value");
+}
+
+#[test]
 fn a_node_of_any_tier_that_was_rolled_back_rejoins_or_says_how() {
     let mut site = Site::closed();
     ["master-2", "master-3", "storage-2"].iter().for_each(|name| site.invite(name, ""));

@@ -41,6 +41,25 @@ fn a_longer_worker_timeout_starts_no_second_attempt() {
 }
 
 #[test]
+fn a_limit_holds_when_the_balancer_pauses_or_a_crowd_of_workers_falls_silent() {
+    let mut site = Site::closed();
+    let crowd = ["worker-2", "worker-3", "worker-4", "worker-5", "worker-6"];
+    site.ok("remuda nodes drain worker-1");
+    crowd.iter().for_each(|name| site.invite(name, "REMUDA_WORKER_SLOTS=1"));
+    site.await_count("worker", 6);
+    site.ok(&format!("remuda submit --array 1-8 --at-most 5 {} {TASK}", site.marks()));
+    site.await_ok("test $(grep -c start marks) = 5");
+    site.ok("remuda nodes resume worker-1");
+    for names in [&["balancer-1"][..], &crowd] {
+        let frozen: Vec<Frozen> = names.iter().map(|it| Frozen::freeze(site.pid(it))).collect();
+        site.ok("sleep 4.5");
+        drop(frozen);
+        site.prints("sleep 1; grep -c start marks", "5\n");
+    }
+    site.prints("touch marks.go; remuda wait last; grep -c start marks", "8\n");
+}
+
+#[test]
 fn a_drained_worker_finishes_its_tasks_and_starts_no_others_until_it_is_resumed() {
     let mut site = Site::closed();
     site.ok(&format!("remuda submit --name long --array 1-6 {} {TASK}", site.marks()));
@@ -89,4 +108,22 @@ fn workers_that_are_gone_are_forgotten_together_and_temporary_ones_do_not_count(
     site.await_named("worker-3", "does not answer");
     site.prints("remuda nodes forget --silent | grep -c forgotten", "3\n");
     site.await_count("worker", 1);
+    site.stop("balancer-1", Signal::KILL);
+    site.says("remuda nodes forget --silent", 1, "no balancer answers");
+}
+
+#[test]
+fn a_temporary_worker_is_forgotten_with_its_key() {
+    let mut site = Site::closed();
+    let keys = site.ok("remuda access");
+    for signal in [Signal::TERM, Signal::KILL] {
+        site.serve("worker-own", "remuda serve worker --cluster default");
+        site.await_count("worker", 2);
+        assert_ne!(site.ok("remuda access").lines().count(), keys.lines().count());
+        site.stop("worker-own", signal);
+        site.await_count("worker", 1);
+        site.ok("remuda nodes forget --silent");
+        assert_eq!(site.ok("remuda access").lines().count(), keys.lines().count());
+    }
+    assert!(!site.log("worker-own").contains("still list"), "{}", site.log("worker-own"));
 }

@@ -3,6 +3,7 @@
 //! Such a machine must cost no job and no file, and `remuda health` must name it while it harms work.
 
 mod doctor;
+mod health;
 mod identities;
 mod interruptions;
 mod reach;

@@ -1,4 +1,6 @@
-//! Tests nodes that announce an address at which nobody reaches them, as behind NAT.
+//! Tests addresses that nobody reaches, as behind NAT, and host names that mislead or do not resolve.
+
+use cluster_tests::{Need, has};
 
 use rustix::process::Signal;
 
@@ -53,4 +55,43 @@ fn the_file_of_a_first_master_is_not_called_open() {
     let site = Site::empty();
     site.ok("printf '[node]\ndata = \"d\"\nlisten = \"tcp://192.0.2.1:7101\"\n[master]\n' >m.toml");
     site.prints("remuda config check m.toml 2>&1", "m.toml: valid configuration of a master\n");
+}
+
+#[test]
+fn a_host_name_that_stands_for_loopback_gets_a_warning() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut site = Site::empty();
+    let listen = site.master_address(1).replace("127.0.0.1", "head");
+    site.ok(&format!("printf '[node]\ndata = \"d\"\nlisten = \"{listen}\"\n[master]\n' >m.toml"));
+    site.ok("echo 127.0.1.1 head >hosts; echo 'mount --bind hosts /etc/hosts && exec \"$@\"' >on");
+    let warning = "no other machine reaches the node";
+    site.says("unshare -m sh on remuda config check m.toml", 0, warning);
+    site.ok("unshare -m sh on remuda cluster init --config m.toml");
+    site.serve("master-1", "unshare -m sh on remuda serve master --config m.toml");
+    site.await_log("master-1", warning);
+}
+
+#[test]
+fn masters_keep_their_majority_while_names_cannot_be_resolved() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut site = Site::closed();
+    site.ok("sed -i 's/^exec env/exec unshare -m env/' master-1.sh; mkfifo hosts");
+    site.restart("master-1");
+    for (number, name) in [(2, "master-2"), (3, "master-3")] {
+        let address = site.master_address(number).replace("127.0.0.1", "localhost");
+        site.invite(name, &format!("REMUDA_NODE_REACHABLE={address}"));
+    }
+    site.await_count("master", 3);
+    // From now on, each look-up of the first master waits for ever to open this file.
+    let (process, place) = (site.pid("master-1"), site.home.place().display());
+    site.ok(&format!("nsenter -m -t {process} mount --bind {place}/hosts /etc/hosts"));
+    site.stop("master-2", Signal::KILL);
+    site.ok("sleep 2; remuda kv put while one");
+    site.restart("master-2");
+    site.stop("master-3", Signal::KILL);
+    site.await_ok("remuda kv put while other");
 }

@@ -1,10 +1,8 @@
 //! Tests workers that cannot start tasks, or fail them all.
 
-use cluster_tests::{Need, has};
 use rustix::process::Signal;
 
 use crate::closed_site::Site;
-use crate::small_disk::SmallDisk;
 
 /// Installs a filter that refuses the system calls from Linux 5.3 on, and `PR_GET_AUXV` of 6.4, and
 /// runs its arguments. These calls have the same numbers on all architectures.
@@ -58,29 +56,6 @@ fn a_worker_that_fails_everything_is_avoided_named_and_set_aside() {
 }
 
 #[test]
-fn a_node_of_any_tier_that_cannot_write_is_named_and_takes_no_work() {
-    if !has(Need::Root) {
-        return;
-    }
-    let mut site = Site::closed();
-    let names = ["worker-2", "storage-2", "balancer-2"];
-    let disks = names.map(|name| SmallDisk::mount(site.home.place().join(name), "64g"));
-    names.iter().for_each(|name| site.invite(name, "REMUDA_WORKER_INPUTS=materialise"));
-    site.invite("storage-3", "");
-    site.await_count("storage", 3);
-    site.await_count("worker", 2);
-    // A file system with open files cannot be remounted, but this also refuses root.
-    site.ok("chattr +i worker-2 storage-2 balancer-2");
-    names.iter().for_each(|name| site.await_named(name, "cannot write to"));
-    site.ok("submit --array 1-20 -- sh -c 'echo $REMUDA_TASK; sleep 0.1'");
-    site.prints("remuda accounting last | grep -c ' worker-1$'", "20\n");
-    site.ok("chattr -i worker-2 storage-2 balancer-2");
-    site.await_count("worker", 2);
-    names.iter().for_each(|name| site.stop(name, Signal::TERM));
-    drop(disks);
-}
-
-#[test]
 fn a_worker_runs_and_stops_tasks_without_the_system_calls_that_linux_4_18_lacks() {
     let mut site = Site::closed();
     std::fs::write(site.home.place().join("old.py"), OLD_KERNEL).unwrap();
@@ -90,4 +65,19 @@ fn a_worker_runs_and_stops_tasks_without_the_system_calls_that_linux_4_18_lacks(
     site.says("submit --time-limit 1s -- sh -c 'setsid sleep 60 & sleep 60'", 1, "time_limit");
     site.ok("python3 old.py remuda dev --detach --dir old --masters 1 --storage 1 --workers 1");
     site.ok("python3 old.py remuda dev stop --dir old");
+}
+
+#[test]
+fn a_task_sees_no_more_gpus_than_its_worker_was_given() {
+    let mut site = Site::closed();
+    site.stop("worker-1", Signal::TERM);
+    let allocation = "SLURM_JOB_ID=7 SLURM_JOB_END_TIME=4000000000";
+    let show = "-- sh -c 'echo ${CUDA_VISIBLE_DEVICES-all}/$CUDA_DEVICE_ORDER/$LD_LIBRARY_PATH'";
+    let given = "CUDA_VISIBLE_DEVICES=5,7 CUDA_DEVICE_ORDER=PCI_BUS_ID LD_LIBRARY_PATH=/cuda";
+    site.invite("worker-2", &format!("{allocation} {given}"));
+    site.prints(&format!("run {show}"), "5,7/PCI_BUS_ID//cuda\n");
+    site.prints(&format!("run --resource gpu=1 {show}"), "5/PCI_BUS_ID//cuda\n");
+    site.stop("worker-2", Signal::TERM);
+    site.invite("worker-3", &format!("{allocation} LD_LIBRARY_PATH="));
+    site.prints(&format!("run {show}"), "//\n");
 }
