@@ -1,5 +1,5 @@
-//! A storage node keeps write-once blocks. It makes a block durable before acknowledging it, and
-//! verifies it on every read.
+//! A storage node keeps write-once blocks. It makes a block durable before acknowledging it. It
+//! verifies what it reads, except for a whole large block, which the client verifies.
 //!
 //! - [`logic`] decides which requests to accept and how to reply. It does no I/O.
 //! - [`edge`] turns the logic's effects into work, and holds read data until it is sent.
