@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -67,6 +67,15 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
+
+# The checks that `make test` leaves out, without those that need hours.
+FURTHER := test-workflows test-closed test-install test-source test-snakemake test-slurm test-systemd test-containers sim years
+
+test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
+	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
+
+test-workflows: ## check the workflows for GitHub; needs actionlint
+	timeout 120 actionlint
 
 test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
