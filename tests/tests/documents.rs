@@ -156,7 +156,7 @@ fn defaults() -> Vec<(&'static str, String)> {
         ("`--time-limit`", none(job.time_limit.is_none())),
         ("`--mem`", none(job.memory_bytes == 0)),
         ("`--cpus`", (DEFAULT_CPU_MILLI / 1000).to_string()),
-        ("replicas of files", master::logic::queries::REPLICAS.to_string()),
+        ("replicas of files", master::logic::ring::REPLICAS.to_string()),
         ("retention of finished jobs without a name", format!("{} days", hours(RETENTION_US) / 24)),
         ("finished jobs per owner, named and unnamed each", FINISHED_JOBS.to_string()),
         ("minimum retention of jobs above that quota", format!("{} hour", hours(YOUNGEST_US))),

@@ -10,8 +10,8 @@ use proto::status::ErrorCode;
 
 use super::cluster::Cluster;
 use super::commands::JobChange;
+use super::job_status::job_status;
 use super::output::Output;
-use super::queries;
 use super::retention::ENTRY_JOBS;
 
 impl Cluster {
@@ -58,7 +58,7 @@ impl Cluster {
                 return Output::refused(ErrorCode::Invalid, text);
             }
             JobChange::Forget => {
-                let record = queries::job_status(self, id, job, 0, log_time_us);
+                let record = job_status(self, id, job, 0, log_time_us);
                 self.forget(id, log_time_us);
                 return Output::Reply { record };
             }

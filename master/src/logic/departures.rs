@@ -8,9 +8,11 @@
 //! Workers and balancers register every ten seconds. A node therefore returns by itself if it was
 //! forgotten by mistake, or if only its primary could not reach it.
 
+use proto::access::key_of;
 use proto::ids::{Epoch, Incarnation, LogIndex, NodeId};
 use proto::status::{ErrorCode, Role};
 
+use super::cluster::Cluster;
 use super::nodes::{Node, Nodes};
 use super::output::Output;
 
@@ -91,5 +93,34 @@ fn removal_blocker(id: NodeId, node: &Node) -> Option<String> {
             "node {id} is a master: one that is gone is replaced by another one under its address"
         )),
         _ => None,
+    }
+}
+
+impl Cluster {
+    /// Applies `Command::NodesGone`. A former master also loses its key.
+    pub(super) fn remove_gone(
+        &mut self,
+        nodes: &[(NodeId, Incarnation)],
+        index: LogIndex,
+        now_us: u64,
+    ) {
+        for &(id, incarnation) in nodes {
+            let Some(node) = self.nodes.nodes.get(&id) else { continue };
+            let is_master = node.registration.role == Role::Master;
+            if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
+                let void = key_of(&node.registration.address).filter(|_| is_master);
+                self.nodes.nodes.remove(&id);
+                self.forget_profile(id, index);
+                self.access.revoke(|key, _| Some(key) == void, (index, now_us));
+            }
+        }
+    }
+
+    /// Drops the profile of a node that has left the roster, and the key of a temporary worker.
+    pub(super) fn forget_profile(&mut self, node: NodeId, index: LogIndex) {
+        if self.profiles.is_temporary(node) {
+            self.access.remove_temporary(node, index);
+        }
+        self.profiles.forget(node);
     }
 }

@@ -10,6 +10,7 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::assignments::{Assignments, Running};
+use super::backpressure::MergeBackpressure;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::Command;
 use super::effects::{Effect, Event, MasterParams, send};
@@ -18,7 +19,6 @@ use super::frames::Frames;
 use super::leases::Leases;
 use super::lock_watch::LockWatch;
 use super::members::Members;
-use super::merges::backpressure::MergeBackpressure;
 use super::open_queries::OpenQueries;
 use super::probes::Probes;
 use super::registration::Registration;

@@ -8,8 +8,6 @@
 //!
 //! All state here is replicated and changes only in `apply`. The worker does the actual packing.
 
-pub mod backpressure;
-
 use imbl::OrdMap;
 use proto::description::{FullDescription, JobDescription, Options, Runtime};
 use proto::digest::Digest;

@@ -20,14 +20,14 @@ use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
+pub use self::context::QueryContext;
 use self::context::{ANSWER_BYTES, job, ranges_of};
 pub(super) use self::context::{Answer, list_end};
-pub use self::context::{QueryContext, job_status};
 use super::cluster::Cluster;
 use super::explain;
+use super::job_status::job_status;
 use super::jobs::Job;
 use super::output::Output;
-pub use super::ring::REPLICAS;
 
 /// The maximum number of records or runs in one reply.
 const ANSWER_RECORDS: usize = 1_000;
@@ -98,7 +98,8 @@ pub(super) fn answer(
         RingStatusQuery::TYPE => {
             let text = "how the ring stands is known to the leader alone";
             let refusal = || Output::refused(ErrorCode::NotLeader, text);
-            vec![cluster.rings.status(around.storage.ok_or_else(refusal)?, &cluster.sweeps)]
+            let watch = around.storage.ok_or_else(refusal)?;
+            vec![cluster.rings.status(&cluster.sweeps, |node, store| watch.news(node, store))]
         }
         message_type => return Err(RecordError::UnknownType { message_type }.into()),
     }))

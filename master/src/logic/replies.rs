@@ -19,12 +19,12 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::effects::{Effect, send};
+use super::job_status::job_status;
 use super::jobs::verdict_run;
 use super::leases::{LEASE, ProposalOutcome};
 use super::master::Master;
 use super::open_queries::PendingQuery;
 use super::output::{AnsweredRun, Output};
-use super::queries;
 use super::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget, WaitingPeer};
 
 /// How long a refused peer waits before it retries, in milliseconds.
@@ -93,7 +93,7 @@ impl Master {
                     return self.send_refusal(peer, request, 0, &refusal, effects);
                 };
                 let (running, time) = (self.running_count(job), self.log_time_us());
-                let record = queries::job_status(cluster, job, state, running, time);
+                let record = job_status(cluster, job, state, running, time);
                 send(peer, request, record, effects);
             }
             (_, Output::Reply { record }) => send(peer, request, record, effects),

@@ -25,6 +25,7 @@ use proto::{limits, ring};
 use serde::{Deserialize, Serialize};
 
 pub use self::records::REPLICAS;
+pub(crate) use self::records::StorageNews;
 pub use super::commands::ShardMove;
 use super::registration::Registration;
 

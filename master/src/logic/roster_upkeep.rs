@@ -2,11 +2,8 @@
 
 use consensus::MemberId;
 use proto::access::key_of;
-use proto::ids::{Incarnation, LogIndex, NodeId};
-use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-use super::cluster::Cluster;
 use super::commands::Command;
 use super::effects::Effect;
 use super::master::{Master, RosterWatch};
@@ -47,34 +44,5 @@ impl Master {
             tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
             self.invoke(now, &Command::NodesGone { nodes }, ReplyTarget::Discard, effects);
         }
-    }
-}
-
-impl Cluster {
-    /// Applies [`Command::NodesGone`]. A former master also loses its key.
-    pub(super) fn remove_gone(
-        &mut self,
-        nodes: &[(NodeId, Incarnation)],
-        index: LogIndex,
-        now_us: u64,
-    ) {
-        for &(id, incarnation) in nodes {
-            let Some(node) = self.nodes.nodes.get(&id) else { continue };
-            let is_master = node.registration.role == Role::Master;
-            if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
-                let void = key_of(&node.registration.address).filter(|_| is_master);
-                self.nodes.nodes.remove(&id);
-                self.forget_profile(id, index);
-                self.access.revoke(|key, _| Some(key) == void, (index, now_us));
-            }
-        }
-    }
-
-    /// Drops the profile of a node that has left the roster, and the key of a temporary worker.
-    pub(super) fn forget_profile(&mut self, node: NodeId, index: LogIndex) {
-        if self.profiles.is_temporary(node) {
-            self.access.remove_temporary(node, index);
-        }
-        self.profiles.forget(node);
     }
 }

@@ -16,7 +16,7 @@ use proto::messages::node::StorageProgress;
 use proto::time::{Duration, Instant};
 
 use super::commands::Command;
-use super::ring::Rings;
+use super::ring::{Rings, StorageNews};
 
 /// How long a storage node may accept blocks after a report. Long enough to tolerate a few missed
 /// reports.
@@ -259,6 +259,12 @@ impl StorageWatch {
     pub(super) fn is_swept(&self, rings: &Rings, round: u64) -> bool {
         let mut members = rings.members(rings.newest()).iter();
         members.all(|place| self.has_swept(place.node, place.store, round))
+    }
+
+    /// Returns all that `remuda ring status` shows of a node's reports.
+    pub(super) fn news(&self, node: NodeId, store: StoreId) -> StorageNews {
+        let (silence, removal) = (self.silence(node), self.removal(node));
+        StorageNews { silence, removal, progress: self.progress(node, store) }
     }
 
     /// Returns the last progress that this store reported, or zeros if there is no report.

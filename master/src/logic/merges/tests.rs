@@ -6,8 +6,8 @@ use proto::record::Records;
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::backpressure::MergeBackpressure;
 use super::*;
+use crate::logic::backpressure::MergeBackpressure;
 use crate::logic::cluster::{Cluster, FeedEntry};
 use crate::logic::commands::{
     ClientChange, Command, JobChange, ReportedRun, ReportedSegment, Write,

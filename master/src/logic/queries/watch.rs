@@ -7,8 +7,9 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
-use super::context::{ANSWER_BYTES, Answer, QueryContext, job_status, list_end, ranges_of};
+use super::context::{ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of};
 use crate::logic::cluster::Cluster;
+use crate::logic::job_status::job_status;
 use crate::logic::jobs::Job;
 use crate::logic::output::Output;
 

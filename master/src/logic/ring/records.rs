@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::ids::{MachineId, NodeId, RingVersion};
+use proto::ids::{MachineId, NodeId, RingVersion, StoreId};
 use proto::messages::node::{
     OlderRing, RegisterRun, RingMember, RingNode, RingReply, RingStatus, StorageProgress,
 };
@@ -16,7 +16,6 @@ use proto::wire::bytes_of;
 use super::{Rings, VersionMember};
 use crate::logic::nodes::{Node, Nodes};
 use crate::logic::registration::Registration;
-use crate::logic::storage_watch::StorageWatch;
 use crate::logic::sweeps::Sweeps;
 
 /// The number of replicas of a file if there are enough storage nodes.
@@ -24,6 +23,16 @@ pub const REPLICAS: u32 = 2;
 
 /// The number of milliseconds that stands for "never".
 const NEVER: u64 = u64::MAX;
+
+/// The leader's knowledge of a storage node.
+#[derive(Debug)]
+pub(crate) struct StorageNews {
+    /// The time since its last report, or `None` if it never reported to this leader.
+    pub(crate) silence: Option<Duration>,
+    /// The time until it is removed, or `None` if it is responsive.
+    pub(crate) removal: Option<Duration>,
+    pub(crate) progress: StorageProgress,
+}
 
 impl Rings {
     /// Returns the default number of replicas of a file, limited by the number of owners in the
@@ -87,7 +96,11 @@ impl Rings {
     }
 
     /// Encodes the state of the ring and the nodes' reports as a `ring_status`.
-    pub(in super::super) fn status(&self, watch: &StorageWatch, sweeps: &Sweeps) -> Vec<u8> {
+    pub(in super::super) fn status(
+        &self,
+        sweeps: &Sweeps,
+        news_of: impl Fn(NodeId, StoreId) -> StorageNews,
+    ) -> Vec<u8> {
         let zones = self.zones();
         let mut nodes = Vec::with_capacity(self.standings.len());
         let mut progress: Vec<StorageProgress> = Vec::with_capacity(self.standings.len());
@@ -95,16 +108,17 @@ impl Rings {
             let node = standing.place.node;
             let place = self.place(node);
             let is_removable = self.may_remove(node, standing.place.store);
-            let removal = place.filter(|_| is_removable).and_then(|_| watch.removal(node));
+            let news = news_of(node, standing.place.store);
+            let removal = place.filter(|_| is_removable).and(news.removal);
             nodes.push(RingNode {
                 node_uuid: node.to_wire(),
                 weight: place.map_or(0, |place| place.weight),
                 zone: place.map_or(0, |place| zone_number(place, &zones)),
                 state: self.state(node).to_wire(),
-                silent_ms: milliseconds(watch.silence(node)),
+                silent_ms: milliseconds(news.silence),
                 removal_ms: milliseconds(removal),
             });
-            progress.push(watch.progress(node, standing.place.store));
+            progress.push(news.progress);
         }
         let status = RingStatus {
             ring_version: self.newest.0,

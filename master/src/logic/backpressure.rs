@@ -6,7 +6,7 @@
 
 use proto::time::{Duration, Instant};
 
-use crate::logic::cluster::Cluster;
+use super::cluster::Cluster;
 
 /// How long workers are refused while the segment list does not shrink. Merging a thousand typical
 /// segments takes less time. After this, the list grows until a merge succeeds.
@@ -14,7 +14,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// The timer that limits how long workers wait for a merge.
 #[derive(Debug, Default)]
-pub struct MergeBackpressure {
+pub(super) struct MergeBackpressure {
     /// The number of listed segments at the last request, and the time since which the list has not
     /// shrunk. `None` while there is room.
     refused: Option<(u64, Instant)>,
@@ -22,7 +22,7 @@ pub struct MergeBackpressure {
 
 impl MergeBackpressure {
     /// Returns true if a worker that reports segments must retry later.
-    pub fn must_wait(&mut self, now: Instant, cluster: &Cluster) -> bool {
+    pub(super) fn must_wait(&mut self, now: Instant, cluster: &Cluster) -> bool {
         if cluster.has_room_for_segments() {
             self.refused = None;
             return false;
