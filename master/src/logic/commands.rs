@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use node::logic::network::{Introduction, Sender};
+use node::logic::network::Introduction;
 use proto::access::PublicKey;
 use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
@@ -336,12 +336,12 @@ impl Command {
         postcard::to_extend(self, vec![VERSION]).expect("commands have an encoding")
     }
 
-    /// Adds the key of the node that caused the command, if it has one.
-    #[must_use]
-    pub(super) fn caused_by(self, sender: &Sender) -> Command {
-        match sender.permit {
-            Some(permit) => Command::FromNode(permit.key, self.encode()),
-            None => self,
+    /// Adds the key that caused the command, if there is one.
+    pub(super) fn with_key(self, key: Option<PublicKey>) -> Command {
+        match (key, self) {
+            (None, command) => command,
+            (Some(key), Command::Client(request, change)) => Command::Keyed(key, request, change),
+            (Some(key), command) => Command::FromNode(key, command.encode()),
         }
     }
 

@@ -83,7 +83,7 @@ impl Master {
         if let Some((name, _)) = claims.first() {
             let (first, count) = (String::from_utf8_lossy(name), claims.len());
             tracing::info!(?first, count, "claims on locks were not renewed and are released");
-            self.invoke(now, &Command::LocksExpired { claims }, ReplyTarget::Discard, effects);
+            self.invoke(now, Command::LocksExpired { claims }, None, ReplyTarget::Discard, effects);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
-use node::logic::network::{Greeting, Introduction, Link, NetworkEvent, Peer};
+use node::logic::network::{Greeting, Introduction, Link, NetworkEvent, Peer, Sender};
 use proto::ids::{ClusterId, JobId, LogIndex, MachineId, NodeId, RequestId, StoreId};
 use proto::limits;
 use proto::status::Role;
@@ -225,7 +225,7 @@ impl Master {
             self.is_retaining = true;
             self.retention_due = now + RETENTION_INTERVAL;
             let jobs = self.cluster().due_jobs(self.log_time_us());
-            self.invoke(now, &Command::Expire { jobs }, ReplyTarget::Retention, effects);
+            self.invoke(now, Command::Expire { jobs }, None, ReplyTarget::Retention, effects);
         }
     }
 
@@ -235,7 +235,13 @@ impl Master {
         if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
             self.upgrade_due = now + UPGRADE_INTERVAL;
             tracing::info!(format = FORMAT, "every master reads the new data format");
-            self.invoke(now, &Command::Upgrade { format: FORMAT }, ReplyTarget::Discard, effects);
+            self.invoke(
+                now,
+                Command::Upgrade { format: FORMAT },
+                None,
+                ReplyTarget::Discard,
+                effects,
+            );
         }
     }
 
@@ -271,7 +277,7 @@ impl Master {
         let due = self.next_sweep().filter(|(_, due)| now >= *due);
         if let Some((round, _)) = due.filter(|(round, _)| self.may_sweep(*round)) {
             self.is_sweeping = true;
-            self.invoke(now, &Command::Sweep { round }, ReplyTarget::Sweep, effects);
+            self.invoke(now, Command::Sweep { round }, None, ReplyTarget::Sweep, effects);
         }
         self.drop_roots();
     }
@@ -299,16 +305,19 @@ impl Master {
         Ticket(self.last_ticket)
     }
 
+    /// Proposes a command. `sender` is the peer that asked for it, or `None` for this master's own.
+    /// The entry carries the sender's key, so that `apply` refuses one that is revoked by then.
     pub(super) fn invoke(
         &mut self,
         now: Instant,
-        command: &Command,
+        command: Command,
+        sender: Option<&Sender>,
         who: ReplyTarget,
         effects: &mut Vec<Effect>,
     ) {
         let ticket = self.next_ticket();
         self.wait(ticket, who);
-        let command = command.encode();
+        let command = command.with_key(sender.and_then(|it| it.permit).map(|it| it.key)).encode();
         self.consensus(now, consensus::Event::Invoke { ticket, command }, effects);
     }
 
@@ -504,7 +513,7 @@ impl Master {
                 weight: 0,
             };
             let command = self.cluster().registering(registration, Some(introduction));
-            self.invoke(now, &command, ReplyTarget::OwnRegistration, effects);
+            self.invoke(now, command, None, ReplyTarget::OwnRegistration, effects);
         } else if !self.is_registered && now >= self.register_due {
             self.register_due = now + Duration::from_millis(200);
         }
@@ -523,11 +532,11 @@ impl Master {
         let of_storage = self.storage.tick(now, term, rings);
         for (group, serial, command) in self.leases.tick(now, term, nodes, grants) {
             tracing::info!(?command, "proposed");
-            self.invoke(now, &command, ReplyTarget::Group(group, serial), effects);
+            self.invoke(now, command, None, ReplyTarget::Group(group, serial), effects);
         }
         for (matter, command) in of_storage {
             tracing::info!(?command, "proposed");
-            self.invoke(now, &command, ReplyTarget::Storage(matter), effects);
+            self.invoke(now, command, None, ReplyTarget::Storage(matter), effects);
         }
         if self.leads()
             && let Some(change) = self.members.promotion(now, self.member.members())

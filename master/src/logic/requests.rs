@@ -203,11 +203,7 @@ impl Master {
         let requester =
             RequestKey { client: sender.node, request: record.request_id(), session_index };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
-        let command = match sender.permit {
-            Some(permit) => Command::Keyed(permit.key, requester, change),
-            None => Command::Client(requester, change),
-        };
-        self.invoke(self.now, &command, who, effects);
+        self.invoke(self.now, Command::Client(requester, change), Some(sender), who, effects);
     }
 
     /// Handles any query in the message catalogue.
@@ -373,7 +369,7 @@ impl Master {
             return Ok(());
         }
         let command = self.cluster().registering(registration, introduction.as_ref());
-        self.invoke(now, &command.caused_by(sender), who, effects);
+        self.invoke(now, command, Some(sender), who, effects);
         Ok(())
     }
 
@@ -462,7 +458,7 @@ impl Master {
             return Err(RecordError::Value { message_type: RunsLost::TYPE, field: "runs" });
         };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Unfinished);
-        self.invoke(now, &Command::RunsLost { runs }.caused_by(sender), who, effects);
+        self.invoke(now, Command::RunsLost { runs }, Some(sender), who, effects);
         Ok(())
     }
 
@@ -486,7 +482,7 @@ impl Master {
         let workers = self.silences.news(now, number, said, nodes);
         if !workers.is_empty() {
             let command = Command::WorkersSilent { group: number, epoch, workers };
-            self.invoke(now, &command.caused_by(sender), ReplyTarget::Discard, effects);
+            self.invoke(now, command, Some(sender), ReplyTarget::Discard, effects);
         }
         Ok(())
     }
@@ -527,7 +523,7 @@ impl Master {
             runs: frame.runs,
             segments: frame.segments,
         };
-        self.invoke(now, &command.caused_by(sender), who, effects);
+        self.invoke(now, command, Some(sender), who, effects);
     }
 
     fn on_join(

@@ -209,12 +209,7 @@ impl Master {
         } else {
             let moves = moves.iter().map(ShardMove::from).collect();
             let who = ReplyTarget::peer(sender, record, ExpectedReply::Activation);
-            self.invoke(
-                now,
-                &Command::RegistersActivated { moves }.caused_by(sender),
-                who,
-                effects,
-            );
+            self.invoke(now, Command::RegistersActivated { moves }, Some(sender), who, effects);
             return Ok(());
         };
         self.refuse(sender, record, &refusal, effects);

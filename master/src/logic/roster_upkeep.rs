@@ -42,7 +42,7 @@ impl Master {
         self.roster_watch = RosterWatch { silent: watched, due: now + CHECK_INTERVAL };
         if self.leads() && !nodes.is_empty() {
             tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
-            self.invoke(now, &Command::NodesGone { nodes }, ReplyTarget::Discard, effects);
+            self.invoke(now, Command::NodesGone { nodes }, None, ReplyTarget::Discard, effects);
         }
     }
 }
