@@ -17,7 +17,7 @@ use proto::time::{Duration, Instant};
 
 use crate::config::Config;
 use crate::error::MasterError;
-use crate::logic::cluster::Cluster;
+use crate::logic::replicated::cluster::Cluster;
 use crate::logic::{Effect, Event, Master, MasterParams};
 use crate::setup::{SearchLimit, become_member, consensus_folder};
 

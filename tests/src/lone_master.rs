@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use consensus::{Config, Disk, Identity, LogParams, Member, MemberId};
 use fastrand::Rng;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use master::logic::{Effect, Event, Master, MasterParams};
 use node::files::Files;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};

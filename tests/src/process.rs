@@ -31,7 +31,7 @@ mod watcher;
 mod witness;
 mod worker;
 
-use ::master::logic::cluster::Cluster;
+use ::master::logic::replicated::cluster::Cluster;
 use proto::ids::{BlockId, JobId, RingVersion, TaskIndex};
 use proto::time::Instant;
 

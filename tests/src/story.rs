@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use ::master::logic::cluster::Cluster;
+use ::master::logic::replicated::cluster::Cluster;
 use proto::ids::JobId;
 use proto::record::Record;
 use proto::time::{Duration, Instant};

@@ -17,7 +17,7 @@ mod seen;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use node::logic::sessions::Route;
 use proto::ids::{Epoch, LogIndex, NodeId, RingVersion};
 use proto::record::Records;

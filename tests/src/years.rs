@@ -9,7 +9,7 @@ use std::fmt;
 
 use consensus::{Config, LogParams, StateMachine};
 use fastrand::Rng;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use node::clock::Clock;
 use node::logic::network::Sender;
 use node::logic::refusal::Refusal;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use consensus::DiskError;
 use master::MasterError;
-use master::logic::access::LocalKeys;
+use master::logic::replicated::access::LocalKeys;
 use node::config::Loaded;
 use proto::ids::ClusterId;
 use proto::status::Role;

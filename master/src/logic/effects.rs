@@ -7,7 +7,7 @@ use proto::ids::{Incarnation, LogIndex, NodeId, RequestId};
 use proto::record::set_request_id;
 use proto::time::Duration;
 
-use super::cluster::Cluster;
+use super::replicated::cluster::Cluster;
 
 /// The identity and parameters of a master.
 #[derive(Clone, Debug)]

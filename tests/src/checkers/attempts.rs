@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use proto::ids::JobId;
 
 use super::violation::{Violation, check};

@@ -11,8 +11,8 @@ use std::ops::Range;
 
 use client::logic::answers::JobSummary;
 use consensus::StateMachine;
-use master::logic::cluster::Cluster;
-use master::logic::jobs::Job;
+use master::logic::replicated::cluster::Cluster;
+use master::logic::replicated::jobs::Job;
 use proto::ids::{JobId, NodeId, TaskIndex};
 use proto::status::{Cause, JobState};
 
@@ -328,8 +328,8 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
-    use ::master::logic::submissions::Resolved;
-    use ::master::logic::tasks::TaskSet;
+    use ::master::logic::replicated::submissions::Resolved;
+    use ::master::logic::replicated::tasks::TaskSet;
     use proto::description::{JobDescription, Noop, Runtime};
     use proto::ids::LogIndex;
     use proto::time::Duration;

@@ -1,6 +1,6 @@
 //! Checks that no request of a revoked key takes effect (invariant 13).
 
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use proto::ids::{Incarnation, LogIndex};
 use proto::status::KeyRole;
 

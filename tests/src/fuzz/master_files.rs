@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use consensus::{Config, Disk, Log, LogParams, Member};
 use fastrand::Rng;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use node::files::Files;
 use proto::ids::LogIndex;
 use proto::time::Instant;

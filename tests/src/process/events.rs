@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use client::logic::answers::JobSummary;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use node::logic::network::Dismissal;
 use proto::ids::{BlockId, FileId, JobId, NodeId};
 
@@ -190,7 +190,7 @@ pub(crate) enum Job {
     /// A job of a bank member.
     Member(consensus::Job<crate::bank::Bank>),
     /// A job of a master.
-    Master(Box<consensus::Job<::master::logic::cluster::Cluster>>),
+    Master(Box<consensus::Job<::master::logic::replicated::cluster::Cluster>>),
     /// A job of a storage node.
     Storage(storage_jobs::StorageJob),
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use consensus::{Config, Disk, DiskError, Identity, LogParams, Member, MemberId};
 use fastrand::Rng;
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use master::logic::{Effect, Event as LogicEvent, Master, MasterParams};
 use node::files::Files;
 use node::logic::network::{Dismissal, NetworkEffect, NetworkEvent};

@@ -1,6 +1,6 @@
 //! The interface of a simulated process of the pipeline.
 
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use proto::ids::{BlockId, JobId, RingVersion, TaskIndex};
 use proto::time::Instant;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use master::logic::cluster::Cluster;
-use master::logic::jobs::Job;
+use master::logic::replicated::cluster::Cluster;
+use master::logic::replicated::jobs::Job;
 use proto::description::Noop;
 use proto::ids::JobId;
 use proto::record::{Message, Record};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use master::logic::cluster::Cluster;
+use master::logic::replicated::cluster::Cluster;
 use proto::ids::NodeId;
 use proto::record::Records;
 use proto::time::Duration;

@@ -9,7 +9,7 @@ use std::process::Command;
 use client::logic::jobs::Submission;
 use cluster_tests::needs::{Need, has, released_program};
 use cluster_tests::wait::until;
-use master::logic::cluster::FORMAT;
+use master::logic::replicated::cluster::FORMAT;
 use proto::description::{Calls, JobDescription, PYTHON, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;

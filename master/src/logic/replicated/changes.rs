@@ -1,0 +1,158 @@
+//! Changes a job after its submission: hold, release, priority and forget.
+//!
+//! Part of `apply`. The balancers learn of a change through their feed. See `cluster.rs` for
+//! cancelling, which ends a job like an outcome does.
+
+use std::sync::Arc;
+
+use proto::ids::{JobId, LogIndex};
+use proto::status::ErrorCode;
+
+use super::cluster::Cluster;
+use super::commands::JobChange;
+use super::job_status::job_status;
+use super::output::Output;
+use super::retention::ENTRY_JOBS;
+
+impl Cluster {
+    /// Returns the refusal for a request about a job that is not listed.
+    #[must_use]
+    pub fn no_job(&self, id: JobId) -> Output {
+        if self.is_forgotten(id) {
+            Output::refused(
+                ErrorCode::Forgotten,
+                format!("job {id} was forgotten: a finished job is kept for some time only"),
+            )
+        } else {
+            Output::refused(ErrorCode::NotFound, format!("there is no job {id}"))
+        }
+    }
+
+    /// Applies a change to a job. Repeating the change has no effect.
+    pub(crate) fn change(
+        &mut self,
+        id: JobId,
+        change: JobChange,
+        index: LogIndex,
+        log_time_us: u64,
+    ) -> Output {
+        let Some(job) = self.jobs.get(&id).filter(|_| !self.is_internal(id)) else {
+            return self.no_job(id);
+        };
+        let state = job.state;
+        let (priority, is_held) = match change {
+            JobChange::Forget if !state.is_final() => {
+                return Output::refused(
+                    ErrorCode::Invalid,
+                    format!(
+                        "job {id} is {state}, and only one that ended can be forgotten: cancel it \
+                         first, remuda cancel {id}"
+                    ),
+                );
+            }
+            JobChange::Forget if let Some(other) = self.dependents_of(id).next() => {
+                let text = format!(
+                    "job {other} waits for job {id} or reads its results: let it finish, or cancel \
+                     it with `remuda cancel {other}`"
+                );
+                return Output::refused(ErrorCode::Invalid, text);
+            }
+            JobChange::Forget => {
+                let record = job_status(self, id, job, 0, log_time_us);
+                self.forget(id, log_time_us);
+                return Output::Reply { record };
+            }
+            _ if state.is_final() => {
+                return Output::refused(
+                    ErrorCode::Invalid,
+                    format!("job {id} is {state}: none of its tasks is left to deal"),
+                );
+            }
+            JobChange::Hold => (job.priority, true),
+            JobChange::Release if job.is_waiting && !job.is_held => {
+                self.await_only(id, Vec::new(), index);
+                return Output::Changed { job: id };
+            }
+            JobChange::Release => (job.priority, false),
+            JobChange::Priority(priority) => (priority, job.is_held),
+        };
+        if (job.priority, job.is_held) != (priority, is_held)
+            && let Some(job) = self.jobs.get_mut(&id)
+        {
+            let job = Arc::make_mut(job);
+            self.changed.remove(&(job.changed, id));
+            let was_held = std::mem::replace(&mut job.is_held, is_held);
+            (job.priority, job.changed) = (priority, index);
+            if was_held != is_held {
+                self.grants.note_held(id, job);
+            }
+            self.changed.insert((index, id), ());
+            self.feed_index = index;
+            if was_held && !is_held {
+                // Groups that gained slots while the job was held have no grant of it yet.
+                self.grant_more(id, index);
+            }
+        }
+        Output::Changed { job: id }
+    }
+
+    /// Returns true if the job is no longer listed but its UUID is remembered.
+    pub(crate) fn is_forgotten(&self, id: JobId) -> bool {
+        self.retention.is_forgotten(id) || self.read_jobs.contains(id)
+    }
+
+    /// Returns the earliest log time at which [`Cluster::expire`] has work to do.
+    pub(crate) fn expiry_due_us(&self) -> Option<u64> {
+        let expiry = self.expiry.due_us(|job| self.is_needed(job));
+        let times = [expiry, self.retention.due_us(), self.read_jobs.due_us()];
+        times.into_iter().flatten().min()
+    }
+
+    /// Returns the jobs that are due to be forgotten, up to the limit for one entry.
+    pub(crate) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
+        self.expiry.due_jobs(log_time_us, |job| self.is_needed(job))
+    }
+
+    /// Forgets the jobs that the leader found due, and drops expired UUIDs.
+    pub(crate) fn expire(&mut self, jobs: &[JobId], log_time_us: u64) -> Output {
+        let remembered = self.remembered_count();
+        self.retention.drop_due(log_time_us);
+        self.read_jobs.drop_due(log_time_us);
+        let dropped = remembered - self.remembered_count();
+        for &id in jobs {
+            if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) && !self.is_needed(id) {
+                self.forget(id, log_time_us);
+            }
+        }
+        Output::Retained { is_more: jobs.len().max(dropped) >= ENTRY_JOBS }
+    }
+
+    /// Returns true if an unfinished job waits for this job or reads its results.
+    pub(crate) fn is_needed(&self, id: JobId) -> bool {
+        self.dependents_of(id).next().is_some()
+    }
+
+    /// Returns the number of remembered UUIDs and ranges of UUIDs.
+    pub(crate) fn remembered_count(&self) -> usize {
+        self.retention.remembered_count() + self.read_jobs.run_count()
+    }
+
+    /// Removes a finished job from the list and remembers its UUID.
+    pub(crate) fn forget(&mut self, id: JobId, log_time_us: u64) {
+        self.unlist(id);
+        self.retention.remember(id, log_time_us);
+    }
+
+    /// Removes a finished job from the list.
+    pub(crate) fn unlist(&mut self, id: JobId) {
+        self.forget_merges(id, self.applied);
+        if let Some(job) = self.jobs.remove(&id) {
+            self.jobs_by_index.remove(&job.index);
+            self.retention.unlist(id, job.finished_us);
+            self.expiry.remove(id, &job);
+            self.remove_retry(id, &job);
+            self.attempt_logs.remove(&id);
+            self.sweeps.note_released();
+        }
+    }
+}

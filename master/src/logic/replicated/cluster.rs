@@ -1,0 +1,585 @@
+//! The replicated state, and `apply`, which routes each command to its handler.
+//!
+//! The state changes only through commands in log order, and `apply` uses nothing but its
+//! arguments. All masters that applied the same entries therefore have the same state (invariant
+//! 10). See `replies.rs` for the soft state of pending requests.
+
+mod attempt_logs;
+mod dependencies;
+mod grants;
+mod merges;
+mod sweeps;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use proto::ids::{JobId, LogIndex};
+use proto::name;
+use proto::status::{ErrorCode, JobState, Role};
+use serde::{Deserialize, Serialize};
+
+use super::access::{Access, Actor};
+use super::attempt_logs::AttemptLogs;
+use super::commands::{
+    ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
+};
+use super::dependencies::{Dependencies, Retries};
+use super::entry::Entry;
+use super::expiry::Expiry;
+pub use super::grants::FeedEntry;
+use super::grants::Grants;
+use super::jobs::Job;
+use super::keyspace::Keyspace;
+use super::limited::Limited;
+use super::locks::Locks;
+use super::merges::SegmentMerges;
+use super::nodes::Nodes;
+use super::open_jobs::OpenJobs;
+use super::output::{AnsweredRun, Output};
+use super::profiles::Profiles;
+use super::read_jobs::ReadJobs;
+use super::registration::Registration;
+use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
+use super::ring::Rings;
+use super::sessions::{Admission, Sessions};
+use super::submissions::{Submission, digest};
+use super::sweeps::Sweeps;
+
+/// The maximum number of listed jobs. Further submissions are refused as busy.
+const LISTED_JOBS: usize = 200_000;
+
+/// The newest data format that this version reads. Formats 1 and 2 are released, in 0.1.0 and
+/// 0.2.0, and never change. Format 3 is open until the next release.
+pub const FORMAT: u32 = 3;
+
+/// The replicated state of the masters.
+///
+/// Never add a serialized field to this struct or to one that it contains. Mark new state with
+/// `#[serde(skip)]`; `state.rs` writes it after the bytes of format 1.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Cluster {
+    /// The jobs by UUID.
+    #[serde(deserialize_with = "super::maps::read")]
+    pub jobs: OrdMap<JobId, Arc<Job>>,
+    /// The jobs in submission order.
+    #[serde(deserialize_with = "super::maps::read")]
+    pub jobs_by_index: OrdMap<LogIndex, JobId>,
+    /// The tasks that are granted to each balancer group.
+    pub grants: Grants,
+    /// The unfinished jobs whose priority or hold flag changed, in log order. Each job appears at
+    /// most once.
+    #[serde(deserialize_with = "super::maps::read")]
+    pub(crate) changed: OrdMap<(LogIndex, JobId), ()>,
+    /// The jobs that ended most recently, in log order. Bounded.
+    #[serde(deserialize_with = "super::maps::read")]
+    pub(crate) ended: OrdMap<(LogIndex, JobId), ()>,
+    /// The oldest index from which a feed can resume. A reader that is further behind must start
+    /// over.
+    pub(crate) feed_floor: LogIndex,
+    /// The log index of the newest feed entry.
+    pub(crate) feed_index: LogIndex,
+    /// The roster and the balancer groups.
+    pub nodes: Nodes,
+    /// The ring of storage nodes.
+    pub rings: Rings,
+    /// Names and small values.
+    pub keyspace: Keyspace,
+    /// The recent replies to each client, for detecting repeated requests.
+    pub sessions: Sessions,
+    /// The finished and the forgotten jobs, by age.
+    pub retention: Retention,
+    /// The pending segment merges and the internal jobs that perform them.
+    pub merges: SegmentMerges,
+    /// The state of garbage collection.
+    pub sweeps: Sweeps,
+    /// The log index of the last applied command.
+    pub applied: LogIndex,
+    /// The data format that every master reads; 0 before the first upgrade.
+    #[serde(skip)]
+    pub format: u32,
+    /// The jobs that were forgotten early because their clients have read the results.
+    #[serde(skip)]
+    pub(crate) read_jobs: ReadJobs,
+    /// The times at which finished jobs are due to be forgotten. Derived from `jobs`.
+    #[serde(skip)]
+    pub(crate) expiry: Expiry,
+    /// The dependencies between jobs.
+    #[serde(skip)]
+    pub(crate) dependencies: Dependencies,
+    /// The retries of each job; derived from `jobs`.
+    #[serde(skip)]
+    pub(crate) retries: Retries,
+    /// The jobs with `--at-most`.
+    #[serde(skip)]
+    pub(crate) limited: Limited,
+    /// The output of attempts that produced no outcome.
+    #[serde(skip)]
+    pub(crate) attempt_logs: AttemptLogs,
+    /// The claims on named locks.
+    #[serde(skip)]
+    pub(crate) locks: Locks,
+    /// The keys and people of a closed cluster.
+    #[serde(skip)]
+    pub access: Access,
+    /// The number of unfinished jobs of each owner; derived from `jobs`.
+    #[serde(skip)]
+    pub(crate) open_jobs: OpenJobs,
+    /// The introductions of the nodes, and the drains.
+    #[serde(skip)]
+    pub(crate) profiles: Profiles,
+}
+
+/// A decoded request, ready to be applied.
+pub(crate) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
+
+impl Cluster {
+    /// Returns the state of a new cluster.
+    #[must_use]
+    pub fn founded() -> Cluster {
+        Cluster { format: FORMAT, ..Cluster::default() }
+    }
+
+    /// Returns the state of a new closed cluster.
+    #[must_use]
+    pub fn founded_with(access: Access) -> Cluster {
+        Cluster { access, ..Cluster::founded() }
+    }
+
+    /// Applies one entry.
+    pub fn apply(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
+        self.applied = index;
+        match command {
+            Command::Client(requester, change) => {
+                self.apply_client(None, requester, change, index, log_time_us)
+            }
+            Command::Keyed(key, requester, change) => match self.access.actor(key) {
+                Ok(actor) => self.apply_client(Some(actor), requester, change, index, log_time_us),
+                Err(refusal) => refusal,
+            },
+            Command::FromNode(key, inner) => {
+                match (self.access.actor(key), Command::decode_inner(&inner)) {
+                    (Ok(_), Some(inner)) => self.apply(index, log_time_us, inner),
+                    (Ok(_), None) => {
+                        Output::refused(ErrorCode::Malformed, "a node's command is unknown")
+                    }
+                    (Err(refusal), _) => refusal,
+                }
+            }
+            Command::NodesGone { nodes } => {
+                self.remove_gone(&nodes, index, log_time_us);
+                Output::Noted
+            }
+            Command::Register(registration) => self.register(registration, index),
+            Command::Introduce(registration, introduction) => {
+                self.introduce(registration, introduction, index)
+            }
+            Command::Complete { worker, incarnation, frame, runs, segments } => {
+                if let Some(node) = self.nodes.nodes.get(&worker)
+                    && node.registration.incarnation == incarnation
+                    && frame <= node.last_frame
+                {
+                    return match &node.frame_reply {
+                        Some(reply) if frame == node.last_frame => reply.clone(),
+                        _ => Output::refused(
+                            ErrorCode::TooOld,
+                            format!("status frame {frame} was followed by {}", node.last_frame),
+                        ),
+                    };
+                }
+                let (again, refused) = self.record_runs(&runs, index, log_time_us);
+                let mut changed = self.add_segments(segments);
+                changed.extend(runs.iter().filter(|it| !it.segment.is_nil()).map(|it| it.job));
+                self.begin_merges(&changed, index, log_time_us);
+                let reply = Output::Runs { index, again, refused };
+                if let Some(node) = self.nodes.nodes.get_mut(&worker)
+                    && node.registration.incarnation == incarnation
+                {
+                    node.last_frame = frame;
+                    node.frame_reply = Some(reply.clone());
+                }
+                reply
+            }
+            Command::LeaseExpired { group, epoch, successor, incarnation } => {
+                self.nodes.expire_lease(group, epoch, (successor, incarnation), index);
+                Output::Noted
+            }
+            Command::AuxiliaryNoted { group, epoch, incarnation, is_in_step } => {
+                self.nodes.note_auxiliary(group, epoch, incarnation, is_in_step);
+                Output::Noted
+            }
+            Command::AuxiliaryRemoved { group, epoch, node, incarnation } => {
+                self.nodes.remove_auxiliary(group, epoch, (node, incarnation));
+                Output::Noted
+            }
+            Command::GroupLost { group, epoch, next_group } => {
+                self.dissolve_group(group, epoch, next_group, index);
+                Output::Noted
+            }
+            Command::WorkersSilent { group, epoch, workers } => {
+                self.nodes.silence(group, epoch, &workers);
+                self.grant_more_of_all(index);
+                Output::Noted
+            }
+            Command::WorkersMoved { moves } => {
+                self.nodes.move_workers(&moves, index);
+                self.grant_more_of_all(index);
+                Output::Noted
+            }
+            Command::RunsLost { runs } => {
+                let (again, refused) = self.record_runs(&runs, index, log_time_us);
+                Output::Runs { index, again, refused }
+            }
+            Command::RingPassed { passes } => {
+                self.rings.pass(&passes);
+                Output::Noted
+            }
+            Command::RingRemoved { nodes } => {
+                self.rings.remove_silent(&nodes);
+                Output::Noted
+            }
+            Command::RingReturned { nodes } => {
+                self.rings.readmit(&nodes);
+                Output::Noted
+            }
+            Command::RegistersActivated { moves } => {
+                self.rings.activate(&moves);
+                Output::RegistersActivated { index }
+            }
+            Command::Retain => {
+                let due = self.retention.take_due(log_time_us);
+                due.iter().for_each(|(job, _)| self.forget(*job, log_time_us));
+                Output::Retained { is_more: due.len() >= ENTRY_JOBS }
+            }
+            Command::Sweep { round } => {
+                self.sweep(round, index, log_time_us);
+                Output::Noted
+            }
+            Command::Upgrade { format } => {
+                self.format = self.format.max(format);
+                Output::Noted
+            }
+            Command::Expire { jobs } => self.expire(&jobs, log_time_us),
+            Command::LocksExpired { claims } => {
+                for (name, token) in claims {
+                    self.locks.remove(&name, |claim| claim.token == token);
+                }
+                Output::Noted
+            }
+        }
+    }
+
+    pub(crate) fn register(&mut self, registration: Registration, index: LogIndex) -> Output {
+        let before = self.nodes.ready_groups();
+        let known = self.nodes.nodes.get(&registration.node).map(|node| node.registration.clone());
+        let storage = Some(registration.clone()).filter(|it| it.role == Role::Storage);
+        let output = self.nodes.register(registration, index);
+        if let (Output::Registered { .. }, Some(storage)) = (&output, storage) {
+            self.rings.register(&storage, known.as_ref());
+        }
+        if self.nodes.ready_groups() > before {
+            self.grant_more_of_all(index);
+        }
+        output
+    }
+
+    fn apply_client(
+        &mut self,
+        actor: Option<Actor>,
+        requester: RequestKey,
+        change: ClientChange,
+        index: LogIndex,
+        log_time_us: u64,
+    ) -> Output {
+        // The job UUID makes a submission idempotent even after its request number has left the
+        // window.
+        let reply = match self.sessions.admit(&requester) {
+            Admission::Known(reply) => return reply,
+            Admission::TooOld(refusal) if !matches!(change, ClientChange::Submit { .. }) => {
+                return refusal;
+            }
+            _ if let Some(Err(refusal)) = actor.as_ref().map(|it| self.authorize(it, &change)) => {
+                return refusal;
+            }
+            Admission::TooOld(_) | Admission::New => match change {
+                ClientChange::Submit { job, record, stored_round } => {
+                    self.submit(job, &record, stored_round, &Entry { index, log_time_us, actor })
+                }
+                ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
+                ClientChange::Change { job, change } => {
+                    self.change(job, change, index, log_time_us)
+                }
+                ClientChange::Transaction { compares, writes, stored_round } => {
+                    let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
+                    let names = names.map(|it| it.key.clone()).collect();
+                    let output = self.transact(&compares, writes, stored_round, index);
+                    if matches!(output, Output::Transaction { is_applied: true, .. }) {
+                        self.own_names(actor.as_ref(), names);
+                    }
+                    output
+                }
+                ClientChange::Fold { worker, incarnation, .. }
+                | ClientChange::Mark { worker, incarnation, .. }
+                    if !self.nodes.is_worker(worker, incarnation) =>
+                {
+                    let text = "the masters' own tasks are carried out by registered workers only";
+                    Output::refused(ErrorCode::NotAllowed, text)
+                }
+                ClientChange::Fold { job, fold, file, segment_count, stored_round, .. } => {
+                    if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
+                        return refusal;
+                    }
+                    let output = self.end_merge(job, fold, file, segment_count, index, log_time_us);
+                    self.begin_merges(&[job], index, log_time_us);
+                    output
+                }
+                ClientChange::Mark { round, pages, .. } => self.store_live_set(round, pages, index),
+                ClientChange::ForgetNode { node, incarnation } => {
+                    let removal_blocker = self.rings.removal_blocker(node);
+                    let output = self.nodes.forget(node, incarnation, removal_blocker, index);
+                    if matches!(output, Output::NodeForgotten { .. }) {
+                        self.rings.forget(node);
+                        self.forget_profile(node, index);
+                    }
+                    self.grant_more_of_all(index);
+                    output
+                }
+                ClientChange::Ring { change: RingChange::Sweep, .. }
+                    if self.format >= 2 && self.is_deletion_paused() =>
+                {
+                    let text =
+                        "deletion is paused since a restore: `remuda cluster resume-deletion`";
+                    Output::refused(ErrorCode::NotAllowed, text)
+                }
+                ClientChange::Ring { change: RingChange::Sweep, .. } => {
+                    self.sweeps.ask();
+                    Output::RingChanged { version: self.rings.newest(), index }
+                }
+                ClientChange::Ring { change, is_forced } => {
+                    match self.rings.change(&change, is_forced) {
+                        Ok(()) => Output::RingChanged { version: self.rings.newest(), index },
+                        Err(refusal) => refusal,
+                    }
+                }
+                ClientChange::Message { record } => {
+                    match self.apply_message(Entry { index, log_time_us, actor }, &record) {
+                        // Do not remember the reply: the same request may succeed later.
+                        refusal @ Output::Refused { code, .. } if code.is_retryable() => {
+                            return refusal;
+                        }
+                        reply => reply,
+                    }
+                }
+            },
+        };
+        // The same request may succeed later. Before format 3, masters remember such a reply too.
+        let is_passing = matches!(reply, Output::Refused { code, .. } if code.is_retryable());
+        if !is_passing || self.format < 3 {
+            self.sessions.remember(&requester, reply.clone(), index, log_time_us);
+        }
+        reply
+    }
+
+    /// Applies a keyspace transaction. Overwriting or deleting a name may turn its old target into
+    /// garbage.
+    fn transact(
+        &mut self,
+        compares: &[Compare],
+        writes: Vec<Write>,
+        stored_round: u64,
+        index: LogIndex,
+    ) -> Output {
+        if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
+            return refusal;
+        }
+        let is_name = |write: &Write| {
+            write.key.starts_with(name::PREFIX) && self.keyspace.get(&write.key).is_some()
+        };
+        let lets_go = writes.iter().any(is_name);
+        let output = self.keyspace.transact(compares, writes, index);
+        if lets_go && matches!(output, Output::Transaction { is_applied: true, .. }) {
+            self.sweeps.note_released();
+        }
+        output
+    }
+
+    fn submit(&mut self, id: JobId, record: &[u8], stored_round: u64, entry: &Entry) -> Output {
+        let (index, log_time_us) = (entry.index, entry.log_time_us);
+        if let Some(job) = self.jobs.get(&id) {
+            return if job.submitted == digest(record) {
+                Output::Accepted { job: id, index: job.index }
+            } else {
+                Output::refused(
+                    ErrorCode::JobDiffers,
+                    format!(
+                        "job {id} exists with another content: \
+                         give the new job a UUID of its own, or submit exactly the same again"
+                    ),
+                )
+            };
+        }
+        if self.is_forgotten(id) {
+            return self.no_job(id);
+        }
+        if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
+            return refusal;
+        }
+        let mut submission = match Submission::check(record) {
+            Ok(submission) => submission,
+            Err(refusal) => return refusal,
+        };
+        let owner = entry.actor.as_ref().map(|actor| actor.name.as_str());
+        if let Some(Err(refusal)) = owner.map(|owner| self.refuse_over_limit(owner)) {
+            return refusal;
+        }
+        let person = owner.and_then(|owner| self.access.people.get(owner));
+        submission.assign(owner, person.map_or("", |person| &person.system_user));
+        if self.jobs.len() >= LISTED_JOBS {
+            return Output::refused(
+                ErrorCode::Busy,
+                format!(
+                    "{LISTED_JOBS} jobs are listed: wait until some are forgotten, or have \
+                     finished ones forgotten with `remuda forget JOB`"
+                ),
+            );
+        }
+        if self.remembered_count() >= REMEMBERED_JOBS {
+            return Output::refused(
+                ErrorCode::Busy,
+                format!(
+                    "{REMEMBERED_JOBS} jobs were forgotten within the last days, and no more can \
+                     be remembered"
+                ),
+            );
+        }
+        let options = submission.options();
+        if let Some(refusal) = self.refuse_unknown_jobs(&options) {
+            return refusal;
+        }
+        let resolved = match submission.resolve(&self.keyspace) {
+            Ok(resolved) => resolved,
+            Err(refusal) => return refusal,
+        };
+        let job = Job::new(resolved, digest(record), index, log_time_us);
+        self.open_jobs.add(&job.owner);
+        self.jobs.insert(id, Arc::new(job));
+        self.jobs_by_index.insert(index, id);
+        self.add_dependencies(id, &options);
+        self.limited.add(id, &options);
+        self.grant_more(id, index);
+        Output::Accepted { job: id, index }
+    }
+
+    fn cancel(&mut self, id: JobId, index: LogIndex, log_time_us: u64) -> Output {
+        let is_internal = self.is_internal(id);
+        let Some(job) = self.jobs.get_mut(&id).filter(|_| !is_internal) else {
+            return self.no_job(id);
+        };
+        if !job.state.is_final() {
+            Arc::make_mut(job).end(JobState::Cancelled, log_time_us);
+            self.leave_feed(id, index);
+        }
+        Output::Cancelled { job: id }
+    }
+
+    /// Records reported runs. Returns the runs that must be dispatched again, and the runs that
+    /// already had an outcome.
+    fn record_runs(
+        &mut self,
+        runs: &[ReportedRun],
+        index: LogIndex,
+        log_time_us: u64,
+    ) -> (Vec<AnsweredRun>, Vec<AnsweredRun>) {
+        let (mut again, mut refused) = (Vec::new(), Vec::new());
+        for run in runs {
+            let as_lost = self.lost_if_expired(run);
+            let run = as_lost.as_ref().unwrap_or(run);
+            let answer = |tasks| AnsweredRun { job: run.job, tasks, attempt: run.attempt };
+            let open = self.jobs.get(&run.job).filter(|job| !job.state.is_final());
+            let Some(is_held) = open.map(|job| job.is_held) else {
+                self.keep_log(run, &run.tasks, false);
+                refused.push(answer(run.tasks.clone()));
+                continue;
+            };
+            let (recorded, is_settled) = self.with_segments(run.job, |job| {
+                let recorded = job.record(run);
+                (recorded, job.settle(log_time_us))
+            });
+            for (group, count) in recorded.finished {
+                self.grants.subtract(group, count, is_held);
+            }
+            recorded.again.iter().for_each(|tasks| self.keep_log(run, tasks, true));
+            recorded.refused.iter().for_each(|tasks| self.keep_log(run, tasks, false));
+            refused.extend(recorded.refused.into_iter().map(answer));
+            if is_settled {
+                self.leave_feed(run.job, index);
+                if self.merges.is_task(run.job) {
+                    self.merge_task_ended(run.job, log_time_us);
+                } else if self.sweeps.is_task(run.job) {
+                    self.mark_task_ended(run.job, log_time_us);
+                }
+                again.retain(|other: &AnsweredRun| other.job != run.job);
+                continue;
+            }
+            again.extend(recorded.again.into_iter().map(answer));
+            self.grant_more(run.job, index);
+        }
+        (again, refused)
+    }
+
+    /// Adds segments to the lists of their jobs and returns those jobs.
+    fn add_segments(&mut self, segments: Vec<ReportedSegment>) -> Vec<JobId> {
+        let mut changed = Vec::new();
+        for segment in segments {
+            if self.sweeps.is_stamp_expired(segment.stored_round) {
+                // The segment may have been collected. It holds only the accounting of a worker
+                // that was disconnected for a long time.
+                continue;
+            }
+            let mut tasks_of_jobs: BTreeMap<JobId, Vec<Range<u64>>> = BTreeMap::new();
+            for (id, tasks) in segment.runs {
+                tasks_of_jobs.entry(id).or_default().push(tasks);
+            }
+            for (id, tasks) in tasks_of_jobs {
+                self.with_segments(id, |job| job.segments.add(segment.file, tasks));
+                changed.push(id);
+            }
+        }
+        changed
+    }
+
+    /// Panics if any part of the state is inconsistent.
+    pub fn check_invariants(&self) {
+        let mut finished = 0;
+        let mut changed = 0;
+        for (id, job) in &self.jobs {
+            job.check_invariants();
+            finished += usize::from(job.state.is_final());
+            changed += usize::from(self.changed.contains_key(&(job.changed, *id)));
+            assert!(!self.is_forgotten(*id), "a forgotten job is listed");
+            let place = self.jobs_by_index.get(&job.index);
+            let has_place = !self.is_internal(*id);
+            assert_eq!(place == Some(id), has_place, "every job of a user has its place");
+        }
+        let marking = self.jobs.keys().filter(|id| self.sweeps.is_task(**id)).count();
+        let placed = self.jobs.len() - self.merges.task_count() - marking;
+        assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
+        assert_eq!(self.open_jobs, self.count_open_jobs(), "the unfinished jobs of each owner");
+        self.check_grants();
+        self.check_dependencies();
+        self.check_merges();
+        self.check_sweeps();
+        assert_eq!(self.changed.len(), changed, "no change of a job without the job");
+        self.retention.check_invariants(finished);
+        self.nodes.check_invariants();
+        self.rings.check_invariants();
+        let storage = self.nodes.storage().map(|node| node.registration.node);
+        let standing = self.rings.standings().map(|standing| standing.place.node);
+        assert!(storage.eq(standing), "every storage node of the roster has a standing");
+        self.sessions.check_invariants();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! Records where the output of earlier attempts is stored.
+
+use std::ops::Range;
+
+use proto::ids::JobId;
+use proto::messages::job::{AttemptList, AttemptLog};
+use proto::record::encode;
+use proto::wire::bytes_of;
+
+use super::Cluster;
+use crate::logic::replicated::attempt_logs::Log;
+use crate::logic::replicated::commands::ReportedRun;
+
+/// The number of attempts to keep per task. The oldest are dropped first.
+const PER_TASK: usize = 5;
+
+/// The number of runs to keep per job, which take less than a megabyte. Later runs are dropped.
+const PER_JOB: usize = 10_000;
+
+impl Cluster {
+    /// Keeps the output of `tasks`, which belong to a run that was just recorded or refused.
+    pub(crate) fn keep_log(&mut self, run: &ReportedRun, tasks: &Range<u64>, is_counted: bool) {
+        let Some(job) = self.jobs.get(&run.job) else { return };
+        if self.format < 2 || run.segment.is_nil() || tasks.end > job.task_count {
+            return;
+        }
+        let number = job.earlier_attempts(tasks.clone()).1.saturating_add(u32::from(!is_counted));
+        let logs = self.attempt_logs.entry(run.job).or_default();
+        let ReportedRun { state, exit_code, cause, segment, .. } = *run;
+        let key = (tasks.start, run.attempt);
+        logs.insert(key, Log { end: tasks.end, number, state, exit_code, cause, segment });
+        let of_task = logs.range((tasks.start, 0)..=(tasks.start, u64::MAX)).rev();
+        let surplus = of_task.map(|(key, _)| *key).nth(PER_TASK);
+        if let Some(key) = surplus.or((logs.len() > PER_JOB).then_some(key)) {
+            logs.remove(&key);
+        }
+    }
+
+    /// Builds the reply to an `attempt_query`.
+    pub(crate) fn attempt_list(&self, job: JobId, tasks: &Range<u64>) -> Vec<u8> {
+        let all = self.attempt_logs.get(&job).into_iter().flatten();
+        let items: Vec<AttemptLog> = all
+            .filter(|((first, _), log)| *first < tasks.end && tasks.start < log.end)
+            .map(|(&(first_task, attempt), log)| AttemptLog {
+                segment_uuid: log.segment.to_wire(),
+                first_task,
+                task_count: log.end - first_task,
+                attempt,
+                number: log.number,
+                state: log.state.to_wire(),
+                cause: log.cause.to_wire(),
+                exit_code: log.exit_code,
+            })
+            .collect();
+        encode(
+            &AttemptList { index: self.applied.0, ..AttemptList::default() },
+            &[bytes_of(&items)],
+        )
+    }
+}

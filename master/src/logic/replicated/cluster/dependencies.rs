@@ -1,0 +1,190 @@
+//! Holds back jobs that wait for other jobs, and starts them when those end.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::description::{After, Options};
+use proto::ids::{JobId, LogIndex};
+use proto::messages::job::{AwaitedJob, AwaitedList};
+use proto::record::encode;
+use proto::status::{ErrorCode, JobState};
+use proto::wire::bytes_of;
+
+use super::Cluster;
+use crate::logic::replicated::dependencies::Dependent;
+use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::output::Output;
+
+/// The maximum number of items in one `awaited_list`, about 1 MiB.
+const LISTED: usize = 20_000;
+
+const LAST: JobId = JobId(u128::MAX);
+
+impl Cluster {
+    /// Refuses a new job that depends on a job that is not listed.
+    pub(crate) fn refuse_unknown_jobs(&self, options: &Options) -> Option<Output> {
+        let is_listed = |id: &JobId| self.jobs.contains_key(id) && !self.is_internal(*id);
+        let unknown = needed(options).find(|id| !is_listed(id))?;
+        let text = format!("the job needs job {unknown}, which does not exist or was forgotten");
+        Some(Output::refused(ErrorCode::NotFound, text))
+    }
+
+    /// Records the dependencies of a new job. Must run before any of its tasks are granted.
+    pub(crate) fn add_dependencies(&mut self, id: JobId, options: &Options) {
+        self.add_retry(id, options);
+        let original = |other| Some(self.jobs.get(&other)?.original(other));
+        let originals: BTreeSet<JobId> = needed(options).filter_map(original).collect();
+        if originals.is_empty() {
+            return;
+        }
+        let awaited: Vec<After> =
+            options.after.iter().copied().filter(|it| !self.is_met(*it)).collect();
+        self.set_waiting(id, !awaited.is_empty());
+        self.dependencies.by_original.extend(originals.iter().map(|original| (*original, id)));
+        let originals = originals.into_iter().collect();
+        self.dependencies.dependents.insert(id, Dependent { awaited, originals });
+    }
+
+    /// Starts the jobs that were waiting only for job `id`, which has just ended.
+    pub(crate) fn resolve_dependencies(&mut self, id: JobId, index: LogIndex) {
+        if let Some(own) = self.dependencies.dependents.remove(&id) {
+            self.set_waiting(id, false);
+            for original in own.originals {
+                self.dependencies.by_original.remove(&(original, id));
+            }
+        }
+        for other in self.dependents_of(id).collect::<Vec<_>>() {
+            let Some(dependent) = self.dependencies.dependents.get(&other) else { continue };
+            let left = dependent.awaited.iter().copied().filter(|it| !self.is_met(*it));
+            let left: Vec<After> = left.collect();
+            if left.len() < dependent.awaited.len() {
+                self.await_only(other, left, index);
+            }
+        }
+    }
+
+    /// Replaces the conditions of a waiting job, and starts the job if none are left.
+    pub(crate) fn await_only(&mut self, id: JobId, awaited: Vec<After>, index: LogIndex) {
+        let Some(dependent) = self.dependencies.dependents.get_mut(&id) else { return };
+        dependent.awaited = awaited;
+        if dependent.awaited.is_empty() {
+            self.set_waiting(id, false);
+            self.grant_more(id, index);
+        }
+    }
+
+    /// Returns the unfinished jobs that wait for job `id` or read its results. A job with
+    /// dependents is not forgotten.
+    pub(crate) fn dependents_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        let original = self.jobs.get(&id).map_or(id, |job| job.original(id));
+        let all = self.dependencies.by_original.range((original, JobId(0))..=(original, LAST));
+        all.map(|(_, dependent)| *dependent)
+    }
+
+    /// Returns the jobs that job `id` still waits for. A retry replaces the job that it completes.
+    pub(crate) fn awaited_by(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        let awaited = self.dependencies.dependents.get(&id).map(|it| it.awaited.as_slice());
+        awaited.unwrap_or_default().iter().map(|it| self.effective_job(it.job))
+    }
+
+    /// Builds the reply to an `awaited_query`.
+    pub(crate) fn awaited_list(&self, mut jobs: Vec<JobId>, is_deep: bool) -> Vec<u8> {
+        let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+        while let Some(id) = jobs.pop().filter(|_| items.len() < LISTED) {
+            for awaited in self.awaited_by(id) {
+                let state = self.jobs.get(&awaited).map_or(JobState::Cancelled, |job| job.state);
+                let (job_uuid, awaited_uuid) = (id.to_wire(), awaited.to_wire());
+                items.push(AwaitedJob { job_uuid, awaited_uuid, state: state.to_wire() });
+                if is_deep && seen.insert(awaited) {
+                    jobs.push(awaited);
+                }
+            }
+        }
+        encode(
+            &AwaitedList { index: self.applied.0, ..AwaitedList::default() },
+            &[bytes_of(&items)],
+        )
+    }
+
+    /// Removes a forgotten job from the index of retries.
+    pub(crate) fn remove_retry(&mut self, id: JobId, job: &Job) {
+        self.retries.remove(&(job.original(id), id));
+    }
+
+    /// Rebuilds the derived state that a snapshot omits.
+    pub(crate) fn restore_dependencies(&mut self) {
+        for (id, job) in self.jobs.clone().iter().filter(|(_, job)| job.retry_of.is_some()) {
+            self.add_retry(*id, &job.options());
+        }
+        for (id, dependent) in &self.dependencies.dependents.clone() {
+            self.set_waiting(*id, !dependent.awaited.is_empty());
+        }
+    }
+
+    /// Panics on a broken invariant.
+    pub(crate) fn check_dependencies(&self) {
+        for (id, job) in &self.jobs {
+            let dependent = self.dependencies.dependents.get(id);
+            assert!(dependent.is_none() || !job.state.is_final(), "a finished job needs others");
+            let awaited = dependent.map(|it| it.awaited.as_slice()).unwrap_or_default();
+            assert_eq!(job.is_waiting, !awaited.is_empty(), "job {id} waits");
+            assert!(!job.is_waiting || job.grants.is_empty(), "a waiting job is granted");
+            for after in awaited {
+                assert!(self.jobs.contains_key(&after.job), "an awaited job was forgotten");
+                assert!(!self.is_met(*after), "job {id} waits for nothing");
+            }
+        }
+        let pairs: usize = self.dependencies.dependents.values().map(|it| it.originals.len()).sum();
+        assert_eq!(pairs, self.dependencies.by_original.len(), "the index of dependents");
+    }
+
+    fn add_retry(&mut self, id: JobId, options: &Options) {
+        let original = self.jobs.get(&id).map_or(id, |job| job.original(id));
+        if original != id {
+            self.retries.insert((original, id), options.made_from.unwrap_or(original));
+        }
+    }
+
+    fn set_waiting(&mut self, id: JobId, is_waiting: bool) {
+        if let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_waiting != is_waiting) {
+            Arc::make_mut(job).is_waiting = is_waiting;
+        }
+    }
+
+    fn is_met(&self, after: After) -> bool {
+        let state = |id| self.jobs.get(&id).map(|job| job.state);
+        match after.is_any_end {
+            true => state(after.job).is_some_and(JobState::is_final),
+            false => state(self.effective_job(after.job)) == Some(JobState::Done),
+        }
+    }
+
+    /// Returns the job that decides a dependency on `id`: the job itself, or a retry that has all
+    /// of its missing tasks.
+    ///
+    /// Prefers a job that is done, then an unfinished one, then the newest. A retry contains only
+    /// missing tasks, so equal counts mean that it has all of them.
+    fn effective_job(&self, id: JobId) -> JobId {
+        let rank = |job: &Job| (job.state == JobState::Done, !job.state.is_final(), job.index);
+        let Some(mut best) = self.jobs.get(&id).map(|job| (id, job)) else { return id };
+        let mut open = vec![best];
+        while let Some((id, job)) = open.pop() {
+            if rank(job) > rank(best.1) {
+                best = (id, job);
+            }
+            if !matches!(job.state, JobState::Failed | JobState::Cancelled) {
+                continue;
+            }
+            let (original, missing) = (job.original(id), job.task_count - job.done.len());
+            let retries = self.retries.range((original, JobId(0))..=(original, LAST));
+            let own = retries.filter(|(_, made_from)| **made_from == id);
+            let own = own.filter_map(|((_, retry), _)| Some((*retry, self.jobs.get(retry)?)));
+            open.extend(own.filter(|(_, it)| it.task_count == missing && it.index > job.index));
+        }
+        best.0
+    }
+}
+
+fn needed(options: &Options) -> impl Iterator<Item = JobId> {
+    options.after.iter().map(|it| it.job).chain(options.results.iter().map(|it| it.job))
+}

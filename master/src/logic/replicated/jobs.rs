@@ -1,0 +1,416 @@
+//! The state of a job: its submission, its grants and the outcomes of its tasks.
+//!
+//! All of it is replicated and changes only in `apply`. Only a balancer knows which worker has
+//! which task, as soft state.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use node::logic::ranges::without;
+use proto::description::{FullDescription, MAX_LOST_ATTEMPTS, Options};
+use proto::ids::{Epoch, JobId, LogIndex};
+use proto::messages::job::JobSubmit;
+use proto::messages::task::TaskRun;
+use proto::record::Record;
+use proto::status::{Cause, JobState, TaskState, Verdict};
+use serde::{Deserialize, Serialize};
+
+use super::commands::{Digest, ReportedRun};
+use super::segments::SegmentList;
+use super::submissions::Resolved;
+use super::tasks::{RunMap, TaskSet, outside};
+
+/// The outcome of a task that failed permanently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Failure {
+    /// The exit code, or the negated signal number if a signal ended the task.
+    pub exit_code: i32,
+    /// The cause of the failure.
+    pub cause: Cause,
+}
+
+/// The ended attempts of an unfinished task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempts {
+    /// The number of attempts that failed.
+    pub failed: u32,
+    /// The number of attempts that crashed their worker.
+    pub crashed: u32,
+    /// The numbers of the lost attempts, at most [`MAX_LOST_ATTEMPTS`].
+    pub lost: Vec<u64>,
+    /// The newest attempt that was counted as failed, crashed or lost.
+    pub newest: u64,
+}
+
+impl Attempts {
+    /// Returns the number of ended attempts.
+    #[must_use]
+    pub fn ended(&self) -> u32 {
+        // `lost` has at most `MAX_LOST_ATTEMPTS + 1` elements.
+        let lost = u32::try_from(self.lost.len()).unwrap_or(u32::MAX);
+        self.failed.saturating_add(self.crashed).saturating_add(lost)
+    }
+}
+
+/// One job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Job {
+    /// The `job_submit` record that the balancers receive, with stamps cleared and names resolved.
+    pub record: Arc<[u8]>,
+    /// The digest of the record as submitted. It identifies a repeated submission even if a name
+    /// has changed its target since.
+    pub submitted: Digest,
+    /// The human-readable name.
+    pub name: String,
+    /// The human-readable name of the submitter.
+    pub owner: String,
+    /// The number of tasks.
+    pub task_count: u64,
+    /// The number of times that a failed task is retried.
+    pub retries: u32,
+    /// The number of crashes after which a task fails.
+    pub max_crashes: u32,
+    /// The number of failed tasks above which the job fails, or `None` for no limit.
+    pub max_fails: Option<u64>,
+    /// The priority. Jobs with a higher priority are dispatched first.
+    pub priority: i32,
+    /// True if no tasks are dispatched until the job is released.
+    pub is_held: bool,
+    /// The log index of the latest change to `priority` or `is_held` in the feed, or 0 if there is
+    /// none.
+    pub changed: LogIndex,
+    /// The job whose tasks this job retries, if any.
+    pub retry_of: Option<JobId>,
+    /// The state, which never goes back (invariant 3).
+    pub state: JobState,
+    /// The log index of the submission.
+    pub index: LogIndex,
+    /// The log time of the submission, in microseconds.
+    pub submitted_us: u64,
+    /// The log time at which the state became final, or 0 until then.
+    pub finished_us: u64,
+    /// The tasks that are done.
+    pub done: TaskSet,
+    /// The tasks that failed permanently, grouped by exit code and cause.
+    pub failed: BTreeMap<Failure, TaskSet>,
+    /// The ended attempts of unfinished tasks.
+    pub attempts: RunMap<Attempts>,
+    /// The finished and cancelled tasks, grouped by their number of earlier attempts. Tasks without
+    /// any are omitted. See [`Job::earlier_attempts`].
+    pub earlier: BTreeMap<u32, TaskSet>,
+    /// The number of lost attempts of all tasks, including finished ones.
+    pub lost_attempts: u64,
+    /// The number of attempts of all tasks that crashed their worker.
+    pub crashed_attempts: u64,
+    /// The grants, sorted by task.
+    pub grants: Vec<Grant>,
+    /// Each group's share of the grants.
+    pub shares: BTreeMap<u64, Share>,
+    /// The first task that no group has been granted yet.
+    pub next_grant: u64,
+    /// The segments that hold outputs and accounting.
+    pub segments: SegmentList,
+    /// True while the job waits for other jobs. See `dependencies.rs`.
+    #[serde(skip)]
+    pub is_waiting: bool,
+}
+
+/// The effect of a report on a job.
+#[derive(Clone, Debug, Default)]
+pub struct Recorded {
+    /// The runs that have no outcome yet and must be dispatched again.
+    pub again: Vec<Range<u64>>,
+    /// The runs that already had an outcome. Their new reports are discarded.
+    pub refused: Vec<Range<u64>>,
+    /// The number of newly finished tasks per group.
+    pub finished: Vec<(u64, u64)>,
+}
+
+impl Job {
+    /// Creates a newly submitted job without grants.
+    #[must_use]
+    pub fn new(resolved: Resolved, submitted: Digest, index: LogIndex, submitted_us: u64) -> Job {
+        let Resolved { record, task_count, description } = resolved;
+        Job {
+            record,
+            submitted,
+            name: description.name,
+            owner: description.owner,
+            task_count,
+            retries: description.retries,
+            max_crashes: description.max_crashes,
+            max_fails: description.max_fails,
+            priority: description.priority,
+            is_held: description.is_held,
+            changed: LogIndex(0),
+            retry_of: description.retry.map(|retry| retry.job),
+            state: JobState::Queued,
+            index,
+            submitted_us,
+            finished_us: 0,
+            done: TaskSet::default(),
+            failed: BTreeMap::new(),
+            attempts: RunMap::default(),
+            earlier: BTreeMap::new(),
+            lost_attempts: 0,
+            crashed_attempts: 0,
+            grants: Vec::new(),
+            shares: BTreeMap::new(),
+            next_grant: 0,
+            segments: SegmentList::default(),
+            is_waiting: false,
+        }
+    }
+
+    /// Decodes the options in the job's record.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        let opened = Record::first(&self.record).and_then(|it| it.open::<JobSubmit, 3>());
+        let full = opened.ok().and_then(|(_, [_, _, it])| FullDescription::decode(it).ok());
+        full.map(|it| it.options()).unwrap_or_default()
+    }
+
+    /// Returns the number of tasks that failed permanently.
+    #[must_use]
+    pub fn failed_count(&self) -> u64 {
+        self.failed.values().map(TaskSet::len).sum()
+    }
+
+    /// Returns the number of tasks that have an outcome.
+    #[must_use]
+    pub fn finished_count(&self) -> u64 {
+        self.done.len() + self.failed_count()
+    }
+
+    /// Returns the subranges of `range` whose tasks have no outcome.
+    #[must_use]
+    pub fn unfinished(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        let range = range.start..range.end.min(self.task_count);
+        if self.state.is_final() || range.start >= range.end {
+            return Vec::new();
+        }
+        let mut sets = vec![&self.done];
+        sets.extend(self.failed.values());
+        outside(range, &sets)
+    }
+
+    /// Records the result of a run.
+    ///
+    /// This is idempotent. The first completion that commits wins (invariant 2), and each attempt
+    /// is counted once.
+    pub fn record(&mut self, run: &ReportedRun) -> Recorded {
+        let mut recorded = Recorded::default();
+        let mut accepted = Vec::new();
+        let unfinished = self.unfinished(run.tasks.clone());
+        recorded.refused = without(run.tasks.clone(), &unfinished);
+        for piece in unfinished {
+            for (tasks, attempts) in self.attempts.split(piece) {
+                let attempts = attempts.unwrap_or_default();
+                let count = tasks.end - tasks.start;
+                match self.decide(run, count, attempts) {
+                    Decision::Done(earlier) => {
+                        self.attempts.remove(tasks.clone());
+                        remember(&mut self.earlier, tasks.clone(), earlier);
+                        self.done.insert(tasks.clone());
+                        accepted.push(tasks);
+                    }
+                    Decision::Failed(failure, earlier) => {
+                        self.attempts.remove(tasks.clone());
+                        remember(&mut self.earlier, tasks.clone(), earlier);
+                        self.failed.entry(failure).or_default().insert(tasks.clone());
+                        accepted.push(tasks);
+                    }
+                    Decision::Again(Some(attempts)) => {
+                        self.attempts.set(tasks.clone(), attempts);
+                        recorded.again.push(tasks);
+                    }
+                    Decision::Again(None) => recorded.again.push(tasks),
+                }
+            }
+        }
+        recorded.finished = self.leave_shares(&accepted);
+        if !run.segment.is_nil() && !accepted.is_empty() {
+            self.segments.add(run.segment, accepted);
+        }
+        if self.state == JobState::Queued {
+            self.state = JobState::Running;
+        }
+        recorded
+    }
+
+    /// Decides the effect of a report on `count` tasks that share the same earlier attempts.
+    fn decide(&mut self, run: &ReportedRun, count: u64, mut attempts: Attempts) -> Decision {
+        let failure = Failure { exit_code: run.exit_code, cause: run.cause };
+        let is_newer = run.attempt > attempts.newest;
+        let earlier = attempts.ended();
+        match run.state {
+            // An attempt that was presumed lost has succeeded after all.
+            TaskState::Done if attempts.lost.contains(&run.attempt) => {
+                self.lost_attempts = self.lost_attempts.saturating_sub(count);
+                Decision::Done(earlier - 1)
+            }
+            TaskState::Done => Decision::Done(earlier),
+            TaskState::Failed if is_newer => {
+                attempts.failed += 1;
+                attempts.newest = run.attempt;
+                if attempts.failed > self.retries {
+                    Decision::Failed(failure, earlier)
+                } else {
+                    Decision::Again(Some(attempts))
+                }
+            }
+            TaskState::Crashed => {
+                let evidence = attempts.lost.iter().position(|&lost| lost == run.attempt);
+                if let Some(evidence) = evidence {
+                    attempts.lost.remove(evidence);
+                    self.lost_attempts = self.lost_attempts.saturating_sub(count);
+                } else if !is_newer {
+                    return Decision::Again(None);
+                }
+                attempts.newest = attempts.newest.max(run.attempt);
+                attempts.crashed += 1;
+                self.crashed_attempts += count;
+                if attempts.crashed >= self.max_crashes {
+                    Decision::Failed(failure, attempts.ended() - 1)
+                } else {
+                    Decision::Again(Some(attempts))
+                }
+            }
+            TaskState::Lost if is_newer => {
+                attempts.lost.push(run.attempt);
+                attempts.newest = run.attempt;
+                self.lost_attempts += count;
+                if attempts.lost.len() > MAX_LOST_ATTEMPTS as usize {
+                    Decision::Failed(failure, earlier)
+                } else {
+                    Decision::Again(Some(attempts))
+                }
+            }
+            _ => Decision::Again(None),
+        }
+    }
+
+    /// Ends the job if every task has an outcome or too many have failed. Returns true if this call
+    /// ended it.
+    pub fn settle(&mut self, log_time_us: u64) -> bool {
+        if self.state.is_final() {
+            return false;
+        }
+        let failed = self.failed_count();
+        let too_many = self.max_fails.is_some_and(|bound| failed > bound);
+        if self.finished_count() < self.task_count && !too_many {
+            return false;
+        }
+        self.end(if failed == 0 { JobState::Done } else { JobState::Failed }, log_time_us);
+        true
+    }
+
+    /// Puts the job into a final state and keeps only the data that queries still need. The caller
+    /// must remove its grants from the feed and clear its hold flag.
+    pub fn end(&mut self, state: JobState, log_time_us: u64) {
+        self.state = state;
+        self.finished_us = log_time_us;
+        for (tasks, attempts) in std::mem::take(&mut self.attempts).iter() {
+            remember(&mut self.earlier, tasks, attempts.ended());
+        }
+        self.done.compress();
+        self.failed.values_mut().for_each(TaskSet::compress);
+        self.earlier.values_mut().for_each(TaskSet::compress);
+    }
+
+    /// Returns the longest prefix of `range` whose tasks have the same number of earlier attempts,
+    /// and that number.
+    ///
+    /// For a finished task, this counts the attempts before the one that produced the outcome. For
+    /// any other task, it counts all ended attempts.
+    #[must_use]
+    pub fn earlier_attempts(&self, range: Range<u64>) -> (Range<u64>, u32) {
+        let finished = self.earlier.iter().filter_map(|(&count, tasks)| {
+            tasks.next_run(range.start, range.end).map(|run| (run, count))
+        });
+        let unfinished = self.attempts.next_run(range.clone());
+        let unfinished = unfinished.map(|(run, attempts)| (run, attempts.ended()));
+        match finished.chain(unfinished).min_by_key(|(run, _)| run.start) {
+            Some((run, count)) if run.start == range.start => (run, count),
+            Some((run, _)) => (range.start..run.start, 0),
+            None => (range, 0),
+        }
+    }
+
+    /// Panics if the job's state is inconsistent.
+    pub fn check_invariants(&self) {
+        let mut sets: Vec<&TaskSet> = vec![&self.done];
+        sets.extend(self.failed.values());
+        for (at, set) in sets.iter().enumerate() {
+            for other in &sets[at + 1..] {
+                for run in set.runs(0..self.task_count) {
+                    let free = outside(run.clone(), &[other]);
+                    assert_eq!(free, vec![run], "a task has two outcomes");
+                }
+            }
+        }
+        assert!(self.finished_count() <= self.task_count, "more outcomes than tasks");
+        self.segments.check_invariants();
+        assert!(self.next_grant <= self.task_count, "more granted than there are tasks");
+        for (run, _) in self.attempts.iter() {
+            let unfinished = self.unfinished(run.clone());
+            assert_eq!(unfinished, vec![run], "attempts are kept for unfinished tasks only");
+        }
+    }
+}
+
+/// The effect of a report on a run of tasks.
+enum Decision {
+    /// The tasks are done, after this many earlier attempts.
+    Done(u32),
+    /// The tasks failed permanently, after this many earlier attempts.
+    Failed(Failure, u32),
+    /// The tasks must be dispatched again. Contains their attempts if those changed.
+    Again(Option<Attempts>),
+}
+
+/// Records how many attempts of `tasks` preceded the final one.
+fn remember(earlier: &mut BTreeMap<u32, TaskSet>, tasks: Range<u64>, count: u32) {
+    if count > 0 {
+        earlier.entry(count).or_default().insert(tasks);
+    }
+}
+
+/// Builds the wire form of a run with a verdict.
+#[must_use]
+pub fn verdict_run(job: JobId, tasks: &Range<u64>, attempt: u64, verdict: Verdict) -> TaskRun {
+    TaskRun {
+        job_uuid: job.to_wire(),
+        first_task: tasks.start,
+        task_count: tasks.end - tasks.start,
+        attempt,
+        state: verdict.to_wire(),
+    }
+}
+
+/// A range of a job's tasks that is assigned to a balancer group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The tasks.
+    pub tasks: Range<u64>,
+    /// The group.
+    pub group: u64,
+    /// The log index of the entry that created the grant or moved it to this group.
+    pub index: LogIndex,
+    /// The number from which attempts are counted, or 0 if the grant never belonged to another
+    /// group.
+    pub move_number: Epoch,
+}
+
+/// One group's share of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    /// The number of granted tasks that have no outcome yet.
+    pub outstanding: u64,
+    /// The number of tasks in the group's latest grant.
+    pub(crate) last: u64,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,44 @@
+//! The replicated state: what every master has, and what snapshots store.
+//!
+//! [`cluster`] is its root. Only [`commands`] change it, in log order, through `apply` in `state.rs`.
+//! Nothing here reads a clock, the configuration, or the two other folders.
+
+pub mod access;
+pub(crate) mod access_changes;
+pub(crate) mod arrivals;
+pub(crate) mod attempt_logs;
+pub(crate) mod changes;
+pub mod cluster;
+pub mod commands;
+pub(crate) mod departures;
+pub(crate) mod dependencies;
+pub(crate) mod entry;
+pub(crate) mod expiry;
+pub mod grants;
+pub mod groups;
+pub(crate) mod handlers;
+pub(crate) mod job_status;
+pub mod jobs;
+pub mod keyspace;
+pub(crate) mod limited;
+pub(crate) mod locks;
+pub(crate) mod maps;
+pub mod merges;
+pub mod nodes;
+pub(crate) mod open_jobs;
+pub mod output;
+pub(crate) mod owners;
+pub(crate) mod profiles;
+pub(crate) mod read_jobs;
+pub mod registration;
+pub(crate) mod restore;
+pub mod retention;
+pub mod ring;
+pub mod segments;
+pub mod sessions;
+pub(crate) mod state;
+pub mod submissions;
+pub mod sweeps;
+pub mod tasks;
+#[cfg(test)]
+pub(crate) mod test_cluster;

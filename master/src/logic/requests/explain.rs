@@ -1,0 +1,194 @@
+//! Explains the state of tasks from the masters' point of view: finished, held, not granted yet,
+//! attempted before, or too large for any worker.
+//!
+//! Only balancers and workers know where a granted task is queued or running, so clients query them
+//! directly.
+
+use std::ops::Range;
+
+use node::logic::explanations::{Capacity, TaskReason, explain_reply};
+use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
+use proto::ids::JobId;
+use proto::messages::job::JobSubmit;
+use proto::record::Records;
+use proto::status::Reason;
+
+use super::queries::QueryContext;
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::jobs::{Attempts, Job};
+use crate::logic::replicated::nodes::Node;
+
+/// The maximum number of awaited jobs in a reply.
+const AWAITED: usize = 16;
+
+/// Builds the explanation of one task, or of the whole job if `task` is `None`.
+///
+/// A large job spans several groups. The reply names the group of the first unfinished task.
+#[must_use]
+pub fn explain(
+    cluster: &Cluster,
+    (id, job): (JobId, &Job),
+    task: Option<u64>,
+    around: &QueryContext<'_>,
+) -> Vec<u8> {
+    let asked = task.map_or(0..job.task_count, |task| task..task.saturating_add(1));
+    let asked = asked.start.min(job.task_count)..asked.end.min(job.task_count);
+    let mut reasons = Vec::new();
+    if around.leader.is_none() {
+        reasons.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
+    }
+    let unfinished = job.unfinished(asked.clone());
+    match job.state.is_final() {
+        true => explain_final(job, &asked, &mut reasons),
+        false if unfinished.is_empty() => {
+            reasons.push(TaskReason::new(Reason::Finished, asked.start, length(&asked)));
+        }
+        false => explain_unfinished(cluster, job, around, &unfinished, &mut reasons),
+    }
+    for awaited in cluster.awaited_by(id).take(AWAITED) {
+        let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
+        let after = why(Reason::After, &unfinished);
+        reasons.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
+    }
+    let first = unfinished.first().map_or(asked.start, |piece| piece.start);
+    let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
+    let group = grant.map_or(0, |grant| grant.group);
+    explain_reply(cluster.applied, group, &reasons)
+}
+
+fn length(range: &Range<u64>) -> u64 {
+    range.end - range.start
+}
+
+/// Returns one reason that covers the tasks of all `pieces`, or `None` if there are no tasks.
+fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<TaskReason> {
+    let first = pieces.iter().find(|piece| !piece.is_empty())?;
+    Some(TaskReason::new(reason, first.start, pieces.iter().map(length).sum()))
+}
+
+fn explain_final(job: &Job, asked: &Range<u64>, reasons: &mut Vec<TaskReason>) {
+    let mut finished: Vec<Range<u64>> = job.done.runs(asked.clone()).collect();
+    finished.extend(job.failed.values().flat_map(|set| set.runs(asked.clone())));
+    finished.sort_by_key(|run| run.start);
+    let finished = why(Reason::Finished, &finished);
+    let finished_count = finished.as_ref().map_or(0, |why| why.task_count);
+    // The remaining tasks will never get an outcome. They count as cancelled even if the job
+    // failed.
+    let left = length(asked) - finished_count;
+    if left > 0 {
+        reasons.push(TaskReason::new(Reason::Cancelled, asked.start, left));
+    }
+    reasons.extend(finished);
+}
+
+fn explain_unfinished(
+    cluster: &Cluster,
+    job: &Job,
+    around: &QueryContext<'_>,
+    unfinished: &[Range<u64>],
+    reasons: &mut Vec<TaskReason>,
+) {
+    if job.is_held {
+        reasons.extend(why(Reason::Held, unfinished));
+    }
+    reasons.extend(explain_groups(cluster, job, around, unfinished));
+    reasons.extend(explain_size(cluster, job, unfinished));
+    let clip = |tasks: Range<u64>| -> Vec<Range<u64>> {
+        let inside = |piece: &Range<u64>| piece.start.max(tasks.start)..piece.end.min(tasks.end);
+        unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect()
+    };
+    let later = why(Reason::NotGranted, &clip(job.next_grant..job.task_count));
+    let later = later.filter(|_| !job.is_waiting);
+    reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
+    reasons.extend(explain_attempts(job, unfinished));
+}
+
+/// Returns a reason for each group that has unfinished tasks of the job but no active primary.
+fn explain_groups(
+    cluster: &Cluster,
+    job: &Job,
+    around: &QueryContext<'_>,
+    unfinished: &[Range<u64>],
+) -> Vec<TaskReason> {
+    let mut reasons: Vec<TaskReason> = Vec::new();
+    for grant in &job.grants {
+        let has_seats = cluster.nodes.groups.contains_key(&grant.group);
+        if has_seats && (around.is_led)(grant.group) {
+            continue;
+        }
+        let inside =
+            |piece: &Range<u64>| piece.start.max(grant.tasks.start)..piece.end.min(grant.tasks.end);
+        let pieces: Vec<Range<u64>> =
+            unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect();
+        let Some(new) = why(Reason::NoBalancer, &pieces) else { continue };
+        match reasons.iter_mut().find(|known| known.number == grant.group) {
+            Some(known) => known.task_count += new.task_count,
+            None => reasons.push(TaskReason { number: grant.group, ..new }),
+        }
+    }
+    reasons
+}
+
+/// Returns a reason if no responsive worker in the roster is large enough for a task of the job.
+fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
+    let needs = needs_of(job);
+    let room = |node: &Node| Capacity {
+        cpu_milli: node.registration.cpu_milli,
+        memory_bytes: node.registration.capacity_bytes,
+    };
+    let holds = |room: &Capacity| {
+        needs.cpu_milli <= room.cpu_milli && needs.memory_bytes <= room.memory_bytes
+    };
+    let workers = || cluster.nodes.workers().filter(|node| !node.is_silent);
+    if workers().any(|node| holds(&room(node))) {
+        return None;
+    }
+    let key = |node: &&Node| (node.registration.cpu_milli, node.registration.capacity_bytes);
+    let Some(largest) = workers().max_by_key(key) else {
+        return why(Reason::NoWorker, unfinished);
+    };
+    let too_large = why(Reason::TooLarge, unfinished)?;
+    Some(TaskReason {
+        subject: largest.registration.node,
+        number: largest.registration.cpu_milli,
+        text: room(largest).to_string(),
+        ..too_large
+    })
+}
+
+/// Returns the CPU and memory that one task of the job needs.
+fn needs_of(job: &Job) -> Capacity {
+    let kept = Records::of(&job.record).next().and_then(Result::ok);
+    let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
+    // The record was validated on submission. An empty description means the defaults.
+    let description = opened.and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
+    description.map_or(
+        Capacity { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 },
+        |it| {
+            // Any worker can satisfy a request for all of its CPUs.
+            let cpu_milli = if it.cpu_milli == ALL_CPUS { 0 } else { it.cpu_milli.into() };
+            Capacity { cpu_milli, memory_bytes: it.memory_bytes }
+        },
+    )
+}
+
+/// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
+fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
+    let tried = unfinished.iter().flat_map(|piece| job.attempts.split(piece.clone()));
+    let tried: Vec<(Range<u64>, Attempts)> =
+        tried.filter_map(|(tasks, attempts)| Some((tasks, attempts?))).collect();
+    let (_, most) = tried.iter().max_by_key(|(_, attempts)| attempts.ended())?;
+    let pieces: Vec<Range<u64>> = tried.iter().map(|(tasks, _)| tasks.clone()).collect();
+    let counts = [
+        (u64::from(most.failed), "failed"),
+        (u64::from(most.crashed), "crashed"),
+        (most.lost.len() as u64, "lost"),
+    ];
+    let text: Vec<String> = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{count} {what}"))
+        .collect();
+    let retried = why(Reason::Retried, &pieces)?;
+    Some(TaskReason { number: u64::from(most.ended()), text: text.join(", "), ..retried })
+}

@@ -1,0 +1,18 @@
+//! Handles requests with the replicated state and the master's memory.
+//!
+//! `routing.rs` turns each record into a command or a read, [`queries`] answers the reads, and
+//! `replies.rs` sends the results.
+
+mod backups;
+pub mod explain;
+mod lock_requests;
+mod member_requests;
+pub mod queries;
+mod questions;
+mod replies;
+mod ring_requests;
+mod root_requests;
+pub(crate) mod roots;
+mod roster_upkeep;
+mod routing;
+mod vetting;

@@ -1,0 +1,307 @@
+//! Answers queries from the applied state. Any master can do this.
+//!
+//! A query carries the highest log index that its client has seen. A lagging master holds the query
+//! until it has caught up, so a client never sees the state of a job go back.
+
+mod context;
+mod watch;
+
+use proto::ids::{JobId, LogIndex};
+use proto::messages::access::AccessQuery;
+use proto::messages::job::{
+    AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
+    JobSubmit, JobWatch, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes,
+    TaskQuery,
+};
+use proto::messages::keyspace::{KeyEntry, KeyRange};
+use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
+use proto::messages::owner::OwnerQuery;
+use proto::record::{Message, Record, RecordError, Records, encode};
+use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
+use proto::wire::{WireUuid, bytes_of, items_of};
+
+pub use self::context::QueryContext;
+use self::context::{ANSWER_BYTES, job, ranges_of};
+pub(crate) use self::context::{Answer, list_end};
+use super::explain;
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::job_status::job_status;
+use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::output::Output;
+
+/// The maximum number of records or runs in one reply.
+const ANSWER_RECORDS: usize = 1_000;
+
+/// The number of segment ranges after which a reply ends, which take 8 MiB.
+const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
+
+/// Answers a query. The error is the refusal to send to the client.
+pub(crate) fn answer(
+    record: &Record<'_>,
+    cluster: &Cluster,
+    around: &QueryContext<'_>,
+) -> Result<Answer, Output> {
+    Ok(Answer::Now(match record.message_type() {
+        JobQuery::TYPE => {
+            let (query, [selector]) = record.open::<JobQuery, 1>()?;
+            let id = meant(cluster, query.job_uuid, selector)?;
+            let job = job(cluster, id)?;
+            if query.until_final == 1 && !job.state.is_final() {
+                return Ok(Answer::Later { jobs: vec![id], timeout: None });
+            }
+            vec![job_status(cluster, id, job, (around.running)(id), around.log_time_us)]
+        }
+        JobWatch::TYPE => return watch::answer(record, cluster, around),
+        JobDescribe::TYPE => {
+            let (query, [selector]) = record.open::<JobDescribe, 1>()?;
+            let id = meant(cluster, query.job_uuid, selector)?;
+            vec![job_described(cluster, id, job(cluster, id)?)?]
+        }
+        ExplainQuery::TYPE => {
+            let query = record.read::<ExplainQuery>()?;
+            let id = query.job_uuid.into();
+            let task = Some(query.task_index).filter(|task| *task != u64::MAX);
+            vec![explain::explain(cluster, (id, job(cluster, id)?), task, around)]
+        }
+        AwaitedQuery::TYPE => {
+            let (query, [jobs]) = record.open::<AwaitedQuery, 1>()?;
+            let jobs = items_of::<WireUuid>(jobs).unwrap_or_default().iter().map(|&it| it.into());
+            vec![cluster.awaited_list(jobs.collect(), query.is_deep == 1)]
+        }
+        AttemptQuery::TYPE => {
+            let AttemptQuery { job_uuid, first_task, task_count, .. } = record.read()?;
+            let tasks = first_task..first_task.saturating_add(task_count);
+            vec![cluster.attempt_list(job_uuid.into(), &tasks)]
+        }
+        JobList::TYPE => {
+            let query = record.read::<JobList>()?;
+            jobs(cluster, LogIndex(query.before_index), limit(query.limit), around)
+        }
+        TaskQuery::TYPE => {
+            let query = record.read::<TaskQuery>()?;
+            let (id, limit) = (query.job_uuid.into(), limit(query.limit));
+            vec![task_outcomes(cluster, id, job(cluster, id)?, query.first_task, limit)]
+        }
+        SegmentQuery::TYPE => {
+            let query = record.read::<SegmentQuery>()?;
+            let id = query.job_uuid.into();
+            vec![segments(cluster, id, job(cluster, id)?, query.after, query.fold)]
+        }
+        KeyRange::TYPE => {
+            let (query, [prefix, after]) = record.open::<KeyRange, 2>()?;
+            keys(cluster, prefix, after, limit(query.limit))
+        }
+        AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
+        OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
+        NodeList::TYPE => nodes(cluster, around),
+        RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.sweeps.round())],
+        RingStatusQuery::TYPE => {
+            let text = "how the ring stands is known to the leader alone";
+            let refusal = || Output::refused(ErrorCode::NotLeader, text);
+            let watch = around.storage.ok_or_else(refusal)?;
+            vec![cluster.rings.status(&cluster.sweeps, |node, store| watch.news(node, store))]
+        }
+        message_type => return Err(RecordError::UnknownType { message_type }.into()),
+    }))
+}
+
+/// Completes a listing that has one page.
+pub(crate) fn listing(cluster: &Cluster, mut records: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    records.push(list_end(cluster, records.len(), 0));
+    records
+}
+
+fn limit(asked: u32) -> usize {
+    if asked == 0 { ANSWER_RECORDS } else { (asked as usize).min(ANSWER_RECORDS) }
+}
+
+/// Returns the job with this UUID, or resolves `selector` if the UUID is nil.
+fn meant(cluster: &Cluster, job: WireUuid, selector: &[u8]) -> Result<JobId, Output> {
+    let job = JobId::from(job);
+    if job.is_nil() { select(cluster, &String::from_utf8_lossy(selector)) } else { Ok(job) }
+}
+
+/// Resolves a job selector: `last`, a UUID, a UUID prefix, or a name, which selects the newest job
+/// with that name.
+fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
+    let not_found = |text: String| Output::refused(ErrorCode::NotFound, text);
+    let newest = || cluster.jobs_by_index.iter().rev().map(|(_, id)| *id);
+    if selector == "last" {
+        return newest().next().ok_or_else(|| not_found("there is no job yet".into()));
+    }
+    let named = newest().find(|id| cluster.jobs[id].name == selector);
+    if let Some(id) = named {
+        return Ok(id);
+    }
+    let digits: String = selector.chars().filter(|digit| *digit != '-').collect();
+    let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
+    let matches = |id: &JobId| format!("{:032x}", id.0).starts_with(&digits.to_lowercase());
+    let mut matching = newest().filter(|id| is_beginning && matches(id));
+    match (matching.next(), matching.next()) {
+        (Some(id), None) => Ok(id),
+        (Some(one), Some(other)) => Err(Output::refused(
+            ErrorCode::Invalid,
+            format!("{selector:?} is ambiguous: {one} and {other} begin so; give more digits"),
+        )),
+        _ => Err(not_found(format!("there is no job {selector:?}"))),
+    }
+}
+
+/// Encodes a `job_described` record from the job record that the balancers receive.
+fn job_described(cluster: &Cluster, id: JobId, job: &Job) -> Result<Vec<u8>, Output> {
+    // The record was validated on submission.
+    let kept = Records::of(&job.record).next().and_then(Result::ok);
+    let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
+    let Some((submit, parts)) = opened else {
+        let text = format!("what job {id} is cannot be read");
+        return Err(Output::refused(ErrorCode::Invalid, text));
+    };
+    let described = JobDescribed {
+        job_uuid: id.to_wire(),
+        index: cluster.applied.0,
+        task_count: job.task_count,
+        program_kind: submit.program_kind,
+        ..JobDescribed::default()
+    };
+    Ok(encode(&described, &parts))
+}
+
+fn jobs(
+    cluster: &Cluster,
+    before: LogIndex,
+    limit: usize,
+    around: &QueryContext<'_>,
+) -> Vec<Vec<u8>> {
+    let before = if before.0 == 0 { LogIndex(u64::MAX) } else { before };
+    let mut next = 0;
+    let mut records = Vec::new();
+    for (index, id) in cluster.jobs_by_index.range(..before).rev().take(limit) {
+        let running = (around.running)(*id);
+        records.push(job_status(cluster, *id, &cluster.jobs[id], running, around.log_time_us));
+        next = index.0;
+    }
+    let is_all = cluster.jobs_by_index.range(..LogIndex(next)).next().is_none();
+    records.push(list_end(cluster, records.len(), if is_all { 0 } else { next }));
+    records
+}
+
+/// Returns the state to report for the tasks of a job that have no outcome.
+fn without_outcome(job: &Job) -> TaskState {
+    match job.state {
+        JobState::Queued | JobState::Running => TaskState::Queued,
+        JobState::Done | JobState::Failed | JobState::Cancelled => TaskState::Cancelled,
+    }
+}
+
+fn task_outcomes(cluster: &Cluster, id: JobId, job: &Job, first: u64, limit: usize) -> Vec<u8> {
+    let mut outcomes = Vec::new();
+    let mut at = first;
+    while at < job.task_count && outcomes.len() < limit {
+        let done = job.done.next_run(at, job.task_count).map(|run| (run, None));
+        let failed = job.failed.iter().filter_map(|(failure, set)| {
+            set.next_run(at, job.task_count).map(|run| (run, Some(*failure)))
+        });
+        let next = done.into_iter().chain(failed).min_by_key(|(run, _)| run.start);
+        let (run, state, failure) = match next {
+            Some((run, None)) if run.start == at => (run, TaskState::Done, None),
+            Some((run, how)) if run.start == at => (run, TaskState::Failed, how),
+            other => {
+                let end = other.map_or(job.task_count, |(run, _)| run.start);
+                (at..end, without_outcome(job), None)
+            }
+        };
+        let (tasks, earlier_attempts) = job.earlier_attempts(run);
+        at = tasks.end;
+        outcomes.push(TaskOutcome {
+            first_task: tasks.start,
+            task_count: tasks.end - tasks.start,
+            state: state.to_wire(),
+            cause: failure.map_or(Cause::None, |how| how.cause).to_wire(),
+            exit_code: failure.map_or(0, |how| how.exit_code),
+            earlier_attempts,
+        });
+    }
+    let reply = TaskOutcomes {
+        job_uuid: id.to_wire(),
+        index: cluster.applied.0,
+        next_task: if at < job.task_count { at } else { 0 },
+        ..TaskOutcomes::default()
+    };
+    encode(&reply, &[bytes_of(&outcomes)])
+}
+
+fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, fold: u64) -> Vec<u8> {
+    let mut ranges = Vec::new();
+    let mut next = 0;
+    let mut listed = job.segments.behind(after, fold).peekable();
+    for _ in 0..ANSWER_RECORDS {
+        let Some(segment) = listed.next() else { break };
+        ranges.extend(ranges_of(segment));
+        next = if listed.peek().is_some() { segment.number } else { 0 };
+        if ranges.len() >= ANSWER_RANGES {
+            break;
+        }
+    }
+    let reply = SegmentList {
+        job_uuid: id.to_wire(),
+        index: cluster.applied.0,
+        next,
+        ..SegmentList::default()
+    };
+    encode(&reply, &[bytes_of(&ranges)])
+}
+
+fn keys(cluster: &Cluster, prefix: &[u8], after: &[u8], limit: usize) -> Vec<Vec<u8>> {
+    let mut records = Vec::new();
+    let (mut bytes, mut is_full) = (0, false);
+    for (key, value) in cluster.keyspace.range(prefix, after) {
+        let entry = KeyEntry { version: value.version.0, ..KeyEntry::default() };
+        let record = encode(&entry, &[key, &value.bytes]);
+        bytes += record.len();
+        records.push(record);
+        is_full = records.len() >= limit || bytes >= ANSWER_BYTES;
+        if is_full {
+            break;
+        }
+    }
+    records.push(list_end(cluster, records.len(), u64::from(is_full)));
+    records
+}
+
+fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
+    let mut records = Vec::new();
+    for (id, node) in &cluster.nodes.nodes {
+        let known = &node.registration;
+        let leads = match known.role {
+            Role::Master => around.leader.is_some_and(|leader| leader.0 == known.member),
+            Role::Balancer => {
+                let group = cluster.nodes.groups.get(&node.group);
+                group.is_some_and(|group| group.primary == Some(*id))
+            }
+            _ => false,
+        };
+        let drain = cluster.profiles.drain(*id);
+        let name = cluster.profiles.introduction(*id).map_or("", |it| &it.name);
+        let entry = NodeEntry {
+            entry_uuid: id.to_wire(),
+            role: known.role.to_wire(),
+            incarnation: known.incarnation.0,
+            leads: u8::from(leads),
+            group: node.group,
+            slot_count: known.slot_count,
+            index: node.index.0,
+            machine_uuid: known.machine.to_wire(),
+            is_drained: drain.is_some().into(),
+            is_temporary: cluster.profiles.is_temporary(*id).into(),
+            ..NodeEntry::default()
+        };
+        // A user may have changed a storage node's zone since it registered.
+        let zone = cluster.rings.standing(*id).map_or(&known.zone, |it| &it.place.zone);
+        let parts = [&known.address, &known.telemetry_address, zone, name, drain.unwrap_or("")];
+        records.push(encode(&entry, &parts.map(str::as_bytes)));
+    }
+    listing(cluster, records)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! The context, the result and the building blocks that all query handlers share.
+
+use proto::ids::JobId;
+use proto::messages::job::{ListEnd, SegmentRange};
+use proto::record::encode;
+use proto::time::Duration;
+
+use crate::logic::memory::storage_watch::StorageWatch;
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::output::Output;
+use crate::logic::replicated::segments::Segment;
+
+/// The size of keys and values after which a reply ends. Small enough that the replies to several
+/// concurrent queries stay within the limit on queued data for one client.
+pub(super) const ANSWER_BYTES: usize = 1 << 20;
+
+/// The answer to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// The records to send now.
+    Now(Vec<Vec<u8>>),
+    /// No answer yet. The master evaluates the query again when one of `jobs` ends.
+    ///
+    /// If `timeout` is set, the master also evaluates it when jobs make progress, and sends an
+    /// empty list after that timeout.
+    Later { jobs: Vec<JobId>, timeout: Option<Duration> },
+}
+
+/// The information from outside the replicated state that answers need.
+pub struct QueryContext<'a> {
+    /// Returns the number of running tasks of a job, as the balancers reported it.
+    pub running: &'a dyn Fn(JobId) -> u64,
+    /// Returns true if a group has an active primary, as far as this master knows.
+    pub is_led: &'a dyn Fn(u64) -> bool,
+    /// The current log time, in microseconds.
+    pub log_time_us: u64,
+    /// The leader, if known.
+    pub leader: Option<consensus::MemberId>,
+    /// The reports of the storage nodes, if this master is the leader.
+    pub(crate) storage: Option<&'a StorageWatch>,
+}
+
+pub(super) fn job(cluster: &Cluster, id: JobId) -> Result<&Job, Output> {
+    let found = cluster.jobs.get(&id).map(|job| &**job);
+    found.ok_or_else(|| cluster.no_job(id))
+}
+
+pub(crate) fn list_end(cluster: &Cluster, count: usize, next: u64) -> Vec<u8> {
+    let end = ListEnd { count: count as u64, next, index: cluster.applied.0, ..ListEnd::default() };
+    encode(&end, &[])
+}
+
+pub(super) fn ranges_of(segment: &Segment) -> impl Iterator<Item = SegmentRange> {
+    segment.tasks.iter().map(|tasks| SegmentRange {
+        segment_uuid: segment.file.to_wire(),
+        first_task: tasks.start,
+        task_count: tasks.end - tasks.start,
+    })
+}

@@ -1,0 +1,78 @@
+//! Answers `job_watch`, a long poll that returns updates of many jobs in one reply.
+
+use proto::ids::JobId;
+use proto::messages::job::{JobNews, JobWatch, SegmentRange, WatchedJob};
+use proto::record::{Record, encode};
+use proto::status::ErrorCode;
+use proto::time::Duration;
+use proto::wire::{bytes_of, items_of};
+
+use super::context::{ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of};
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::job_status::job_status;
+use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::output::Output;
+
+pub(super) fn answer(
+    record: &Record<'_>,
+    cluster: &Cluster,
+    around: &QueryContext<'_>,
+) -> Result<Answer, Output> {
+    let (watch, [watched]) = record.open::<JobWatch, 1>()?;
+    let watched = items_of::<WatchedJob>(watched).unwrap_or_default();
+    if !(1..=JobWatch::JOBS).contains(&watched.len()) {
+        let text = format!("a watch has 1 to {} jobs, not {}", JobWatch::JOBS, watched.len());
+        return Err(Output::refused(ErrorCode::Invalid, text));
+    }
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for record in watched.iter().filter_map(|known| news(known, cluster, around)) {
+        bytes += record.len();
+        records.push(record);
+        if bytes >= ANSWER_BYTES {
+            break;
+        }
+    }
+    if records.is_empty() {
+        let jobs = watched.iter().map(|known| known.job_uuid.into()).collect();
+        let asked = Some(Duration(watch.patience_us)).filter(|it| *it > Duration::ZERO);
+        let timeout = asked.map_or(JobWatch::LONGEST_WAIT, |it| it.min(JobWatch::LONGEST_WAIT));
+        return Ok(Answer::Later { jobs, timeout: Some(timeout) });
+    }
+    records.push(list_end(cluster, records.len(), 0));
+    Ok(Answer::Now(records))
+}
+
+/// Builds the `job_news` record of a job, or returns `None` if nothing changed.
+fn news(known: &WatchedJob, cluster: &Cluster, around: &QueryContext<'_>) -> Option<Vec<u8>> {
+    let id = JobId::from(known.job_uuid);
+    let mut news =
+        JobNews { job_uuid: known.job_uuid, position: known.position, ..JobNews::default() };
+    let Some(job) = cluster.jobs.get(&id) else { return Some(encode(&news, &[b"", b""])) };
+    let running = (around.running)(id);
+    let has_other_counts = known.ended_count != u64::MAX
+        && (known.ended_count, known.running_count) != (job.finished_count(), running);
+    let has_segments = job.segments.behind(known.position, 0).next().is_some();
+    if !(job.state.is_final() || has_other_counts || has_segments) {
+        return None;
+    }
+    let due_us = cluster.expiry.due_us_of(id, job);
+    news.kept_for_us = due_us.map_or(u64::MAX, |due| due.saturating_sub(around.log_time_us));
+    let ranges = if known.position == u64::MAX { Vec::new() } else { advance(job, &mut news) };
+    let status = job_status(cluster, id, job, running, around.log_time_us);
+    Some(encode(&news, &[&status, bytes_of(&ranges)]))
+}
+
+/// Advances the position past the next segments, at least one if there is any, and returns their
+/// ranges.
+fn advance(job: &Job, news: &mut JobNews) -> Vec<SegmentRange> {
+    let mut ranges: Vec<_> = job.segments.recent(news.position).flat_map(ranges_of).collect();
+    for segment in job.segments.behind(news.position, 0) {
+        ranges.extend(ranges_of(segment));
+        news.position = segment.number;
+        if bytes_of(&ranges).len() >= ANSWER_BYTES {
+            break;
+        }
+    }
+    news.is_more = u8::from(job.segments.behind(news.position, 0).next().is_some());
+    ranges
+}

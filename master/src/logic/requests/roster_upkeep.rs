@@ -1,0 +1,48 @@
+//! Keeps the roster from growing: removes former masters, and workers that are long gone.
+
+use consensus::MemberId;
+use proto::access::key_of;
+use proto::time::{Duration, Instant};
+
+use crate::logic::effects::Effect;
+use crate::logic::master::{Master, RosterWatch};
+use crate::logic::memory::reply_target::ReplyTarget;
+use crate::logic::replicated::commands::Command;
+
+/// How long a worker may be unresponsive. If it returns later, it registers again.
+const SILENCE: Duration = Duration::from_secs(7 * 86_400);
+
+/// The same for a worker whose data folder is temporary. It cannot be started again.
+const TEMPORARY_SILENCE: Duration = Duration::from_secs(240);
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Master {
+    pub(crate) fn tidy_roster(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if now < self.roster_watch.due || self.cluster().format < 2 {
+            return;
+        }
+        let (roster, members) = (&self.member.state().nodes, self.member.members());
+        let since = |node| self.roster_watch.silent.get(&node).copied().unwrap_or(now);
+        let silent = || roster.workers().filter(|it| it.is_silent).map(|it| &it.registration);
+        let watched = silent().map(|it| (it.node, since(it.node))).collect();
+        let is_temporary = |node| self.cluster().profiles.is_temporary(node);
+        let limit = |node| if is_temporary(node) { TEMPORARY_SILENCE } else { SILENCE };
+        let workers = silent().filter(|it| now.since(since(it.node)) >= limit(it.node));
+        // A master that lost only its log joins again as a new member, with its old key.
+        let is_back = |address: &str| {
+            key_of(address)
+                .is_some_and(|key| members.values().any(|it| key_of(&it.address) == Some(key)))
+        };
+        let masters = roster.masters();
+        let masters = masters
+            .filter(|it| !members.contains_key(&MemberId(it.member)) && !is_back(&it.address));
+        let nodes: Vec<_> =
+            masters.chain(workers).take(1_000).map(|it| (it.node, it.incarnation)).collect();
+        self.roster_watch = RosterWatch { silent: watched, due: now + CHECK_INTERVAL };
+        if self.leads() && !nodes.is_empty() {
+            tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
+            self.invoke(now, Command::NodesGone { nodes }, None, ReplyTarget::Discard, effects);
+        }
+    }
+}

@@ -1,0 +1,660 @@
+//! Validates incoming records and turns each into a command, a read or a query.
+//!
+//! See `replies` for the replies.
+
+use consensus::{MemberChange, MemberId, Ticket};
+use node::logic::network::{Peer, Sender};
+use node::logic::refusal::Refusal;
+use proto::access::{OwnerId, key_of, required_tier};
+use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
+use proto::limits::{self, CLIENT_WINDOW};
+use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
+use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
+use proto::messages::lock::{LockRenew, LockTake};
+use proto::messages::node::{
+    FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
+    SilentWorker, StorageReport, WorkersSilent,
+};
+use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
+use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
+use proto::messages::session::ErrorReply;
+use proto::messages::sweep::{RootQuery, SweepMark};
+use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
+use proto::record::{Layout, Message, Record, RecordError, encode};
+use proto::status::{ErrorCode, JobChangeKind, Role};
+use proto::time::Instant;
+use proto::wire::{WireUuid, items_of};
+
+use crate::logic::effects::Effect;
+use crate::logic::master::Master;
+use crate::logic::memory::frames;
+use crate::logic::memory::frames::StatusFrame;
+use crate::logic::memory::leases::{Renewal, group_of};
+use crate::logic::memory::open_queries::PendingQuery;
+use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget};
+use crate::logic::memory::windows::OPEN_REQUESTS;
+use crate::logic::replicated::commands::{
+    ClientChange, Command, Compare, ReportedRun, RequestKey, Write,
+};
+use crate::logic::replicated::nodes::{Group, Node};
+use crate::logic::replicated::output::Output;
+use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::submissions::Submission;
+use crate::logic::replicated::{commands, handlers};
+
+impl Master {
+    /// Handles one record.
+    ///
+    /// # Errors
+    /// Fails if the record is malformed.
+    pub(crate) fn on_record(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        // An outbound link may lead to an address that a master no longer uses. Accept requests
+        // only on the listener.
+        let is_reply = matches!(record.message_type(), MemberJoined::TYPE | ErrorReply::TYPE);
+        if matches!(sender.peer, Peer::Link(link) if self.members.owns(link)) && !is_reply {
+            return Ok(());
+        }
+        if !self.has_window(sender, record, effects) {
+            return Ok(());
+        }
+        let Layout { name, from, to, answer, .. } = *record.layout();
+        // The sessions check this with keys. Without keys, it catches mistakes.
+        if to == "master"
+            && required_tier(record.message_type()).is_some_and(|it| it != sender.role)
+        {
+            let text = format!("a master takes {name} from a {from} only: say hello as one");
+            self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
+            return Ok(());
+        }
+        match record.message_type() {
+            RaftMessage::TYPE => {
+                let (message, [content]) = record.open::<RaftMessage, 1>()?;
+                if self.members.heard(&message, sender.peer) {
+                    self.locate_masters(effects);
+                }
+                if message.to_member == self.setting.member.0 {
+                    let (from, bytes) = (MemberId(message.from_member), content.to_vec());
+                    self.consensus(now, consensus::Event::Message { from, bytes }, effects);
+                }
+            }
+            RunningCounts::TYPE => {
+                let (counts, [running]) = record.open::<RunningCounts, 1>()?;
+                self.running.told(now, counts.group, items_of(running).unwrap_or_default());
+                self.questions.note_progress();
+            }
+            JobSubmit::TYPE => self.on_submit(sender, record, effects)?,
+            JobCancel::TYPE => {
+                let job = record.read::<JobCancel>()?.job_uuid.into();
+                self.propose(sender, record, ClientChange::Cancel { job }, effects);
+            }
+            JobChange::TYPE => {
+                let asked = record.read::<JobChange>()?;
+                let Some(change) = change_of(&asked) else {
+                    let message_type = JobChange::TYPE;
+                    return Err(RecordError::Value { message_type, field: "change" });
+                };
+                let job = asked.job_uuid.into();
+                self.propose(sender, record, ClientChange::Change { job, change }, effects);
+            }
+            KeyTransaction::TYPE => {
+                let (transaction, parts) = record.open::<KeyTransaction, 3>()?;
+                let Some(change) = transaction_of(parts, transaction.stored_round) else {
+                    return Err(RecordError::Part {
+                        message_type: KeyTransaction::TYPE,
+                        part: "bytes",
+                    });
+                };
+                self.propose(sender, record, change, effects);
+            }
+            SegmentFold::TYPE => {
+                let fold = record.read::<SegmentFold>()?;
+                let job = fold.job_uuid.into();
+                let change = ClientChange::Fold {
+                    job,
+                    fold: fold.fold,
+                    file: fold.segment_uuid.into(),
+                    segment_count: fold.segment_count,
+                    worker: fold.worker_uuid.into(),
+                    incarnation: Incarnation(fold.worker_incarnation),
+                    stored_round: fold.stored_round,
+                };
+                self.propose(sender, record, change, effects);
+            }
+            RootQuery::TYPE => {
+                let query = record.read::<RootQuery>()?;
+                self.list_roots(sender.peer, record.request_id(), &query, effects);
+            }
+            SweepMark::TYPE => self.on_mark(sender, record, effects)?,
+            NodeForget::TYPE => {
+                let forget = record.read::<NodeForget>()?;
+                let (node, incarnation) =
+                    (forget.entry_uuid.into(), Incarnation(forget.incarnation));
+                self.propose(
+                    sender,
+                    record,
+                    ClientChange::ForgetNode { node, incarnation },
+                    effects,
+                );
+            }
+            RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
+            StorageReport::TYPE => self.on_storage_report(now, sender, record, effects)?,
+            RegisterActivate::TYPE => self.on_activate(now, sender, record, effects)?,
+            NodeRegister::TYPE => self.on_register(now, sender, record, effects)?,
+            LeaseRenew::TYPE => self.on_renew(now, sender, record, effects)?,
+            LockTake::TYPE => self.on_lock_take(sender, record, effects)?,
+            LockRenew::TYPE => self.on_lock_renew(sender, record, effects)?,
+            FeedPull::TYPE => {
+                let pull = record.read::<FeedPull>()?;
+                self.feeds.pull(sender, record.request_id(), &pull);
+                self.answer_feeds(effects);
+            }
+            RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
+            WorkersSilent::TYPE => self.on_silent(now, sender, record, effects)?,
+            WorkerStatus::TYPE | WorkerSegment::TYPE => {
+                if record.is_given_form() {
+                    let refusal = Output::refused(
+                        ErrorCode::NotAllowed,
+                        "outcomes are taken from registered workers only: say hello as one",
+                    );
+                    self.refuse(sender, record, &refusal, effects);
+                } else if let Some(frame) = self.frames.take(sender, record)? {
+                    self.on_frame(now, sender, record, frame, effects);
+                }
+            }
+            MemberJoin::TYPE => self.on_join(now, sender, record, effects)?,
+            MemberRemove::TYPE => self.on_member_remove(sender, record, effects)?,
+            BackupQuery::TYPE => self.on_backup_query(sender, record, effects)?,
+            MemberQuery::TYPE => {
+                self.read(now, ReplyTarget::peer(sender, record, ExpectedReply::Members), effects);
+            }
+            MemberJoined::TYPE => self.members.joined(),
+            ErrorReply::TYPE => {
+                let error = Refusal::from_record(record)?;
+                if error.refused_type == MemberJoin::TYPE {
+                    tracing::debug!(code = %error.code, "joining is refused for now");
+                    self.members.join_refused(now, &error, effects);
+                }
+            }
+            _ if answer.is_some_and(|(rule, _)| rule.is_change()) => {
+                self.on_change(sender, record, effects)?
+            }
+            _ if answer.is_some() => self.on_question(sender, record, effects),
+            _ => {
+                let text = format!("a master does not take {name}");
+                let refusal = Output::refused(ErrorCode::UnknownType, text);
+                self.refuse(sender, record, &refusal, effects);
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes a client's change; the reply follows when it is applied.
+    pub(crate) fn propose(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        change: ClientChange,
+        effects: &mut Vec<Effect>,
+    ) {
+        let session_index = LogIndex(record.number("session_index"));
+        let requester =
+            RequestKey { client: sender.node, request: record.request_id(), session_index };
+        let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
+        self.invoke(self.now, Command::Client(requester, change), Some(sender), who, effects);
+    }
+
+    /// Handles any query in the message catalogue.
+    fn on_question(&mut self, sender: &Sender, record: &Record<'_>, effects: &mut Vec<Effect>) {
+        let seen = LogIndex(record.number("seen_index"));
+        if record.length() > limits::QUESTION_BYTES {
+            self.refuse(sender, record, &too_large(record, limits::QUESTION_BYTES), effects);
+        } else if seen == LogIndex(0) {
+            // The client has seen no log index yet. Read first, so that it never gets an older
+            // state than another client did.
+            let who = ReplyTarget::peer(sender, record, ExpectedReply::Answer(record.to_vec()));
+            self.read(self.now, who, effects);
+        } else {
+            let (peer, request) = (sender.peer, record.request_id());
+            self.ask(seen, PendingQuery { peer, request, record: record.to_vec() }, effects);
+        }
+    }
+
+    /// Handles any change that `handlers.rs` decodes.
+    pub(crate) fn on_change(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        if record.length() > limits::PACKED_FRAME_BYTES {
+            self.refuse(sender, record, &too_large(record, limits::PACKED_FRAME_BYTES), effects);
+            return Ok(());
+        }
+        let (format, _) = handlers::read(record)?;
+        if format <= self.cluster().format {
+            let change = ClientChange::Message { record: record.to_keep()? };
+            self.propose(sender, record, change, effects);
+        } else {
+            self.refuse(sender, record, &needs_format(record.layout().name, format), effects);
+        }
+        Ok(())
+    }
+
+    fn on_mark(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (mark, [pages]) = record.open::<SweepMark, 1>()?;
+        let (round, pages) = (mark.sweep_round, items_of::<WireUuid>(pages).unwrap_or_default());
+        if pages.len() > limits::MARK_PAGES {
+            let text = format!("a mark has at most {} pages", limits::MARK_PAGES);
+            self.refuse(sender, record, &Output::refused(ErrorCode::TooLarge, text), effects);
+        } else if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), SweepMark::TYPE, effects);
+        } else if !self.cluster().sweeps.is_marking(round) {
+            let text = format!("no mark task is open for sweep round {round}");
+            self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
+        } else {
+            let change = ClientChange::Mark {
+                round,
+                pages: pages.iter().map(|&page| page.into()).collect(),
+                worker: mark.worker_uuid.into(),
+                incarnation: Incarnation(mark.worker_incarnation),
+            };
+            self.propose(sender, record, change, effects);
+        }
+        Ok(())
+    }
+
+    fn on_submit(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (submit, parts) = record.open::<JobSubmit, 3>()?;
+        let job = submit.job_uuid.into();
+        // Clear the fields that vary with the client or the time, so that equal submissions have
+        // equal bytes.
+        let canonical = JobSubmit {
+            job_uuid: submit.job_uuid,
+            task_count: submit.task_count,
+            program_kind: submit.program_kind,
+            ..JobSubmit::default()
+        };
+        let bytes = encode(&canonical, &parts);
+        let refusal = match Submission::check_new(&bytes).map(|it| it.format()) {
+            Ok(format) if format > self.cluster().format => Some(needs_format("the job", format)),
+            checked => checked.err(),
+        };
+        if let Some(refusal) = refusal {
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
+        let change = ClientChange::Submit { job, record: bytes, stored_round: submit.stored_round };
+        self.propose(sender, record, change, effects);
+        Ok(())
+    }
+
+    fn on_register(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (register, parts) = record.open::<NodeRegister, 3>()?;
+        let [address, telemetry_address, zone] =
+            parts.map(|part| String::from_utf8_lossy(part).into_owned());
+        let role = Role::from_wire(register.role)
+            .ok_or(RecordError::Value { message_type: NodeRegister::TYPE, field: "role" })?;
+        let is_itself = role == sender.role && register.incarnation == sender.incarnation.0;
+        let has_own_key = sender.permit.zip(key_of(&address)).is_none_or(|(it, key)| it.key == key);
+        if !is_itself || !has_own_key || !commands::registers(role) {
+            let text = "a node registers as what its hello said it is";
+            let refusal = Output::refused(ErrorCode::NotAllowed, text);
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
+        let introduction = self.introductions.get(&sender.peer).cloned();
+        let is_judged = role == Role::Balancer || role == Role::Storage && introduction.is_some();
+        if is_judged && !self.leads() {
+            // Only the leader tracks whether these nodes are alive. A balancer that reaches only
+            // followers would join a group and be removed again, endlessly.
+            self.refuse_follower(sender.peer, record.request_id(), NodeRegister::TYPE, effects);
+            return Ok(());
+        }
+        let mut registration = Registration {
+            node: sender.node,
+            role,
+            incarnation: sender.incarnation,
+            address,
+            telemetry_address,
+            zone,
+            machine: register.machine_uuid.into(),
+            slot_count: register.slot_count,
+            cpu_milli: register.cpu_milli,
+            capacity_bytes: register.capacity_bytes,
+            store: register.store_uuid.into(),
+            weight: register.weight,
+            member: 0,
+        };
+        if let Some(introduction) = &introduction
+            && let Err(refusal) =
+                self.vet(&mut registration, introduction, register.write_count, effects)
+        {
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
+        let (node, incarnation) = (sender.node, sender.incarnation);
+        let who =
+            ReplyTarget::peer(sender, record, ExpectedReply::Registration { node, incarnation });
+        let known = self.cluster().nodes.nodes.get(&node);
+        let is_away = self.cluster().rings.should_readmit(node, registration.store);
+        let is_same = |known: &Node| {
+            let is_there = !known.has_lost_group() && !known.is_silent && !is_away;
+            known.registration == registration && is_there
+        };
+        let is_new = |it| self.cluster().awaits_introduction(node, it);
+        if known.is_some_and(is_same) && !introduction.as_ref().is_some_and(is_new) {
+            // A repeated registration, for example after a reconnect, needs no log entry. It still
+            // needs a read, because this master may lag and the node must learn its current group
+            // and balancers.
+            self.read(now, who, effects);
+            return Ok(());
+        }
+        let command = self.cluster().registering(registration, introduction.as_ref());
+        self.invoke(now, command, Some(sender), who, effects);
+        Ok(())
+    }
+
+    fn on_renew(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (renew, [running]) = record.open::<LeaseRenew, 1>()?;
+        if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), LeaseRenew::TYPE, effects);
+            return Ok(());
+        }
+        // An unregistered balancer is refused after the read, when the state is up to date.
+        if let Some(number) = group_of(&self.cluster().nodes, sender.node, sender.incarnation) {
+            self.count_renewal(now, sender, number, &renew, running, effects);
+        }
+        let wanted = ExpectedReply::Lease(PendingRenewal {
+            node: sender.node,
+            incarnation: sender.incarnation,
+            epoch: Epoch(renew.epoch),
+            asked_at: now,
+            term: self.member.term(),
+        });
+        self.read(now, ReplyTarget::peer(sender, record, wanted), effects);
+        Ok(())
+    }
+
+    /// Records the contents of a renewal from a balancer of group `number`.
+    fn count_renewal(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        number: u64,
+        renew: &LeaseRenew,
+        running: &[u8],
+        effects: &mut Vec<Effect>,
+    ) {
+        let nodes = &self.member.state().nodes;
+        let epoch = Epoch(renew.epoch);
+        let group = nodes.groups.get(&number);
+        if group.is_some_and(|group| group.primary == Some(sender.node) && group.epoch == epoch)
+            && self.running.told(now, number, items_of(running).unwrap_or_default())
+        {
+            self.questions.note_progress();
+            let counts = RunningCounts { group: number, ..RunningCounts::default() };
+            self.members.broadcast(&encode(&counts, &[running]), effects);
+        }
+        let renewal = Renewal {
+            node: sender.node,
+            incarnation: sender.incarnation,
+            epoch,
+            reachable_count: renew.reachable_count,
+        };
+        self.leases.renewed(now, number, &renewal, nodes);
+    }
+
+    fn on_lost(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (lost, [runs]) = record.open::<RunsLost, 1>()?;
+        let nodes = &self.cluster().nodes;
+        let epoch = Epoch(lost.epoch);
+        if nodes.last_epoch < epoch {
+            // This master lags behind the master that granted the lease.
+            self.refuse_follower(sender.peer, record.request_id(), RunsLost::TYPE, effects);
+            return Ok(());
+        }
+        let group = nodes.groups.get(&{ lost.group });
+        let is_primary = |it: &Group| it.epoch == epoch && it.primary == Some(sender.node);
+        if !group.is_some_and(is_primary) {
+            let text = format!("epoch {epoch} of group {} is over", { lost.group });
+            let refusal = Output::refused(ErrorCode::OldEpoch, text);
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
+        let runs = items_of::<TaskRun>(runs).unwrap_or_default();
+        let runs: Option<Vec<ReportedRun>> = runs.iter().map(frames::lost_run).collect();
+        let Some(runs) = runs else {
+            return Err(RecordError::Value { message_type: RunsLost::TYPE, field: "runs" });
+        };
+        let who = ReplyTarget::peer(sender, record, ExpectedReply::Unfinished);
+        self.invoke(now, Command::RunsLost { runs }, Some(sender), who, effects);
+        Ok(())
+    }
+
+    /// Handles a primary's report of unresponsive workers. Sends no reply, because the primary
+    /// repeats the report.
+    fn on_silent(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (silent, [workers]) = record.open::<WorkersSilent, 1>()?;
+        let nodes = &self.member.state().nodes;
+        let (number, epoch) = (silent.group, Epoch(silent.epoch));
+        let is_primary = |it: &Group| it.epoch == epoch && it.primary == Some(sender.node);
+        if !self.leads() || !nodes.groups.get(&number).is_some_and(is_primary) {
+            return Ok(());
+        }
+        let said = items_of::<SilentWorker>(workers).unwrap_or_default();
+        let workers = self.silences.news(now, number, said, nodes);
+        if !workers.is_empty() {
+            let command = Command::WorkersSilent { group: number, epoch, workers };
+            self.invoke(now, command, Some(sender), ReplyTarget::Discard, effects);
+        }
+        Ok(())
+    }
+
+    fn on_frame(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        frame: StatusFrame,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(owner) = sender.permit.map(|it| it.owner).filter(|it| *it != OwnerId::NONE) {
+            let listed = frame.segments.iter().flat_map(|it| &it.runs).map(|(job, _)| *job);
+            let mut jobs = frame.runs.iter().map(|run| run.job).chain(listed);
+            if jobs.any(|job| self.cluster().is_foreign(job, owner)) {
+                let text = "a personal worker reports only its owner's tasks";
+                tracing::warn!(worker = %sender.node, "access refused: {text}");
+                let refusal = Output::refused(ErrorCode::NotAllowed, text);
+                return self.refuse(sender, record, &refusal, effects);
+            }
+        }
+        let is_listing =
+            !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
+        // Only the leader applies backpressure. A follower can only point to the leader.
+        let must_wait =
+            is_listing && self.leads() && self.backpressure.must_wait(now, self.member.state());
+        if must_wait {
+            self.refuse_segments(sender.peer, record.request_id(), effects);
+            return;
+        }
+        let wanted = ExpectedReply::Frame { incarnation: sender.incarnation, frame: frame.number };
+        let who = ReplyTarget::peer(sender, record, wanted);
+        let command = Command::Complete {
+            worker: sender.node,
+            incarnation: sender.incarnation,
+            frame: frame.number,
+            runs: frame.runs,
+            segments: frame.segments,
+        };
+        self.invoke(now, command, Some(sender), who, effects);
+    }
+
+    fn on_join(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (join, [address]) = record.open::<MemberJoin, 1>()?;
+        if ClusterId::from(join.cluster_uuid) != self.cluster_uuid {
+            let text = format!("this is cluster {}", self.cluster_uuid);
+            let refusal = Output::refused(ErrorCode::OtherCluster, text);
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
+        if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), MemberJoin::TYPE, effects);
+            return Ok(());
+        }
+        let format = self.cluster().format;
+        if join.format < format {
+            let text = format!("this cluster has data format {format}: upgrade the new master");
+            tracing::warn!(node = %sender.node, "{text}");
+            self.refuse(sender, record, &Output::refused(ErrorCode::OtherVersion, text), effects);
+            return Ok(());
+        }
+        tracing::info!(member = { join.member }, node = %sender.node, "a master asks for its place");
+        let change = MemberChange::AddLearner {
+            member: MemberId(join.member),
+            address: String::from_utf8_lossy(address).into_owned(),
+        };
+        self.change_members(
+            now,
+            change,
+            ReplyTarget::peer(sender, record, ExpectedReply::Place),
+            effects,
+        );
+        Ok(())
+    }
+}
+
+/// Refuses a request that needs a newer data format. Uses `Busy`, because the upgrade entry may be
+/// in flight.
+fn needs_format(name: &str, format: u32) -> Output {
+    let text = format!("{name} needs data format {format}: upgrade and start every master");
+    Output::refused(ErrorCode::Busy, text)
+}
+
+fn too_large(record: &Record<'_>, limit: usize) -> Output {
+    let (name, length) = (record.layout().name, record.length());
+    Output::refused(ErrorCode::TooLarge, format!("{name} has {length} bytes, the limit is {limit}"))
+}
+
+/// Converts a `job_change` to its command. Returns `None` for an unknown kind of change.
+fn change_of(asked: &JobChange) -> Option<commands::JobChange> {
+    Some(match JobChangeKind::from_wire(asked.change)? {
+        JobChangeKind::Hold => commands::JobChange::Hold,
+        JobChangeKind::Release => commands::JobChange::Release,
+        JobChangeKind::Priority => commands::JobChange::Priority(asked.priority),
+        JobChangeKind::Forget => commands::JobChange::Forget,
+    })
+}
+
+/// Decodes the conditions and writes of a `key_transaction`. Returns `None` if the lengths are
+/// inconsistent.
+fn transaction_of(
+    [compares, writes, bytes]: [&[u8]; 3],
+    stored_round: u64,
+) -> Option<ClientChange> {
+    let mut rest = bytes;
+    let mut take = |length: u64| -> Option<Vec<u8>> {
+        let (taken, behind) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+        rest = behind;
+        Some(taken.to_vec())
+    };
+    let compares: Option<Vec<Compare>> = items_of::<KeyCompare>(compares)?
+        .iter()
+        .map(|item| Some(Compare { key: take(item.key_length)?, version: LogIndex(item.version) }))
+        .collect();
+    let writes: Option<Vec<Write>> = items_of::<KeyWrite>(writes)?
+        .iter()
+        .map(|item| {
+            let (key, value) = (take(item.key_length)?, take(item.value_length)?);
+            Some(Write { key, value: (item.is_delete == 0).then_some(value) })
+        })
+        .collect();
+    Some(ClientChange::Transaction { compares: compares?, writes: writes?, stored_round })
+}
+
+impl Master {
+    /// Returns true if the record fits into its client's window. Otherwise refuses it as busy and
+    /// keeps no state for it.
+    pub(crate) fn has_window(
+        &self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let is_client = matches!(sender.role, Role::Client | Role::Gateway);
+        if !is_client
+            || !self.windows.is_full(sender.peer)
+            || record.message_type() == ErrorReply::TYPE
+        {
+            return true;
+        }
+        let text = format!(
+            "{OPEN_REQUESTS} requests of this client are not answered yet, {CLIENT_WINDOW} are \
+             its window: wait for answers"
+        );
+        self.refuse(sender, record, &Output::refused(ErrorCode::Busy, text), effects);
+        false
+    }
+
+    /// Stores the waiter for a command or a read.
+    pub(crate) fn wait(&mut self, ticket: Ticket, who: ReplyTarget) {
+        if let ReplyTarget::Peer(waiter) = &who {
+            self.windows.opened(waiter.peer);
+        }
+        self.waiting.insert(ticket, who);
+    }
+
+    /// Removes and returns the waiter for a command or a read.
+    pub(crate) fn waited(&mut self, ticket: Ticket) -> Option<ReplyTarget> {
+        let who = self.waiting.remove(&ticket)?;
+        if let ReplyTarget::Peer(waiter) = &who {
+            self.windows.closed(waiter.peer);
+        }
+        Some(who)
+    }
+}
