@@ -105,11 +105,22 @@ fn circles(graph: &Graph) -> Vec<String> {
     graph.keys().filter_map(through).collect()
 }
 
-fn edges_in_logic(graph: &Graph) -> Vec<String> {
-    let is_logic = |path: &String| path.contains("/src/logic/");
+/// Returns the imports that lead out of the folders whose path contains `folder`.
+fn imports_out_of(graph: &Graph, folder: &str) -> Vec<String> {
     let pairs = graph.iter().flat_map(|(file, used)| used.iter().map(move |it| (file, it)));
-    let wrong = pairs.filter(|(file, used)| is_logic(file) && !is_logic(used));
+    let wrong = pairs.filter(|(file, used)| file.contains(folder) && !used.contains(folder));
     wrong.map(|(file, used)| format!("{file} uses {used}")).collect()
+}
+
+fn edges_in_logic(graph: &Graph) -> Vec<String> {
+    imports_out_of(graph, "/src/logic/")
+}
+
+#[test]
+fn the_replicated_state_imports_nothing_else_of_the_master() {
+    let (graph, folder) = (graph(&rust_files()), "master/src/logic/replicated/");
+    assert!(graph.keys().any(|file| file.starts_with(folder)), "the folder is not found");
+    none("an import into the replicated state", imports_out_of(&graph, folder));
 }
 
 #[test]
