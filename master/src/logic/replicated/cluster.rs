@@ -340,7 +340,10 @@ impl Cluster {
                     let output = self.nodes.forget(node, incarnation, removal_blocker, index);
                     if matches!(output, Output::NodeForgotten { .. }) {
                         self.rings.forget(node);
-                        self.forget_profile(node, index);
+                        // A temporary worker needs its key for the reply. It goes a moment later.
+                        if !self.profiles.is_temporary(node) {
+                            self.profiles.forget(node);
+                        }
                     }
                     self.grant_more_of_all(index);
                     output

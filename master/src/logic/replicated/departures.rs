@@ -105,7 +105,10 @@ impl Cluster {
         now_us: u64,
     ) {
         for &(id, incarnation) in nodes {
-            let Some(node) = self.nodes.nodes.get(&id) else { continue };
+            let Some(node) = self.nodes.nodes.get(&id) else {
+                self.forget_profile(id, index);
+                continue;
+            };
             let is_master = node.registration.role == Role::Master;
             if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
                 let void = key_of(&node.registration.address).filter(|_| is_master);
@@ -117,7 +120,7 @@ impl Cluster {
     }
 
     /// Drops the profile of a node that has left the roster, and the key of a temporary worker.
-    pub(crate) fn forget_profile(&mut self, node: NodeId, index: LogIndex) {
+    fn forget_profile(&mut self, node: NodeId, index: LogIndex) {
         if self.profiles.is_temporary(node) {
             self.access.remove_temporary(node, index);
         }

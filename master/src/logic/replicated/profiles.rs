@@ -36,6 +36,10 @@ impl Profiles {
         self.introduction(node).is_some_and(|it| it.is_temporary)
     }
 
+    pub(crate) fn temporary(&self) -> impl Iterator<Item = NodeId> {
+        self.profiles.iter().filter(|(_, it)| it.introduction.is_temporary).map(|(node, _)| *node)
+    }
+
     /// Returns the reason why a worker is drained, or `None` if it takes tasks.
     pub(crate) fn drain(&self, node: NodeId) -> Option<&str> {
         self.profiles.get(&node)?.drain.as_deref()

@@ -2,6 +2,7 @@
 
 use consensus::MemberId;
 use proto::access::key_of;
+use proto::ids::Incarnation;
 use proto::time::{Duration, Instant};
 
 use crate::logic::effects::Effect;
@@ -37,8 +38,10 @@ impl Master {
         let masters = roster.masters();
         let masters = masters
             .filter(|it| !members.contains_key(&MemberId(it.member)) && !is_back(&it.address));
-        let nodes: Vec<_> =
-            masters.chain(workers).take(1_000).map(|it| (it.node, it.incarnation)).collect();
+        let listed = masters.chain(workers).map(|it| (it.node, it.incarnation));
+        let left = self.cluster().profiles.temporary().filter(|it| !roster.nodes.contains_key(it));
+        let left = left.map(|node| (node, Incarnation(0)));
+        let nodes: Vec<_> = listed.chain(left).take(1_000).collect();
         self.roster_watch = RosterWatch { silent: watched, due: now + CHECK_INTERVAL };
         if self.leads() && !nodes.is_empty() {
             tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
