@@ -119,6 +119,21 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
 }
 
 #[test]
+fn a_crowd_of_silent_workers_may_return_one_by_one_but_not_later_than_the_wait() {
+    let mut scene = Scene::primary(1);
+    let workers: Vec<_> = (1..=6).map(|number| scene.worker(number, 1)).collect();
+    workers.iter().for_each(|worker| scene.heartbeat(worker, 1, 0, &[]));
+    scene.wait_renewing(Duration::from_secs(5));
+    for step in 0..58 {
+        workers[..5].iter().take(step).for_each(|worker| scene.heartbeat(worker, 1, 0, &[]));
+        scene.wait_renewing(Duration::from_millis(500));
+        let silent_count = scene.balancer.counters.silent_workers;
+        assert!(silent_count == 0 || step >= 55, "{silent_count} at step {step}");
+    }
+    assert_eq!(scene.balancer.counters.silent_workers, 1);
+}
+
+#[test]
 fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);

@@ -124,6 +124,8 @@ pub(super) struct Workers {
     timeout: Duration,
     /// The time of the last event.
     awake_at: Instant,
+    /// The last time at which a crowd of workers was late.
+    crowd_at: Instant,
     /// This balancer's group.
     group: u64,
     workers: BTreeMap<NodeId, Worker>,

@@ -53,9 +53,14 @@ impl Workers {
             self.workers.values().filter(expected).filter(|it| it.is_late(now)).count();
         let is_crowd =
             late_count >= CROWD && late_count * 3 >= self.workers.values().filter(expected).count();
-        let timeout = if is_crowd { self.timeout + CROWD_WAIT } else { self.timeout };
+        if is_crowd {
+            self.crowd_at = now;
+        }
         let mut silent = Vec::new();
         for (&node, worker) in &mut self.workers {
+            // A crowd returns one by one, and the last must not lose the wait.
+            let wait = if worker.is_late(self.crowd_at) { CROWD_WAIT } else { Duration::ZERO };
+            let timeout = self.timeout + wait;
             if !worker.is_silent() && now >= worker.last_contact + timeout {
                 if worker.standing == WorkerState::Moved {
                     // The worker belongs to another group and was only finishing its tasks here.
