@@ -123,7 +123,7 @@ fn a_temporary_worker_is_forgotten_with_its_key() {
         site.stop("worker-own", signal);
         site.await_count("worker", 1);
         site.ok("remuda nodes forget --silent");
-        assert_eq!(site.ok("remuda access").lines().count(), keys.lines().count());
+        site.await_ok(&format!("test $(remuda access | wc -l) = {}", keys.lines().count()));
     }
     assert!(!site.log("worker-own").contains("still list"), "{}", site.log("worker-own"));
 }
