@@ -10,7 +10,7 @@ use cluster_tests::wait::until;
 use proto::description::Noop;
 use proto::time::Duration;
 
-use crate::cluster::LONG;
+use crate::cluster::{LONG, program};
 use crate::failover_storage::size;
 use crate::islands::NamespacedCluster;
 use crate::jobs::assert_runs;
@@ -135,9 +135,14 @@ fn many_readers_of_one_file_on_slow_links_get_it_about_once() {
     let mut content = vec![0; BYTES as usize];
     fastrand::Rng::with_seed(3).fill(&mut content);
     std::fs::write(islands.place().join("file"), &content).unwrap();
-    let source = islands.run(&["put", "file"]).ok();
+    islands.run(&["put", "file", "shared"]).ok();
     islands.network.slow_down(150_000);
-    let read = |_| islands.command(&["cat", source.trim()]).stdout(Stdio::piped()).spawn().unwrap();
+    let read = |_| {
+        // With the nodes' folders in sight, a client would read the blocks from there.
+        let script = "mount -t tmpfs none $PWD && exec \"$@\"";
+        let mut command = islands.command_of("unshare", &["-m", "sh", "-c", script, "-"]);
+        command.arg(program()).args(["cat", "name:shared"]).stdout(Stdio::piped()).spawn().unwrap()
+    };
     for reader in (0..READERS).map(read).collect::<Vec<_>>() {
         assert!(reader.wait_with_output().unwrap().stdout == content);
     }

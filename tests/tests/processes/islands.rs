@@ -1,6 +1,7 @@
 //! An open cluster in which each node runs on its own machine of a [`Network`].
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::process::{Child, Command, Output, Stdio};
 
 use cluster_tests::wait::until;
@@ -112,7 +113,12 @@ impl NamespacedCluster {
 
     /// Builds a command that runs on the client machine.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.network.command("client", program());
+        self.command_of(program(), arguments)
+    }
+
+    /// Like [`NamespacedCluster::command`], for another program.
+    pub(crate) fn command_of(&self, program: impl AsRef<OsStr>, arguments: &[&str]) -> Command {
+        let mut command = self.network.command("client", program);
         let masters: Vec<String> = self.masters().collect();
         command.args(arguments).current_dir(self.place.place());
         command.env("REMUDA_CLUSTER", masters.join(",")).stdin(Stdio::null());

@@ -15,11 +15,12 @@ use proto::manifest::Manifest;
 use proto::messages::file::{BlockContent, BlockGet, BlockPlace};
 use proto::record::encode;
 use proto::status::{BlockKind, ErrorCode};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 
 use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
 use super::ids::{FetchKey, GetId};
 use super::nodes::NodeRequest;
+use super::pace::LARGE_BYTES;
 use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE, wrong_bytes};
 
 /// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
@@ -35,6 +36,10 @@ const BUSY_PATIENCE: u64 = 20;
 
 /// The same while a large block is probably on its way over a slow link.
 const SENDING_PATIENCE: u64 = 4;
+
+/// The pause after a node has refused a spare copy. Its load probably explains why the first copy is
+/// late, and a node that is done a moment before the other would only send it twice.
+const SPARE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The error text for a block that is missing but may come back.
 const AWAY: &str = "the storage nodes that may have it stopped responding and left the ring: start them again, or give them up with `remuda ring remove`";
@@ -118,6 +123,10 @@ impl Transfer {
         fetch.needed_count = places.needed_count;
         fetch.is_away = places.is_away;
         fetch.places = places.nodes.into_iter().map(|node| (node, Tried::No)).collect();
+        if fetch.length >= LARGE_BYTES && (1..=fetch.places.len()).contains(&fetch.owner_count) {
+            // The microsecond spreads many readers of one block over its owners.
+            fetch.places[..fetch.owner_count].rotate_left(now.0 as usize % fetch.owner_count);
+        }
         self.ask_next(now, key, "the ring has no storage nodes");
     }
 
@@ -180,10 +189,7 @@ impl Transfer {
         } else if all_answered && !fetch.places.is_empty() && !fetch.is_away {
             self.fail_get(key.get, TransferError::NotFound { block });
         } else if !self.gives_up_get(now, key, if all_answered { AWAY } else { why }) {
-            if let Some(fetch) = self.gets.fetches.get_mut(&key) {
-                fetch.is_resting = true;
-            }
-            self.gets.resting.insert((now + RETRY_DELAY, key));
+            self.rest(now + RETRY_DELAY, key);
             self.view.want_refresh(now);
         }
     }
@@ -195,12 +201,16 @@ impl Transfer {
             return true;
         };
         let (since, block) = (*fetch.failing_since.get_or_insert(now), fetch.block);
-        let mut nodes = fetch.places.iter().filter_map(|(node, _)| self.nodes.get(*node));
-        let (patience, why) = match nodes.any(|it| it.is_sending(now, key)) {
+        let (patience, why) = match self.is_on_its_way(now, key) {
             true => (SENDING_PATIENCE, "a storage node sends it slowly, or has stopped"),
             false => (1, why),
         };
         self.gives_up_after(now, (key.get, block), (since, patience), why)
+    }
+
+    fn is_on_its_way(&self, now: Instant, key: FetchKey) -> bool {
+        let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
+        places.filter_map(|(node, _)| self.nodes.get(*node)).any(|it| it.is_sending(now, key))
     }
 
     /// Fails the get and returns true if its block has waited `patience` times the usual limit.
@@ -259,12 +269,7 @@ impl Transfer {
     pub(super) fn replan_gets(&mut self) {
         let keys: Vec<FetchKey> = self.gets.fetches.keys().copied().collect();
         self.gets.resting.clear();
-        for key in keys {
-            if let Some(fetch) = self.gets.fetches.get_mut(&key) {
-                fetch.is_resting = true;
-                self.gets.resting.insert((Instant::default(), key));
-            }
-        }
+        keys.into_iter().for_each(|key| self.rest(Instant::default(), key));
     }
 
     pub(super) fn wake_gets(&mut self, now: Instant) {
@@ -374,8 +379,20 @@ impl Transfer {
         (place.1, fetch.failing_since) = (Tried::No, None);
         let (since, block) = (*fetch.busy_since.get_or_insert(now), fetch.block);
         let why = "its storage nodes are busy";
-        if !self.gives_up_after(now, (key.get, block), (since, BUSY_PATIENCE), why) {
-            self.ask_next(now, key, why);
+        if self.gives_up_after(now, (key.get, block), (since, BUSY_PATIENCE), why) {
+            return;
+        }
+        match self.is_on_its_way(now, key) {
+            true => self.rest(now + SPARE_PAUSE, key),
+            false => self.ask_next(now, key, why),
+        }
+    }
+
+    /// Makes a fetch begin again with all nodes at `until`.
+    fn rest(&mut self, until: Instant, key: FetchKey) {
+        if let Some(fetch) = self.gets.fetches.get_mut(&key) {
+            fetch.is_resting = true;
+            self.gets.resting.insert((until, key));
         }
     }
 

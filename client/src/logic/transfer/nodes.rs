@@ -218,23 +218,23 @@ impl Node {
         self.late_for(now, key).any(|it| it.bytes >= RECEIPTED_BYTES)
     }
 
-    /// Returns true if this block is large, late, and expected from a node that has answered.
+    /// Returns true if this block is late because it is large, or waits behind a large one.
     pub(super) fn is_sending(&self, now: Instant, key: FetchKey) -> bool {
-        self.has_answered() && self.late_for(now, key).any(InFlight::is_large_get)
+        self.is_sending_large() && self.late_for(now, key).next().is_some()
     }
 
     fn late_for(&self, now: Instant, key: FetchKey) -> impl Iterator<Item = &InFlight> {
         let all = self.late_gets.values().filter(move |it| it.asked == NodeRequest::Get(key));
-        all.filter(move |it| now < self.lost_at(it))
+        all.filter(move |it| now < it.since + self.lost_after())
     }
 
-    fn has_answered(&self) -> bool {
-        self.last_heard != Instant::default() && self.down_since.is_none()
+    fn is_sending_large(&self) -> bool {
+        let has_answered = self.last_heard != Instant::default() && self.down_since.is_none();
+        has_answered && self.late_gets.values().next().is_some_and(InFlight::is_large_get)
     }
 
-    fn lost_at(&self, late: &InFlight) -> Instant {
-        let is_large = late.is_large_get() && self.has_answered();
-        late.since + if is_large { LARGE_GET_LOST } else { GET_LOST }
+    fn lost_after(&self) -> Duration {
+        if self.is_sending_large() { LARGE_GET_LOST } else { GET_LOST }
     }
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
@@ -248,7 +248,7 @@ impl Node {
     }
 
     fn lost_deadline(&self) -> Option<Instant> {
-        self.late_gets.values().next().map(|late| self.lost_at(late))
+        Node::first(&self.late_gets).map(|since| since + self.lost_after())
     }
 
     fn window(&mut self, asked: &NodeRequest) -> &mut usize {
