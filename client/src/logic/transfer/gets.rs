@@ -370,7 +370,7 @@ impl Transfer {
         }
     }
 
-    /// Handles a `busy` reply. The owner whose pause ends first is asked next.
+    /// Handles a `busy` reply. The fetch then asks the owner whose pause ends first.
     pub(super) fn get_busy(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else { return };
         let Some(place) = fetch.places.iter_mut().find(|it| **it == (node, Tried::Asked)) else {
