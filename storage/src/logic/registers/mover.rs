@@ -280,7 +280,9 @@ impl Mover {
             return;
         }
         pages.insert(node, page);
-        if pages.len() < majority(parts.replicas(it.from, part).len()) {
+        // The sealed replicas must share a node with every majority. Of two, one is enough.
+        let count = parts.replicas(it.from, part).len();
+        if pages.len() + majority(count) <= count {
             return;
         }
         let (registers, next) = merge(std::mem::take(pages));

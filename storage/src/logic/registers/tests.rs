@@ -325,6 +325,20 @@ fn a_node_with_an_empty_folder_does_not_count_as_its_old_replica() {
 }
 
 #[test]
+fn a_shard_of_two_replicas_moves_after_one_is_lost() {
+    let mut world = World::new(1, 1);
+    world.announce(&[1, 2]);
+    world.settle();
+    let it = register(5, tag(1, 1), "kept");
+    assert!(world.write(&it));
+    world.replica(2).is_cut = true;
+    world.announce(&[1, 3]);
+    world.run(SECOND.times(20));
+    assert!(world.is_moved());
+    assert_eq!(world.read(5), Some((it.tag, b"kept".to_vec())));
+}
+
+#[test]
 fn a_replica_with_a_damaged_log_refuses_all_requests() {
     let mut world = three();
     assert!(world.write(&register(5, tag(1, 1), "kept")));

@@ -62,7 +62,7 @@ fn empty_folders_in_the_place_of_all_members_take_no_data() {
 #[test]
 fn a_lost_disk_is_replaced_by_an_empty_one() {
     let mut site = two_storage_nodes();
-    site.ok("echo old >old; remuda put old old");
+    site.ok("echo old >old; remuda put old old; remuda register set 7 kept");
     let old = site.ok("remuda nodes | awk '/ storage-2 / { printf $2 }'");
     site.stop("storage-2", Signal::KILL);
     site.ok("rm -r storage-2");
@@ -71,6 +71,7 @@ fn a_lost_disk_is_replaced_by_an_empty_one() {
     // The masters do not take the new node for a successor, so an admin removes the old one.
     site.ok(&format!("remuda ring remove {old} --force"));
     site.await_ok("test $(remuda ring status | grep -c -E ' member +1 ') = 2");
+    site.await_ok(&format!("remuda register get 7 | grep kept; remuda nodes forget {old}"));
     site.stop("storage-1", Signal::KILL);
     site.await_ok("remuda cat name:old | cmp - old");
 }
