@@ -36,7 +36,7 @@ pub(super) fn check(
             findings.push(Finding::warning("survival", text, remedies.join("; ")));
         }
     }
-    let is_safe = findings.is_empty() && ring.is_some();
+    let is_safe = findings.is_empty() && ring.is_some() && !machines.is_empty();
     let text = format!("work goes on if any one of {} machines fails", machines.len());
     findings.into_iter().chain(is_safe.then(|| Finding::ok("survival", text)))
 }
