@@ -99,8 +99,12 @@ impl Machines {
         self.site.ok(&format!("cp -a {name}/data {name}/old"));
         self.site.restart(name);
         self.await_health();
-        // The masters know the new start by then.
-        self.site.ok("sleep 1");
+        // A start that the masters have not recorded leaves no trace that a rollback could miss.
+        let start = self.site.ok(&format!("sed -n 's/^incarnation = //p' {name}/data/identity"));
+        let (address, start) = (self.address(name), start.trim());
+        self.site.await_ok(&format!(
+            "remuda nodes --json | grep '\"{address}\"[^}}]*\"incarnation\":{start},'"
+        ));
         self.site.stop(name, Signal::TERM);
         self.site.ok(&format!("rm -r {name}/data; mv {name}/old {name}/data"));
         self.site.restart(name);
