@@ -18,14 +18,20 @@ fn is_found(mistake: InjectedBug) {
     let more = |seed| seed <= SEEDS && !is_over.load(Ordering::Relaxed);
     let (summary, failures) = run_while(mistake.world(), 1, more, |seed| {
         let outcome = run_with(mistake, seed, Print::Nothing);
-        is_over.fetch_or(outcome.failure.is_some(), Ordering::Relaxed);
+        // A bug may break another promise first.
+        let is_as_such = outcome.failure.as_ref().is_some_and(|it| it.contains(mistake.broken()));
+        is_over.fetch_or(is_as_such, Ordering::Relaxed);
         outcome
     });
-    let first = failures.first().map(|it| format!("seed {}: {}", it.seed, it.text));
-    let first = first.unwrap_or_default();
-    println!("{}: {} seeds saw nothing, then {first}", mistake.name(), summary.runs());
-    assert!(!first.is_empty(), "{} was not found", mistake.name());
-    assert!(first.contains(mistake.broken()), "{} was not found as such", mistake.name());
+    let found = failures.iter().find(|it| it.text.contains(mistake.broken()));
+    let found = found.unwrap_or_else(|| panic!("{} was not found as such", mistake.name()));
+    println!(
+        "{}: {} seeds passed; seed {}: {}",
+        mistake.name(),
+        summary.runs(),
+        found.seed,
+        found.text
+    );
 }
 
 #[test]
