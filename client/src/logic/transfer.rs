@@ -685,13 +685,13 @@ impl Transfer {
         }
     }
 
-    /// Returns true if a block that has been failing since `since` must be given up. Before that,
-    /// notes once why the transfer waits.
-    fn is_hopeless(&mut self, now: Instant, since: Instant, why: &str) -> bool {
+    /// Returns true if a block has waited for `limit` and must be given up. Before that, notes once
+    /// why the transfer waits.
+    fn is_hopeless(&mut self, now: Instant, since: Instant, limit: Duration, why: &str) -> bool {
         if now >= since + NOTE_AFTER && !std::mem::replace(&mut self.has_noted, true) {
             tracing::info!(target: node::log::NOTES, "{why}; still trying");
         }
-        now >= since + self.give_up_after
+        now >= since + limit
     }
 
     /// Fails a request on one node, so that another node is tried.

@@ -72,8 +72,9 @@ impl Backlog {
         block: BlockId,
         terms: ReadTerms,
     ) -> bool {
-        let is_large = self.0.values().any(|it| it.block == block);
-        terms.sends_receipt && is_large && !self.has_room(now, peer, terms)
+        terms.sends_receipt
+            && self.0.values().any(|it| it.block == block)
+            && !self.has_room(now, peer, terms)
     }
 
     fn has_room(&mut self, now: Instant, peer: Peer, terms: ReadTerms) -> bool {

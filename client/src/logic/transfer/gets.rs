@@ -19,7 +19,7 @@ use proto::time::{Duration, Instant};
 
 use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
 use super::ids::{FetchKey, GetId};
-use super::nodes::NodeRequest;
+use super::nodes::{Node, NodeRequest};
 use super::pace::LARGE_BYTES;
 use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE, wrong_bytes};
 
@@ -32,10 +32,10 @@ const UNKNOWN_LENGTH: u64 = 512 << 10;
 
 /// The factor by which a fetch waits longer while its nodes reply `busy`. They are alive, and serve
 /// other readers first.
-const BUSY_PATIENCE: u64 = 20;
+const BUSY_FACTOR: u64 = 20;
 
 /// The same while a large block is probably on its way over a slow link.
-const SENDING_PATIENCE: u64 = 4;
+const SENDING_FACTOR: u64 = 4;
 
 /// The pause after a node has refused a spare copy. Its load probably explains why the first copy is
 /// late, and a node that is done a moment before the other would only send it twice.
@@ -201,32 +201,21 @@ impl Transfer {
             return true;
         };
         let (since, block) = (*fetch.failing_since.get_or_insert(now), fetch.block);
-        let (patience, why) = match self.is_on_its_way(now, key) {
-            true => (SENDING_PATIENCE, "a storage node sends it slowly, or has stopped"),
+        let (factor, why) = match self.nodes_of(key).any(|it| it.is_sending(now, key)) {
+            true => (SENDING_FACTOR, "a storage node sends it slowly, or has stopped"),
             false => (1, why),
         };
-        self.gives_up_after(now, (key.get, block), (since, patience), why)
-    }
-
-    fn is_on_its_way(&self, now: Instant, key: FetchKey) -> bool {
-        let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
-        places.filter_map(|(node, _)| self.nodes.get(*node)).any(|it| it.is_sending(now, key))
-    }
-
-    /// Fails the get and returns true if its block has waited `patience` times the usual limit.
-    fn gives_up_after(
-        &mut self,
-        now: Instant,
-        (get, block): (GetId, BlockId),
-        (since, patience): (Instant, u64),
-        why: &str,
-    ) -> bool {
-        let is_over =
-            self.is_hopeless(now, since, why) && now >= since + self.give_up_after.times(patience);
+        let is_over = self.is_hopeless(now, since, self.give_up_after.times(factor), why);
         if is_over {
-            self.fail_get(get, TransferError::Unavailable { block, why: why.to_owned() });
+            self.fail_get(key.get, TransferError::Unavailable { block, why: why.to_owned() });
         }
         is_over
+    }
+
+    /// Returns the nodes that may have the block of a fetch.
+    fn nodes_of(&self, key: FetchKey) -> impl Iterator<Item = &Node> {
+        let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
+        places.filter_map(|(node, _)| self.nodes.get(*node))
     }
 
     /// Records a failure for the fetches that wait for the ring, after the masters did not provide
@@ -329,9 +318,7 @@ impl Transfer {
             let Some(&key) = self.nodes.get(node).and_then(|state| state.to_get.front()) else {
                 return;
             };
-            let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
-            let mut others = places.filter_map(|(other, _)| self.nodes.get(*other));
-            let is_spare = others.any(|other| other.may_be_sending(now, key));
+            let is_spare = self.nodes_of(key).any(|other| other.may_be_sending(now, key));
             let Some(state) = self.nodes.get_mut(node) else {
                 return;
             };
@@ -364,7 +351,7 @@ impl Transfer {
     pub(super) fn get_again(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let is_asked = |it: &Fetch| it.places.contains(&(node, Tried::Asked));
         if self.gets.fetches.get(&key).is_some_and(is_asked)
-            && !self.gives_up_get(now, key, "its storage nodes keep restarting")
+            && !self.gives_up_get(now, key, "its requests keep getting lost")
         {
             self.nodes.queue_get(node, key);
         }
@@ -379,12 +366,12 @@ impl Transfer {
         (place.1, fetch.failing_since) = (Tried::No, None);
         let (since, block) = (*fetch.busy_since.get_or_insert(now), fetch.block);
         let why = "its storage nodes are busy";
-        if self.gives_up_after(now, (key.get, block), (since, BUSY_PATIENCE), why) {
-            return;
-        }
-        match self.is_on_its_way(now, key) {
-            true => self.rest(now + SPARE_PAUSE, key),
-            false => self.ask_next(now, key, why),
+        if self.is_hopeless(now, since, self.give_up_after.times(BUSY_FACTOR), why) {
+            self.fail_get(key.get, TransferError::Unavailable { block, why: why.to_owned() });
+        } else if self.nodes_of(key).any(|it| it.is_sending(now, key)) {
+            self.rest(now + SPARE_PAUSE, key);
+        } else {
+            self.ask_next(now, key, why);
         }
     }
 

@@ -272,7 +272,7 @@ impl Transfer {
             return true;
         };
         let (since, block) = (*block.failing_since.get_or_insert(now), block.source.block);
-        let is_over = self.is_hopeless(now, since, why);
+        let is_over = self.is_hopeless(now, since, self.give_up_after, why);
         if is_over {
             self.fail_put(key.put, TransferError::Unavailable { block, why: why.to_owned() });
         }
