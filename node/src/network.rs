@@ -22,7 +22,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use self::handshakes::{Gate, Handshake, Watched, key_of_frame};
 use self::probe::Probe;
 use self::resolver::Resolver;
-pub use self::resolver::{connect_once, resolve};
+pub use self::resolver::{connect_once, listen_once, resolve};
 use crate::clock::Clock;
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};

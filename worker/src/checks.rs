@@ -22,17 +22,18 @@ const SCRIPT: &str =
 
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Checks whether this machine can run a worker with its data in `folder`.
+/// Checks whether this machine can run a worker with its data below `folder`, and with this setting
+/// of `user`.
 #[must_use]
-pub fn before_joining(folder: &Path) -> Vec<Finding> {
+pub fn before_joining(folder: &Path, user: &str) -> Vec<Finding> {
     let node = NodeId::from_random(node::random::bits().unwrap_or_default());
     let limit = ProcessLimit { each: TASK_PROCESSES, together: TASK_PROCESSES.into() };
     let fuse = match OpenOptions::new().read(true).write(true).open("/dev/fuse") {
         Ok(_) => Finding::ok("fuse", "/dev/fuse can be opened"),
         Err(error) => without_mount(&format!("cannot open /dev/fuse: {error}")),
     };
-    let user = TaskUser::of_setting("").and_then(|user| match user {
-        Some(user) => user.closed(folder.parent().unwrap_or(folder)),
+    let user = TaskUser::of_setting(user).and_then(|user| match user {
+        Some(user) => user.closed(folder),
         None => Ok(None),
     });
     let user = match user {

@@ -324,7 +324,11 @@ impl ExplanationFormatter<'_> {
                 (words, None)
             }
             Reason::NoWorker => {
-                let advice = "start one: remuda serve worker --config FILE".to_owned();
+                let is_drained = |it: &NodeSummary| self.roster.profile(it.node).drain.is_some();
+                let advice = match self.roster.nodes.iter().find(|it| is_drained(it)) {
+                    Some(it) => format!("resume one: remuda nodes resume {}", it.node),
+                    None => "start one: remuda serve worker --config FILE".to_owned(),
+                };
                 (beside("no worker is available".to_owned()), Some(advice))
             }
             Reason::TooLarge => {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::logic::answers::NodeSummary;
 use client::{Client, NodeState};
 use node::checks::Finding;
 use proto::ids::NodeId;
@@ -229,12 +230,30 @@ fn tier(role: Role, survey: &Survey) -> (Tier, Vec<&NodeState>) {
         silent: silent.iter().map(|it| it.plain_address().to_owned()).collect(),
         silent_names: silent.iter().map(|it| roster.name(it.node)).collect(),
         faults: Vec::new(),
-        notes: silent
-            .iter()
-            .map(|it| format!("{role} {} does not answer", place(roster, it)))
-            .collect(),
+        notes: silent.iter().map(|it| silence(survey, it)).collect(),
     };
     (tier, nodes)
+}
+
+/// Says that a node does not answer, and what to do if its machine was set up again.
+fn silence(survey: &Survey, node: &NodeSummary) -> String {
+    let (roster, role) = (&survey.roster, node.role);
+    let is_successor =
+        |it: &NodeState| survey.is_alive(it) && roster.name(it.node.node) == roster.name(node.node);
+    let advice = match role {
+        _ if role == Role::Master || !survey.of(role).into_iter().any(is_successor) => {
+            String::new()
+        }
+        Role::Storage => format!(
+            ", but a namesake does; if it replaces this one: remuda ring remove {}",
+            node.node
+        ),
+        _ => format!(
+            ", but a namesake does; if it replaces this one: remuda nodes forget {}",
+            node.node
+        ),
+    };
+    format!("{role} {} does not answer{advice}", place(roster, node))
 }
 
 /// Returns true if the masters hear from storage nodes of which this machine reaches none. It then
@@ -382,7 +401,6 @@ fn storage(survey: &Survey) -> Tier {
 #[cfg(test)]
 mod tests {
     use client::StorageState;
-    use client::logic::answers::NodeSummary;
     use proto::messages::file::StorageCounters;
 
     use super::*;

@@ -47,9 +47,24 @@ pub(super) fn select<'a>(
     let all = |is_meant: &dyn Fn(&NodeSummary) -> bool| -> Vec<&NodeSummary> {
         roster.nodes.iter().filter(|node| is_meant(node)).collect()
     };
-    let has_name = |it: &NodeSummary| !text.is_empty() && roster.profile(it.node).name == text;
-    let by_name = [all(&|it| has_name(it) && Some(it.role) == tier), all(&has_name)];
-    if let Some(found) = by_name.into_iter().find(|it| !it.is_empty()) {
+    let name = |it: &NodeSummary| &roster.profile(it.node).name;
+    let is_short_for = |name: &str| {
+        [name, name.split('.').next().unwrap_or(name)]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(text))
+    };
+    let mut found = all(&|it| name(it) == text);
+    if found.is_empty() {
+        found = all(&|it| is_short_for(name(it)));
+        // A short name must not select the machines of two domains.
+        if found.iter().any(|it| name(it) != name(found[0])) {
+            only(roster, text, &found)?;
+        }
+    }
+    if found.iter().any(|it| Some(it.role) == tier) {
+        found.retain(|it| Some(it.role) == tier);
+    }
+    if !found.is_empty() && !text.is_empty() {
         return Ok(found);
     }
     let digits = text.replace('-', "").to_lowercase();
@@ -79,7 +94,7 @@ fn only<'a>(
         [one, other, ..] => {
             let (one, other) = (described(roster, one), described(roster, other));
             Err(Failure::usage(format!("{text:?} is ambiguous: {one} or {other}"))
-                .hint("give more digits of its UUID"))
+                .hint("give its UUID; `remuda nodes` shows which of them answers"))
         }
         [] => Err(Failure::failed(format!("there is no node {text:?}"))
             .hint("see which there are: remuda nodes")),
@@ -118,6 +133,9 @@ pub(super) mod tests {
             (node(other, Role::Storage, "tcp://a:2"), ""),
             (node(7, Role::Worker, "tcp://a:2"), "head"),
             (node(8, Role::Storage, "tcp://a:8"), "12a"),
+            (node(9, Role::Storage, "tcp://a:9"), "Nas.east"),
+            (node(10, Role::Storage, "tcp://a:10"), "gpu.east"),
+            (node(11, Role::Worker, "tcp://a:11"), "gpu.west"),
         ]);
         let meant = |text: &str| named(&roster, text, Role::Storage).ok().map(|it| it.node.0);
         assert_eq!(meant("12ab"), Some(one));
@@ -126,6 +144,7 @@ pub(super) mod tests {
         assert_eq!(meant("tcp://a:1"), Some(one));
         assert_eq!(meant("head"), Some(one));
         assert_eq!(meant("12a"), Some(8));
+        assert_eq!([meant("nas"), meant("NAS.EAST"), meant("gpu")], [Some(9), Some(9), None]);
         assert_eq!(select(&roster, "head", None).unwrap().len(), 2);
         // The second text is ambiguous because a node has reused another node's address.
         for text in ["12", "tcp://a:2", "tcp://a:3", "", "-", "worker"] {

@@ -27,7 +27,7 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
         end_with(parent)?;
     }
     if flags.install {
-        install::check_machine()?;
+        install::prepare()?;
     }
     match flags.tier {
         Tier::Master => {

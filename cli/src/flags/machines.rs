@@ -74,7 +74,7 @@ pub(crate) struct ForgetNodes {
                         3 no master answers."
 )]
 pub(crate) struct Doctor {
-    /// Check only this machine, before it joins; reads REMUDA_NODE_DATA and REMUDA_NODE_JOIN
+    /// Check only this machine, before it joins; reads the variables that `remuda serve` would
     #[arg(long)]
     pub(crate) local: bool,
     #[command(flatten)]

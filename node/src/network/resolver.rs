@@ -86,6 +86,14 @@ pub fn connect_once(address: &str, timeout: Duration) -> io::Result<()> {
     }
 }
 
+/// Listens on `HOST:PORT` for a moment.
+///
+/// # Errors
+/// The reason why a node cannot listen there.
+pub fn listen_once(place: &str) -> io::Result<()> {
+    std::net::TcpListener::bind(place.replace('*', "0.0.0.0")).map(drop)
+}
+
 /// Returns `HOST:PORT` if the address has a host name.
 fn name_in(address: &str) -> Option<&str> {
     let rest = address.strip_prefix("tcp://")?;

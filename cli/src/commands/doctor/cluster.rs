@@ -29,6 +29,8 @@ const CLOCK_SKEW_S: f64 = 1.0;
 pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Entry>, Failure> {
     let (survey, mut client) = Survey::take(cluster)?;
     client.set_timeout(REQUEST_TIMEOUT);
+    // Without a leader nothing is stored, and that says nothing about the storage nodes.
+    let has_leader = survey.ring.is_some();
     let of = |node: &NodeSummary, finding| entry(&survey.roster, node, finding);
     let mut entries: Vec<Entry> = health::findings(&survey).into_iter().map(Entry::from).collect();
     for (node, text) in survey.faults() {
@@ -56,12 +58,25 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Entry>, Failure> {
         };
         entries.push(of(&state.node, finding));
     }
-    let input = client.put_trial_input().map_err(|error| {
-        let text = format!("no trial task ran, as its input failed: {}", node::log::chain(&error));
-        entries.push(Finding::fault("task", text, "repair the storage nodes first").into());
-    });
-    entries.extend(blocks(&client, &survey));
-    let results = client.check_nodes(&asked, input.ok(), CHECK_TIMEOUT).or_fail()?;
+    let mut input = None;
+    if has_leader {
+        match client.put_trial_input() {
+            Ok(stored) => input = Some(stored),
+            Err(error) => {
+                let text = format!("no trial task ran: {}", node::log::chain(&error));
+                entries.push(Finding::fault("task", text, "repair the storage nodes first").into());
+            }
+        }
+        entries.extend(blocks(&client, &survey));
+    } else {
+        let text = "no task and no block was tried, because no master leads";
+        entries.push(Finding::fault("task", text, "repair the masters first").into());
+    }
+    let results = client.check_nodes(&asked, input, CHECK_TIMEOUT).or_fail()?;
+    if let Some(Err(text)) = results.first().filter(|_| results.iter().all(is_refused)) {
+        return Err(Failure::failed(format!("no node lets you check it: {text}"))
+            .hint("ask an admin to run this; you can run: remuda health"));
+    }
     let mut checked = Vec::new();
     for ((node, _), result) in asked.iter().zip(results) {
         let advice = "checks need an admin and version 0.3 on the node; else read its log";
@@ -75,9 +90,13 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Entry>, Failure> {
             .extend(result.report.findings.iter().cloned().chain([clock]).map(|it| of(node, it)));
     }
     entries.extend(versions(&survey.roster, &checked).map(Entry::from));
-    let ring = client.ring().ok();
+    let ring = has_leader.then(|| client.ring().ok()).flatten();
     entries.extend(survival::check(&survey.roster, &checked, ring.as_ref()).map(Entry::from));
     Ok(entries)
+}
+
+fn is_refused(result: &Result<Checked, String>) -> bool {
+    result.as_ref().is_err_and(|text| text.contains("only an admin"))
 }
 
 /// Returns the addresses of the living nodes to which `from` connects.

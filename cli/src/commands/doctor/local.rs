@@ -8,7 +8,7 @@ use proto::status::Role;
 
 use crate::commands::connect::find;
 use crate::commands::serve::lasting_data;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::flags::ClusterArgs;
 
 /// Checks this machine. If an invitation or a cluster is given, also connects to its masters.
@@ -16,7 +16,8 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {
     let variable = |name| std::env::var(name).ok().filter(|it| !it.is_empty());
     let data = variable("REMUDA_NODE_DATA").map(PathBuf::from);
     let data = data.map_or_else(|| lasting_data(Role::Worker), Ok)?;
-    let existing = data.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
+    let data = std::path::absolute(&data).context(|| "find the current folder".into())?;
+    let existing = data.ancestors().find(|it| it.exists()).unwrap_or(Path::new("/"));
     let mut masters = match (variable("REMUDA_NODE_JOIN"), &cluster.cluster) {
         (Some(text), _) => Credentials::of_invitation(&text).map_err(Failure::usage)?.masters,
         (None, Some(_)) => find(cluster)?.addresses,
@@ -25,8 +26,22 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {
     masters.retain(|it| !it.starts_with(KEY_ENTRY));
     let mut findings = vec![checks::kernel(), checks::disk(existing), host_name()];
     findings.extend(checks::reach(&masters));
-    findings.extend(worker::checks::before_joining(&existing.join("worker")));
+    findings.extend(variable("REMUDA_NODE_LISTEN").as_deref().and_then(port));
+    let user = variable("REMUDA_WORKER_USER").unwrap_or_default();
+    findings.extend(worker::checks::before_joining(existing, &user));
     Ok(findings)
+}
+
+/// Tries to listen on a TCP address.
+fn port(address: &str) -> Option<Finding> {
+    Some(match node::network::listen_once(address.strip_prefix("tcp://")?) {
+        Ok(()) => Finding::ok("port", format!("{address} is free")),
+        Err(error) => Finding::fault(
+            "port",
+            format!("cannot listen on {address}: {error}"),
+            "stop the program that has the port, or set `listen` to another address",
+        ),
+    })
 }
 
 fn host_name() -> Finding {

@@ -8,6 +8,7 @@ use std::process::Command;
 use node::config::{Loaded, NodeConfig, Origin};
 use proto::status::Role;
 use proto::time::Duration;
+use rustix::fs::Mode;
 use serde::Serialize;
 
 use crate::failure::{Context, Failure};
@@ -27,8 +28,10 @@ pub(super) fn config_path(tier: Role) -> PathBuf {
     format!("/etc/remuda/{tier}.toml").into()
 }
 
-/// Fails unless this process can install a service.
-pub(super) fn check_machine() -> Result<(), Failure> {
+/// Fails unless this process can install a service. Sets the usual umask, because the service's user
+/// must pass through the folders that root creates.
+pub(super) fn prepare() -> Result<(), Failure> {
+    rustix::process::umask(Mode::from_raw_mode(0o022));
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(Failure::usage("--install needs systemd, which does not run on this machine")
             .hint("let its service manager run the same command without --install"));
@@ -47,12 +50,14 @@ pub(super) fn install<C: Serialize>(
     tier: Role,
 ) -> Result<(), Failure> {
     let (name, config) = (format!("remuda-{tier}"), config_path(tier));
-    let data = fs::create_dir_all(&node.data).and_then(|()| fs::canonicalize(&node.data));
-    let data = data.context(|| format!("make {}", node.data.display()))?;
-    let data =
-        data.to_str().filter(|it| !it.contains(['"', '\\', '%', '\n'])).ok_or_else(|| {
-            Failure::usage(format!("a unit cannot name {}: choose another folder", data.display()))
-        })?;
+    let data = &make_folder(&node.data)?;
+    if tier != Role::Worker && run("id", &[USER]).is_err() {
+        let has_group = run("getent", &["group", USER]).is_ok();
+        let group = if has_group { format!("--gid={USER}") } else { "--user-group".to_owned() };
+        run("useradd", &["--system", &group, "--shell", "/usr/sbin/nologin", USER])?;
+    }
+    let log_folder = node.log_file.as_deref().map(|file| log_folder(file, data, tier));
+    let log_folder = log_folder.transpose()?.flatten();
     let program = fs::read("/proc/self/exe").context(|| "read this program".into())?;
     replace(Path::new(PROGRAM), &program, 0o755)?;
     let is_in_place = |origin: &Origin| match origin {
@@ -64,13 +69,10 @@ pub(super) fn install<C: Serialize>(
         replace(&config, settings_text(settings).as_bytes(), 0o600)?;
     }
     if tier != Role::Worker {
-        if run("id", &[USER]).is_err() {
-            run("useradd", &["--system", "--user-group", "--shell", "/usr/sbin/nologin", USER])?;
-        }
         run("chown", &["-RH", &format!("{USER}:"), data, &config.display().to_string()])?;
     }
     let unit = format!("/etc/systemd/system/{name}.service");
-    replace(Path::new(&unit), unit_text(tier, data).as_bytes(), 0o644)?;
+    replace(Path::new(&unit), unit_text(tier, data, log_folder.as_deref()).as_bytes(), 0o644)?;
     run("systemctl", &["daemon-reload"])?;
     run("systemctl", &["enable", &name])?;
     run("systemctl", &["restart", &name])?;
@@ -82,6 +84,37 @@ pub(super) fn install<C: Serialize>(
             .hint(format!("see why: journalctl -u {name}")));
     }
     output::print(&format!("{name} runs, and starts at boot; settings: {}\n", config.display()))
+}
+
+/// Creates a folder, and returns its path as a unit can name it.
+fn make_folder(folder: &Path) -> Result<String, Failure> {
+    let made = fs::create_dir_all(folder).and_then(|()| fs::canonicalize(folder));
+    let made = made.context(|| format!("make {}", folder.display()))?;
+    made.to_str().filter(|it| !it.contains(['"', '\\', '%', '\n'])).map(str::to_owned).ok_or_else(
+        || Failure::usage(format!("a unit cannot name {}: choose another folder", made.display())),
+    )
+}
+
+/// Lets the service write and rotate its log. Returns the log's folder, unless the unit allows
+/// writing there anyway.
+fn log_folder(file: &Path, data: &str, tier: Role) -> Result<Option<String>, Failure> {
+    let own = "such as /var/log/remuda/node.log, or leave it out to use the journal";
+    let Some(folder) = file.parent().filter(|_| file.is_absolute()) else {
+        return Err(Failure::usage("a service needs an absolute path as `log_file`").hint(own));
+    };
+    let is_new = !folder.exists();
+    let folder = make_folder(folder)?;
+    if tier == Role::Worker || Path::new(&folder).starts_with(data) {
+        return Ok(None);
+    } else if is_new {
+        run("chown", &[&format!("{USER}:"), &folder])?;
+    } else if run("runuser", &["-u", USER, "--", "test", "-w", &folder]).is_err() {
+        return Err(Failure::usage(format!(
+            "user {USER} cannot write to {folder}, for `log_file`"
+        ))
+        .hint(format!("put the log into a new folder, {own}")));
+    }
+    Ok(Some(folder))
 }
 
 /// Returns the settings that the user chose, by their full keys. An address that was derived from
@@ -123,8 +156,8 @@ fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
     text
 }
 
-/// Returns the shipped unit of a tier, adapted to its data folder.
-fn unit_text(tier: Role, data: &str) -> String {
+/// Returns the shipped unit of a tier, adapted to the folders in which it writes.
+fn unit_text(tier: Role, data: &str, log_folder: Option<&str>) -> String {
     let shipped = match tier {
         Role::Master => include_str!("../../../../deploy/systemd/remuda-master.service"),
         Role::Balancer => include_str!("../../../../deploy/systemd/remuda-balancer.service"),
@@ -132,18 +165,24 @@ fn unit_text(tier: Role, data: &str) -> String {
         _ => include_str!("../../../../deploy/systemd/remuda-worker.service"),
     };
     let usual = format!("/var/lib/remuda/{tier}");
-    if data == usual {
-        return shipped.to_owned();
+    let mut unit = shipped.to_owned();
+    if data != usual {
+        unit = unit.replace(&usual, &format!("\"{data}\"")).replace(
+            &format!("StateDirectory=remuda/{tier}"),
+            &format!("ReadWritePaths=\"{data}\""),
+        );
     }
-    let unit = shipped.replace(&usual, &format!("\"{data}\""));
-    let unit = unit
-        .replace(&format!("StateDirectory=remuda/{tier}"), &format!("ReadWritePaths=\"{data}\""));
-    let is_under = |folders: &[&str]| folders.iter().any(|it| Path::new(data).starts_with(it));
-    match (is_under(&["/home", "/root"]), is_under(&["/tmp", "/var/tmp"])) {
-        (true, _) => unit.replace("ProtectHome=true", "ProtectHome=read-only"),
-        (_, true) => unit.replace("PrivateTmp=true\n", ""),
-        _ => unit,
+    if let Some(folder) = log_folder {
+        unit = unit.replace("[Service]\n", &format!("[Service]\nReadWritePaths=\"{folder}\"\n"));
     }
+    for folder in log_folder.into_iter().chain([data]).map(Path::new) {
+        if folder.starts_with("/home") || folder.starts_with("/root") {
+            unit = unit.replace("ProtectHome=true", "ProtectHome=read-only");
+        } else if folder.starts_with("/tmp") || folder.starts_with("/var/tmp") {
+            unit = unit.replace("PrivateTmp=true\n", "");
+        }
+    }
+    unit
 }
 
 /// Replaces a file durably, and says so if it had other content.
@@ -155,10 +194,7 @@ fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
     }
     let folder = path.parent().unwrap_or(path);
     let write = || {
-        if !folder.exists() {
-            fs::create_dir_all(folder)?;
-            fs::set_permissions(folder, PermissionsExt::from_mode(0o755))?;
-        }
+        fs::create_dir_all(folder)?;
         let file = tempfile::NamedTempFile::new_in(folder)?;
         fs::write(&file, content)?;
         file.as_file().set_permissions(PermissionsExt::from_mode(mode))?;
@@ -186,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_unit_waits_for_its_data_folder_and_may_write_there() {
-        let unit = unit_text(Role::Storage, "/home/big disk");
+        let unit = unit_text(Role::Storage, "/home/big disk", None);
         let wanted = ["RequiresMountsFor=\"/home/big disk\"", "ReadWritePaths=\"/home/big disk\""];
         assert!(wanted.iter().all(|line| unit.lines().any(|it| it == *line)), "{unit}");
         assert!(unit.contains("ProtectHome=read-only") && !unit.contains("/var/lib"), "{unit}");

@@ -73,10 +73,7 @@ fn refuse_other_cluster(
         .hint("set REMUDA_NODE_DATA to an empty folder, or start the node without the invitation")),
         Some(_) => Ok(()),
         None => {
-            tracing::warn!(
-                "the invitation is ignored: its masters do not accept it, and may be of another \
-                 cluster than the data folder"
-            );
+            tracing::info!("the invitation is not used: its masters are gone, or do not accept it");
             Ok(())
         }
     }

@@ -31,7 +31,7 @@ fn the_doctor_tries_every_node_and_says_what_to_repair() {
     assert!(findings(&well, "survival", "warning")[0].contains("majority of its masters"));
     site.prints("remuda jobs --json", "[]\n");
     site.welcome("anna");
-    site.says("as anna remuda doctor >&2", 1, "only an admin");
+    site.says("as anna remuda doctor", 1, "only an admin");
 
     let address = site.master_address(9);
     site.invite("storage-2", &format!("REMUDA_NODE_REACHABLE={address}"));
@@ -45,6 +45,19 @@ fn the_doctor_tries_every_node_and_says_what_to_repair() {
     assert!(findings(&sick, "task", "fault")[0].starts_with("worker-2"), "{sick:#}");
     let lacks_advice = |it: &&Value| it["state"] != "ok" && it["advice"] == "";
     assert_eq!((exit, sick["findings"].as_array().unwrap().iter().find(lacks_advice)), (1, None));
+}
+
+#[test]
+fn without_a_leader_the_doctor_blames_the_masters_alone() {
+    let mut site = Site::closed();
+    site.invite("master-2", "");
+    site.await_count("master", 2);
+    site.stop("worker-1", Signal::TERM);
+    site.stop("master-2", Signal::KILL);
+    site.await_named("master", "no majority");
+    let (exit, found) = diagnose(&site);
+    assert!(findings(&found, "task", "fault")[0].contains("no master leads"), "{found:#}");
+    assert_eq!((exit, findings(&found, "block", "fault")), (1, Vec::new()));
 }
 
 #[test]
@@ -74,6 +87,14 @@ fn a_machine_is_checked_before_it_joins() {
         1,
         "cannot write to /proc",
     );
+    site.ok("REMUDA_NODE_DATA=relative remuda doctor --local");
+    for (variable, words) in [
+        ("REMUDA_NODE_DATA=master-1.toml/data", "Not a directory"),
+        ("REMUDA_WORKER_USER=no-such-user", "no-such-user"),
+        (&format!("REMUDA_NODE_LISTEN={}", site.master_address(1)), "cannot listen"),
+    ] {
+        site.says(&format!("{variable} remuda doctor --local >&2"), 1, words);
+    }
     site.stop("worker-1", Signal::TERM);
     site.stop("master-1", Signal::KILL);
     site.says(&format!("{local} >&2"), 1, &format!("cannot reach {}", site.master_address(1)));

@@ -70,10 +70,25 @@ fn a_drained_worker_finishes_its_tasks_and_starts_no_others_until_it_is_resumed(
     site.prints("touch marks.go; remuda nodes drain worker-1 --wait >&2; grep -c end marks", "4\n");
     site.restart("worker-1");
     site.await_named("worker", "all are drained");
+    site.ok("remuda nodes | grep 'new kernel'; remuda explain long | grep 'remuda nodes resume'");
     site.prints("sleep 1; grep -c start marks", "4\n");
     site.ok("remuda nodes resume worker-1; remuda wait long");
     site.prints("grep -c start marks", "6\n");
     site.await_health();
+}
+
+#[test]
+fn a_drain_ignores_a_dead_namesake_and_notices_a_resume() {
+    let mut site = Site::closed();
+    site.stop("worker-1", Signal::KILL);
+    site.invite("worker-2", "REMUDA_NODE_NAME=worker-1");
+    site.await_named("worker-1", "a namesake does.*remuda nodes forget");
+    site.ok("remuda nodes drain WORKER-1 --wait; remuda nodes resume worker-1");
+    site.ok(&format!("remuda submit {} {TASK}", site.marks()));
+    site.await_ok("grep start marks");
+    let resume = "(sleep 4; remuda nodes resume worker-1) & remuda nodes drain worker-1 --wait";
+    site.says(resume, 1, "was resumed");
+    site.ok("touch marks.go");
 }
 
 #[test]
