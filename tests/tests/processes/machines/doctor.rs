@@ -51,9 +51,11 @@ fn the_doctor_tries_every_node_and_says_what_to_repair() {
 fn without_a_leader_the_doctor_blames_the_masters_alone() {
     let mut site = Site::closed();
     site.invite("master-2", "");
-    site.await_count("master", 2);
+    site.invite("master-3", "");
+    site.await_count("master", 3);
     site.stop("worker-1", Signal::TERM);
     site.stop("master-2", Signal::KILL);
+    site.stop("master-3", Signal::KILL);
     site.await_named("master", "no majority");
     let (exit, found) = diagnose(&site);
     assert!(findings(&found, "task", "fault")[0].contains("no master leads"), "{found:#}");
