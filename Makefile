@@ -19,7 +19,7 @@ BUILD_TIMEOUT := 1800
 TEST_TIMEOUT := 1800
 
 # Build the program and the Python module with the tests, because other flags would compile everything twice.
-build_tests := cargo build --locked --workspace --lib --bins --tests
+build_tests := cargo build --locked --workspace --lib --bins --tests --examples
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16

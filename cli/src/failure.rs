@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use node::stop::Stop;
+use remuda::ErrorKind;
 
 use crate::output::style::{self, Stream};
 
@@ -106,6 +107,21 @@ impl Failure {
             node::stop::die_of(signal);
         }
         ExitCode::from(self.exit as u8)
+    }
+}
+
+impl From<remuda::Error> for Failure {
+    fn from(error: remuda::Error) -> Failure {
+        let exit = match error.kind() {
+            ErrorKind::Invalid => Exit::Usage,
+            ErrorKind::Unreachable => Exit::Unreachable,
+            _ => Exit::Failed,
+        };
+        Failure {
+            exit,
+            hint: error.hint().map(str::to_owned),
+            ..Failure::failed(error.to_string())
+        }
     }
 }
 

@@ -10,6 +10,8 @@ mod dev;
 mod failure;
 mod flags;
 mod identity;
+#[cfg(test)]
+mod json_page;
 mod output;
 mod quantity;
 

@@ -1,4 +1,4 @@
-//! Parses and formats quantities: whole numbers, CPUs, bytes and durations.
+//! Parses quantities: whole numbers, CPUs, bytes and durations.
 //!
 //! Clap calls the parsers. Their error messages describe the accepted values.
 
@@ -76,67 +76,9 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Formats a size, such as `17 B` or `1.5 MiB`.
-pub(crate) fn format_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1024.0;
-    let mut units = UNITS.iter();
-    let mut unit = units.next();
-    // A value that would round to 1024.0 belongs to the next unit.
-    while value >= 1023.95
-        && let Some(next) = units.next()
-    {
-        value /= 1024.0;
-        unit = Some(next);
-    }
-    format!("{value:.1} {}", unit.unwrap_or(&""))
-}
-
-/// Formats a measured time, such as `12 µs`, `3.4 ms` or `5.6 s`. Uses [`span`] for a minute or
-/// more.
-pub(crate) fn format_time(time: Duration) -> String {
-    match time.as_micros() {
-        us @ 0..1_000 => format!("{us} µs"),
-        us @ 1_000..1_000_000 => format!("{:.1} ms", us as f64 / 1e3),
-        us @ 1_000_000..60_000_000 => format!("{:.1} s", us as f64 / 1e6),
-        _ => span(time),
-    }
-}
-
-/// Formats a time since the Unix epoch, such as `2027-01-01 09:30 UTC`.
-pub(crate) fn date(time: Duration) -> String {
-    let text = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + time.to_std()).to_string();
-    format!("{:.16} UTC", text.replace('T', " "))
-}
-
-/// Formats a duration in its two largest units, such as `3d 4h`, `2h 5m`, `1m 30s` or `7s`.
-pub(crate) fn span(duration: Duration) -> String {
-    let seconds = duration.as_micros() / 1_000_000;
-    let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
-    let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{rest}s"),
-        (0, 0, _) => format!("{minutes}m {rest}s"),
-        (0, ..) => format!("{hours}h {minutes}m"),
-        _ => format!("{days}d {hours}h"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn spans_have_their_two_largest_units() {
-        for (seconds, text) in
-            [(0, "0s"), (59, "59s"), (90, "1m 30s"), (7_500, "2h 5m"), (273_600, "3d 4h")]
-        {
-            assert_eq!(span(Duration::from_secs(seconds)), text);
-        }
-    }
 
     #[test]
     fn numbers_are_whole_and_within_their_range() {
@@ -171,14 +113,5 @@ mod tests {
         for text in ["", "0", "0.0001", "-1", "x", "1e3", ".5", "5.", "5000000", "1.5.2"] {
             assert!(cpu_milli(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn bytes_and_times_are_shown_in_the_unit_that_fits() {
-        let bytes = [0, 1023, 1024, 1_048_575, 3 << 30].map(format_bytes);
-        assert_eq!(bytes, ["0 B", "1023 B", "1.0 KiB", "1.0 MiB", "3.0 GiB"]);
-        let times = [7, 1_500, 2_340_000, 125_000_000, 3_720_000_000];
-        let times = times.map(|us| format_time(Duration::from_micros(us)));
-        assert_eq!(times, ["7 µs", "1.5 ms", "2.3 s", "2m 5s", "1h 2m"]);
     }
 }

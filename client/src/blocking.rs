@@ -129,7 +129,10 @@ impl Client {
     }
 
     /// Opens another connection to the same cluster, with the same timeout.
-    pub(crate) fn connect_again(&self) -> Result<Client, ClientError> {
+    ///
+    /// # Errors
+    /// See [`Client::connect`].
+    pub fn connect_again(&self) -> Result<Client, ClientError> {
         let (contact, credentials) = (Arc::clone(&self.contact), self.credentials.clone());
         let client = Client::start(contact, credentials, node::machine::id(""))?;
         Ok(Client { timeout: self.timeout, ..client })

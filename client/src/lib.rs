@@ -96,7 +96,7 @@ pub use crate::lacking::{UnderReplicated, UnderReplicatedBlock};
 pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
-pub use crate::local::{FileProgress, Stored};
+pub use crate::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::lock::Lock;
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::names::Named;

@@ -123,6 +123,17 @@ impl Client {
     }
 }
 
+/// Returns a note for the user if a cluster has fewer storage nodes than the wanted replicas.
+#[must_use]
+pub fn too_few_nodes(wanted: u8, node_count: usize) -> Option<String> {
+    (usize::from(wanted) > node_count).then(|| {
+        format!(
+            "{wanted} replicas were requested, but there are only {node_count} storage nodes; \
+                the rest follow when more nodes join"
+        )
+    })
+}
+
 /// A source that counts the bytes read from it.
 struct Counted<S> {
     source: S,

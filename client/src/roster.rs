@@ -48,6 +48,21 @@ impl Roster {
             .unwrap_or(node.to_string())
     }
 
+    /// Returns a node's address, after its name if it has one.
+    #[must_use]
+    pub fn place(&self, node: &NodeSummary) -> String {
+        match &*self.profile(node.node).name {
+            "" => node.plain_address().to_owned(),
+            name => format!("{name} at {}", node.plain_address()),
+        }
+    }
+
+    /// Returns the names of the first few of these nodes, each once.
+    #[must_use]
+    pub fn listed(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
+        node::text::first_few(nodes.into_iter().map(|node| self.name(node)).collect())
+    }
+
     /// Adds a node.
     pub fn add(&mut self, node: NodeSummary, profile: NodeProfile) {
         self.profiles.insert(node.node, profile);

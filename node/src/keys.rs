@@ -32,6 +32,12 @@ pub struct KeyPair {
     secret: [u8; 32],
 }
 
+/// Returns true if this build of libzmq can encrypt connections.
+#[must_use]
+pub fn has_curve() -> bool {
+    zmq::has("curve") == Some(true)
+}
+
 impl KeyPair {
     /// Draws a new pair.
     ///

@@ -16,6 +16,7 @@ pub mod daemon;
 pub mod data_folder;
 pub mod descriptors;
 mod disk_watch;
+pub mod display;
 pub mod exposure;
 pub mod files;
 mod keepalive;

@@ -182,6 +182,33 @@ pub fn parse_toml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, Strin
     })
 }
 
+/// Formats bytes with two hexadecimal digits each.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Joins the first few names in alphabetical order, each once, and counts the others.
+#[must_use]
+pub fn first_few(mut names: Vec<String>) -> String {
+    const SHOWN: usize = 3;
+    names.sort();
+    names.dedup();
+    match names.len().saturating_sub(SHOWN) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..SHOWN].join(", ")),
+    }
+}
+
+/// Removes `.` and empty components from a path, so `./x` and `x/` become `x`. An absolute path
+/// stays absolute.
+#[must_use]
+pub fn tidy_path(path: &[u8]) -> Vec<u8> {
+    let parts = path.split(|it| *it == b'/').filter(|part| !matches!(*part, b"" | b"."));
+    let root = path.starts_with(b"/").then_some(&b""[..]);
+    root.into_iter().chain(parts).collect::<Vec<_>>().join(&b'/')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -38,6 +38,12 @@ macro_rules! uuid_ids {
                 WireUuid::new(self.0)
             }
 
+            /// Returns the id as a standard UUID.
+            #[must_use]
+            pub const fn to_uuid(self) -> Uuid {
+                Uuid::from_u128(self.0)
+            }
+
             /// Creates a UUIDv4 from 128 random bits that the caller supplies.
             #[must_use]
             pub const fn from_random(bits: u128) -> $name {
@@ -59,7 +65,7 @@ macro_rules! uuid_ids {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(&Uuid::from_u128(self.0).hyphenated(), f)
+                fmt::Display::fmt(&self.to_uuid().hyphenated(), f)
             }
         }
 

@@ -79,6 +79,12 @@ impl Duration {
     pub const fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0)
     }
+
+    /// Converts a duration of the standard library, rounding down and saturating.
+    #[must_use]
+    pub fn from_std(span: std::time::Duration) -> Duration {
+        Duration(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
+    }
 }
 
 impl Add<Duration> for Instant {

@@ -12,15 +12,15 @@ use proto::ids::{NodeId, TaskIndex};
 const TASKS: usize = 1_000;
 
 /// A reader of the workers of a job's failed tasks.
-pub(super) struct FailedWorkers<'a> {
+pub(crate) struct FailedWorkers<'a> {
     accounting: Accounting<'a>,
-    pub(super) roster: Roster,
+    roster: Roster,
     left: usize,
 }
 
 impl FailedWorkers<'_> {
     /// Returns `None` if no task has failed.
-    pub(super) fn of<'a>(client: &'a Client, job: &JobSummary) -> Option<FailedWorkers<'a>> {
+    pub(crate) fn of<'a>(client: &'a Client, job: &JobSummary) -> Option<FailedWorkers<'a>> {
         let mut accounting = (job.failed_count > 0).then(|| client.accounting(job.job))?.ok()?;
         // If all tasks have failed, the worker hardly matters, and the user should not wait for it.
         if job.done_count > 0 {
@@ -29,8 +29,8 @@ impl FailedWorkers<'_> {
         Some(FailedWorkers { accounting, roster: client.roster().ok()?, left: TASKS })
     }
 
-    /// Returns the workers of the last attempts of these tasks, each once.
-    pub(super) fn of_tasks(&mut self, tasks: Range<u64>) -> Vec<NodeId> {
+    /// Returns the names of the workers of the last attempts of these tasks, one for each worker.
+    pub(crate) fn of_tasks(&mut self, tasks: Range<u64>) -> Vec<String> {
         let mut workers = Vec::new();
         for task in tasks.take(self.left) {
             let Ok(entries) = self.accounting.entries_of(TaskIndex(task)) else {
@@ -42,6 +42,6 @@ impl FailedWorkers<'_> {
         }
         workers.sort_unstable();
         workers.dedup();
-        workers
+        workers.into_iter().map(|node| self.roster.name(node)).collect()
     }
 }

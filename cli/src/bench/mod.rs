@@ -22,7 +22,7 @@ mod processes;
 mod python;
 mod recover;
 mod registers;
-mod report;
+pub(crate) mod report;
 mod scale;
 mod spawn;
 mod speedup;

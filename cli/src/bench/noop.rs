@@ -14,7 +14,6 @@ use super::accounting;
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, quantile};
 use crate::commands::connect::OrFail;
-use crate::commands::jobs::outcomes;
 use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
@@ -73,13 +72,13 @@ pub(super) fn timed_job(
     let clock = Clock::start();
     let begin = clock.now();
     client.submit(submission).or_fail()?;
-    let selector = JobSelector::Id(job);
-    let ended = client.wait(selector.clone()).or_fail()?;
-    let mut runs = Vec::new();
-    outcomes(client, &selector, |run| {
-        runs.push(run);
-        Ok(())
-    })?;
+    let ended = client.wait(JobSelector::Id(job)).or_fail()?;
+    let (mut runs, mut next) = (Vec::new(), Some(0));
+    while let Some(first) = next {
+        let page = client.outcomes(job, first, 1_000).or_fail()?;
+        runs.extend(page.items);
+        next = page.next;
+    }
     Ok(Ran { ended, runs, time: clock.now().since(begin) })
 }
 

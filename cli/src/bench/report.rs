@@ -1,17 +1,22 @@
 //! Prints the figures of a benchmark as text or JSON.
 
 use proto::time::Duration;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::output;
 
 /// One result, as it is printed.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Line {
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+pub(crate) struct Line {
+    /// The name of the benchmark.
     pub(super) bench: &'static str,
+    /// The name of the figure.
     pub(super) metric: &'static str,
+    /// The figure itself.
     pub(super) value: f64,
+    /// Its unit.
     unit: &'static str,
     #[serde(flatten)]
     limit: Option<Limit>,
@@ -19,22 +24,27 @@ pub(super) struct Line {
     spread: Option<Spread>,
     /// The number of masters, if the benchmark runs with several numbers of them.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
     pub(super) masters: Option<u32>,
 }
 
 /// The limit that was measured in the same run.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 struct Limit {
+    /// The maximum that this machine can reach, measured in the same run.
     limit: f64,
+    /// The name of that limit.
     limit_name: &'static str,
     /// The value divided by the limit.
     ratio: f64,
 }
 
 /// The upper tail of the measured values.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 struct Spread {
+    /// The 95th percentile. If it is present, `value` is the median.
     pub(super) p95: f64,
+    /// The largest value.
     pub(super) max: f64,
 }
 

@@ -20,7 +20,7 @@ use super::connect::{OrFail, connect};
 use crate::failure::{Context, Failure};
 use crate::flags::ClusterArgs;
 use crate::output;
-use crate::quantity::{date, format_bytes};
+use node::display::{date, format_bytes};
 
 /// The name of the state's file in the folder of a backup.
 const STATE_FILE: &str = "state";

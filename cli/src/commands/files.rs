@@ -1,65 +1,56 @@
-//! `remuda put`, `get` and `cat`: store and fetch files and folders.
+//! `remuda put`, `get` and `cat`: store and fetch files, folders and outputs.
 
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 
-use client::logic::transfer::PutReport;
-use client::{FolderOptions, Links, Resolved, Stored};
-use proto::name;
+use node::stop::Stop;
+use remuda::{Source, Upload};
 
-use super::connect::{OrFail, connect};
-use super::download::{guard_download, is_link, print, refuse_missing_folder, refuse_used, show};
-use super::outputs;
-use super::source::Source;
-use crate::failure::Failure;
+use super::connect::cluster;
+use super::jobs::kept_text;
+use crate::failure::{Context, Failure};
 use crate::flags::{Cat, Get, Put};
 use crate::output;
-use crate::output::progress::Progress;
-use crate::quantity::format_bytes;
+use crate::output::progress::TransferBar;
+
+/// Returns true if `text` has the prefix of a source, as opposed to a plain name or local path.
+pub(super) fn is_source(text: &OsStr) -> bool {
+    ["name:", "file:", "job:"]
+        .iter()
+        .any(|kind| text.as_encoded_bytes().starts_with(kind.as_bytes()))
+}
+
+/// Returns the job whose outputs a source names.
+pub(super) fn job_of(source: &Source) -> Option<String> {
+    Some(source.to_string().strip_prefix("job:")?.split('/').next()?.to_owned())
+}
 
 /// Runs `remuda put`, which prints the stored file's source on standard output.
 pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
-    let path = &flags.path;
+    let (path, replicas) = (&flags.path, flags.replicas.unwrap_or(0));
     // Accept the `name:` prefix that other commands use. A name that began with it would be
     // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
-    if let Some(name) = name {
-        name::key(name).map_err(|error| Failure::usage(error.to_string()))?;
-    }
-    if path.as_os_str().as_bytes().starts_with(b"job:")
-        && !path.exists()
-        && let Source::Written(written) = Source::parse(path.as_os_str())?
-    {
-        return outputs::put(flags, &written, name);
-    }
-    let metadata = std::fs::metadata(path)
-        .map_err(|error| Failure::usage(format!("look at {}: {error}", path.display())))?;
-    let mut client = connect(&flags.cluster_args)?;
-    client.set_replicas(flags.replicas.unwrap_or(0));
-    let Stored { pointer, report } = if metadata.is_dir() {
-        let mut options = FolderOptions::default();
-        options.keeps_times = flags.times;
-        options.links = if flags.keep_links { Links::Keep } else { Links::FollowOutside };
-        let mut bar = Progress::files();
-        let (stored, notes) =
-            client.put_tree_with(path, options, &mut |so_far| bar.count(so_far)).or_fail()?;
-        drop(bar);
-        notes.iter().for_each(|note| output::note(note));
-        stored
+    name.map(proto::name::key).transpose().map_err(|error| Failure::usage(error.to_string()))?;
+    let stored = if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
+        let outputs = Source::parse(path)?;
+        let name = name.ok_or_else(|| {
+            Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
+        })?;
+        cluster(&flags.cluster_args)?.keep(&outputs, name, replicas)?
     } else {
-        let mut bar = None;
-        client.put_file_with(path, &mut |so_far| show(&mut bar, so_far)).or_fail()?
+        // A wrong path is reported even if no cluster is found.
+        path.metadata()
+            .map_err(|error| Failure::usage(format!("look at {}: {error}", path.display())))?;
+        let mut upload = Upload::new(path);
+        upload.replicas(replicas).keep_times(flags.times).keep_links(flags.keep_links);
+        name.map(|name| upload.name(name));
+        let mut bar = TransferBar::default();
+        cluster(&flags.cluster_args)?.upload(&upload, |so_far| bar.show(so_far))?
     };
-    if let Some(name) = name {
-        client
-            .set_name_as(name, pointer, (metadata.mode() & 0o777) as u16, report.stamp)
-            .or_fail()?;
-    }
-    output::print(&format!("file:{}\n", pointer.file))?;
-    for note in notes(report, flags.replicas) {
-        output::note(&note);
-    }
+    output::print(&format!("{}\n", stored.source()))?;
+    output::notes(stored.notes);
     if name.is_none() {
         output::note(
             "no name or job uses it yet; it may be deleted after an hour, unless you \
@@ -67,31 +58,6 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         );
     }
     Ok(())
-}
-
-/// Returns the notes to print about an upload.
-fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
-    let mut notes = Vec::new();
-    let PutReport { block_count, block_bytes, present_count, present_bytes, .. } = report;
-    if present_count > 0 {
-        let (present, all) = (format_bytes(present_bytes), format_bytes(block_bytes));
-        notes.push(format!(
-            "{present_count} of {block_count} blocks ({present} of {all}) were \
-                already stored"
-        ));
-    }
-    notes.extend(replicas.and_then(|wanted| too_few_nodes(wanted, report.replica_count)));
-    notes
-}
-
-/// Returns a note if the cluster has fewer storage nodes than the wanted number of replicas.
-pub(super) fn too_few_nodes(wanted: u8, node_count: usize) -> Option<String> {
-    (usize::from(wanted) > node_count).then(|| {
-        format!(
-            "{wanted} replicas were requested, but there are only {node_count} storage nodes; \
-                the rest follow when more nodes join"
-        )
-    })
 }
 
 /// Runs `remuda get`.
@@ -102,73 +68,59 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
         Some(to) => to.clone(),
         None => PathBuf::from(source.file_name()),
     };
-    // `x/` and `x/.` mean `x`.
-    let to: PathBuf = to.components().collect();
-    refuse_missing_folder(&to)?;
-    let mut client = connect(&flags.cluster_args)?;
-    client.obey_umask();
+    let cluster = cluster(&flags.cluster_args)?;
     guard_download(&to)?;
-    let stored = match source {
-        Source::Stored(stored) => stored,
-        Source::Written(written) => return outputs::get(&client, &written, &to),
-    };
-    match stored.resolve(&client)? {
-        Resolved::File { file, mode, .. } => {
-            let mode = mode.map_or_else(|| stored.mode(&client), |mode| Ok(Some(mode)))?;
-            let mut bar = None;
-            client
-                .get_file_as(file, mode.unwrap_or(0o666), &to, &mut |so_far| show(&mut bar, so_far))
-                .or_fail()
-                .map(drop)
-        }
-        Resolved::Folder(folder) => {
-            refuse_used(&to)?;
-            let mut bar = Progress::files();
-            client.get_folder(&folder, &to, &mut |so_far| bar.count(so_far)).or_fail()?;
-            Ok(())
-        }
-        Resolved::Link(target) => Err(is_link(&target)),
+    let mut bar = TransferBar::default();
+    let notes = cluster.download(&source, &to, move |so_far| bar.show(so_far))?;
+    output::notes(notes);
+    // The download succeeded, so ignore it if the masters have stopped responding since.
+    let job = job_of(&source).and_then(|job| cluster.job(&job).and_then(|it| it.status()).ok());
+    output::notes(
+        job.as_ref().and_then(kept_text).map(|it| format!("the cluster keeps this job {it}")),
+    );
+    Ok(())
+}
+
+/// Removes the leftovers of killed downloads next to `to`, and installs a signal handler that
+/// cleans up this download.
+fn guard_download(to: &Path) -> Result<(), Failure> {
+    let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    for path in client::remove_leftovers(folder) {
+        output::note(&format!(
+            "removed {}, the leftover of a download that was killed",
+            path.display()
+        ));
     }
+    let failed = || "watch for signals".to_owned();
+    node::stop::survive_file_size_limit().context(failed)?;
+    let stop = Stop::on_signals().context(failed)?;
+    let asked = stop.clone();
+    stop.on_request(move || {
+        client::abandon_downloads();
+        Failure::interrupted(&asked).report();
+    });
+    Ok(())
 }
 
 /// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
-    let source = Source::parse(&flags.source)?;
-    let client = connect(&flags.cluster_args)?;
-    let stored = match source {
-        Source::Stored(stored) => stored,
-        Source::Written(written) => return outputs::cat(&client, &written),
-    };
-    match stored.resolve(&client)? {
-        Resolved::File { file, .. } => print(&client, file),
-        Resolved::Folder(_) => Err(Failure::failed(format!("{:?} is a folder", flags.source))
-            .hint("list it: remuda ls SOURCE; or fetch it: remuda get SOURCE")),
-        Resolved::Link(target) => Err(is_link(&target)),
-    }
+    let (source, mut printer) = (Source::parse(&flags.source)?, Printer(Ok(())));
+    let read = cluster(&flags.cluster_args)?.read_into(&source, &mut printer);
+    printer.0?;
+    output::notes(read?);
+    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Standard output. It keeps its failure, because a closed pipe has an exit code of its own.
+struct Printer(Result<(), Failure>);
 
-    #[test]
-    fn notes_mention_existing_blocks_and_too_few_nodes() {
-        let fresh = PutReport {
-            block_count: 5,
-            block_bytes: 20 << 20,
-            replica_count: 2,
-            ..PutReport::default()
-        };
-        assert!(notes(fresh, None).is_empty());
-        assert!(notes(fresh, Some(2)).is_empty());
-        let again = PutReport { present_count: 3, present_bytes: 12 << 20, ..fresh };
-        assert_eq!(
-            notes(again, Some(5)),
-            [
-                "3 of 5 blocks (12.0 MiB of 20.0 MiB) were already stored",
-                "5 replicas were requested, but there are only 2 storage nodes; the rest follow \
-                 when more nodes join",
-            ]
-        );
+impl Write for Printer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = output::print_bytes(bytes);
+        self.0.as_ref().map(|()| bytes.len()).map_err(|_| io::ErrorKind::Other.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -16,7 +16,7 @@ use super::connect::{OrFail, TIMEOUT, connect};
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Invite, Join};
 use crate::output;
-use crate::quantity::span;
+use node::display::span;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

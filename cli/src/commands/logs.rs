@@ -15,10 +15,10 @@ use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
+use remuda::view;
 
 use super::connect::{OrFail, connect};
-use super::jobs::selector;
-use super::waiting::{reason, summary};
+use super::waiting::summary;
 use crate::failure::Failure;
 use crate::flags::Logs;
 use crate::output::style::Stream;
@@ -56,6 +56,14 @@ fn parse(text: &str) -> Result<(JobSelector, Option<TaskIndex>), Failure> {
         _ => Err(Failure::usage(format!("{text:?} is not a task"))
             .hint("write JOB/TASK with the task's index, such as last/0")),
     }
+}
+
+fn selector(text: &str) -> JobSelector {
+    text.parse().map_or_else(|_| JobSelector::Text(text.to_owned()), JobSelector::Id)
+}
+
+fn reason(exit_code: i32, cause: Cause) -> String {
+    view::failure_text(exit_code, view::Cause::of(cause))
 }
 
 fn follow_task(

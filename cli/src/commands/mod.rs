@@ -1,8 +1,8 @@
 //! Implements the commands, with one module per command or group of related commands.
 //!
-//! `run` passes the parsed flags to the matching module. Commands get their client from
-//! `connect.rs`, parse addresses of stored data with `source.rs`, and wait for jobs with
-//! `waiting.rs`. They return a `Failure`, which determines the exit code.
+//! `run` passes the parsed flags to the matching module. Commands get their cluster from
+//! `connect.rs`, call the crate `remuda`, and print what it returns. Changes to people, nodes and the
+//! ring use package `client` directly. Commands return a `Failure`, which determines the exit code.
 
 mod access;
 mod accounting;
@@ -14,27 +14,21 @@ mod config;
 pub(crate) mod connect;
 mod df;
 mod doctor;
-mod download;
 mod drain;
 mod dry_run;
-mod entries;
 mod explain;
-mod failed_workers;
 mod files;
 mod follow;
 mod health;
 mod invitations;
-pub(crate) mod jobs;
+mod jobs;
 mod kv;
-mod lacking;
 mod lock;
 mod logs;
 mod masters;
 mod mount;
 mod names;
 mod nodes;
-mod outputs;
-mod owners;
 mod progress;
 mod register;
 mod retry;
@@ -44,9 +38,8 @@ mod roster;
 mod run;
 mod secure;
 pub(crate) mod serve;
-mod source;
 mod submit;
-mod survey;
+mod tasks;
 mod values;
 mod waiting;
 

@@ -1,96 +1,80 @@
-//! `remuda ls` and `remuda rm`: list names and stored folders, and remove names.
+//! `remuda ls` and `remuda rm`: list names, stored folders and outputs, and remove names.
 
-use std::ffi::OsStr;
+use remuda::Source;
+use remuda::blocking::Job;
+use remuda::view::{Entry, Name};
 
-use client::Resolved;
-use serde::Serialize;
-
-use super::connect::{OrFail, connect};
-use super::entries::{self, EntryJson};
-use super::outputs;
-use super::source::{Source, Stored};
+use super::connect::cluster;
+use super::files::{is_source, job_of};
 use crate::failure::Failure;
-use crate::flags::{Ls, OutputArgs, Rm};
+use crate::flags::{Ls, Rm};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
-/// The number of names fetched per request.
-const PAGE: u32 = 1_000;
-
-/// The JSON form of a name.
-#[derive(Debug, Serialize)]
-struct NameJson {
-    name: String,
-    kind: &'static str,
-    file: String,
-    bytes: u64,
-}
-
 /// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
-    if !Source::is_meant(&flags.source) {
-        return list_names(&flags.source, &flags.listing);
+    let (text, as_json) = (&flags.source, flags.listing.json);
+    if !is_source(text) {
+        let prefix =
+            text.to_str().ok_or_else(|| Failure::usage(format!("no name begins with {text:?}")))?;
+        let names = cluster(&flags.listing.cluster_args)?.names(prefix)?;
+        return if as_json { json::print(&names) } else { output::print(&names_table(names)) };
     }
-    match Source::parse(&flags.source)? {
-        Source::Stored(stored) => list_folder(&stored, &flags.listing),
-        Source::Written(written) => {
-            outputs::list(&connect(&flags.listing.cluster_args)?, &written, flags.listing.json)
-        }
+    let source = Source::parse(text)?;
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    if let Some(job) = job_of(&source).filter(|job| source.to_string() == format!("job:{job}")) {
+        return list_tasks(&cluster.job(&job)?, as_json);
     }
+    let entries = cluster.list(&source)?;
+    if as_json { json::print(&entries) } else { output::print(&entries_table(entries)) }
 }
 
-fn list_names(prefix: &OsStr, flags: &OutputArgs) -> Result<(), Failure> {
-    let prefix =
-        prefix.to_str().ok_or_else(|| Failure::usage(format!("no name begins with {prefix:?}")))?;
-    let client = connect(&flags.cluster_args)?;
-    let mut shown = Vec::new();
-    let mut after = String::new();
-    loop {
-        let page = client.names(prefix, &after, PAGE).or_fail()?;
-        shown.extend(page.items.into_iter().map(|it| NameJson {
-            name: it.name,
-            kind: if it.pointer.is_tree { "tree" } else { "file" },
-            file: it.pointer.file.to_string(),
-            bytes: it.pointer.length,
-        }));
-        match page.next {
-            Some(next) => after = next,
-            None => break,
-        }
-    }
-    if flags.json {
-        return json::print(&shown);
-    }
+fn names_table(names: Vec<Name>) -> String {
     let mut table = Table::new(&["name", "kind", "bytes", "source"]);
-    for it in shown {
+    for it in names {
         // The size of a tree file is unrelated to the size of the folder's content.
         let bytes = if it.kind == "tree" { String::new() } else { it.bytes.to_string() };
         table.row(vec![it.name, it.kind.to_owned(), bytes, format!("file:{}", it.file)]);
     }
-    output::print(&table.render())
+    table.render()
 }
 
-fn list_folder(source: &Stored, flags: &OutputArgs) -> Result<(), Failure> {
-    let client = connect(&flags.cluster_args)?;
-    let name = source.file_name().to_string_lossy().into_owned();
-    let alone = |kind| EntryJson { name, kind, ..EntryJson::default() };
-    let shown = match source.resolve(&client)? {
-        Resolved::Folder(folder) => folder.entries().iter().map(EntryJson::of_tree).collect(),
-        Resolved::File { file, length, mode } => {
-            let file = Some(file.to_string());
-            vec![EntryJson { mode, file, bytes: length, ..alone("file") }]
+fn entries_table(entries: Vec<Entry>) -> String {
+    // A control character in a name could change the terminal.
+    let plain = |text: &str| text.replace(char::is_control, "?");
+    let mut table = Table::new(&["name", "kind", "mode", "bytes", "source"]);
+    for it in entries {
+        let mode = it.mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
+        let cut = if it.is_cut { " (cut)" } else { "" };
+        let bytes = it.bytes.map(|bytes| format!("{bytes}{cut}")).unwrap_or_default();
+        let source = match (it.file, it.target) {
+            (Some(file), _) => format!("file:{file}"),
+            (None, Some(target)) => format!("-> {}", plain(&target)),
+            (None, None) => String::new(),
+        };
+        table.row(vec![plain(&it.name), it.kind.to_string(), mode, bytes, source]);
+    }
+    table.render()
+}
+
+fn list_tasks(job: &Job, as_json: bool) -> Result<(), Failure> {
+    let (status, sizes) = (job.status()?, job.output_sizes()?);
+    if as_json {
+        json::print(&sizes)?;
+    } else {
+        let mut table = Table::new(&["task", "outputs", "bytes"]);
+        for it in sizes {
+            table.row(vec![it.task.to_string(), it.outputs.to_string(), it.bytes.to_string()]);
         }
-        Resolved::Link(target) => {
-            let target = Some(String::from_utf8_lossy(&target).into_owned());
-            vec![EntryJson { target, ..alone("link") }]
-        }
-    };
-    entries::print(shown, flags.json)
+        output::print(&table.render())?;
+    }
+    output::notes(status.unfinished_note());
+    Ok(())
 }
 
 /// Runs `remuda rm`.
 pub(crate) fn remove(flags: &Rm) -> Result<(), Failure> {
     // Also accept the source form with the `name:` prefix.
     let name = flags.name.strip_prefix("name:").unwrap_or(&flags.name);
-    connect(&flags.cluster_args)?.remove_name(name).or_fail()
+    Ok(cluster(&flags.cluster_args)?.remove_name(name)?)
 }

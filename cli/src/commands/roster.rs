@@ -3,18 +3,9 @@
 use client::Roster;
 use client::logic::answers::NodeSummary;
 use proto::access::without_key;
-use proto::ids::NodeId;
 use proto::status::Role;
 
 use crate::failure::Failure;
-
-/// Returns a node's address, after its name if it has one.
-pub(super) fn place(roster: &Roster, node: &NodeSummary) -> String {
-    match &*roster.profile(node.node).name {
-        "" => node.plain_address().to_owned(),
-        name => format!("{name} at {}", node.plain_address()),
-    }
-}
 
 /// Describes a node for use in a message.
 pub(super) fn described(roster: &Roster, node: &NodeSummary) -> String {
@@ -22,18 +13,6 @@ pub(super) fn described(roster: &Roster, node: &NodeSummary) -> String {
     match &*roster.profile(id).name {
         "" => format!("{role} {id} at {address}"),
         name => format!("{role} {name} ({id}) at {address}"),
-    }
-}
-
-/// Returns the names of the first few of these nodes, each once.
-pub(super) fn listed(roster: &Roster, nodes: impl IntoIterator<Item = NodeId>) -> String {
-    const SHOWN: usize = 3;
-    let mut names: Vec<String> = nodes.into_iter().map(|node| roster.name(node)).collect();
-    names.sort();
-    names.dedup();
-    match names.len().saturating_sub(SHOWN) {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names[..SHOWN].join(", ")),
     }
 }
 
@@ -104,9 +83,9 @@ fn only<'a>(
 #[cfg(test)]
 pub(super) mod tests {
     use client::NodeProfile;
+    use proto::ids::NodeId;
 
     use super::*;
-    use crate::commands::ring::tests::summary;
 
     pub(in crate::commands) fn roster_of<'a>(
         nodes: impl IntoIterator<Item = (NodeSummary, &'a str)>,
@@ -122,11 +101,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_node_is_selected_by_name_uuid_prefix_or_address() {
-        let node = |number, role, address: &str| NodeSummary {
-            role,
-            address: address.to_owned(),
-            ..summary(number)
-        };
+        let node =
+            |number, role, address: &str| NodeSummary::new(NodeId(number), role, address.into());
         let (one, other) = (0x12ab << 112, 0x12cd << 112);
         let roster = roster_of([
             (node(one, Role::Storage, "tcp://a:1"), "head"),

@@ -3,7 +3,7 @@
 use super::{
     access, accounting, change, cluster, completion, config, df, doctor, drain, explain, files,
     follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, progress, register,
-    retry, ring_change, serve, submit,
+    retry, ring_change, serve, submit, tasks,
 };
 use crate::failure::Failure;
 use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand};
@@ -16,11 +16,11 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Wait(flags) => jobs::wait(&flags),
         Command::Status(flags) => jobs::status(&flags),
         Command::Jobs(flags) => jobs::list(&flags),
-        Command::Tasks(flags) => jobs::tasks(&flags),
+        Command::Tasks(flags) => tasks::run(&flags),
         Command::Logs(flags) => logs::run(&flags),
         Command::Explain(flags) => explain::run(&flags),
         Command::Accounting(flags) => accounting::run(&flags),
-        Command::Progress(flags) => progress::tell(&flags),
+        Command::Progress(flags) => progress::run(&flags),
         Command::Cancel(flags) => jobs::cancel(&flags),
         Command::Hold(flags) => change::hold(&flags),
         Command::Release(flags) => change::release(&flags),

@@ -8,8 +8,13 @@ use std::path::Path;
 use crate::failure::{Context, Failure};
 use crate::output;
 
-/// The place that stores a value, for error messages, and its limit in bytes.
-pub(super) type Capacity = (&'static str, usize);
+/// The limit of a value's length.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacity {
+    /// The kind of place that stores it, for error messages.
+    pub(super) place: &'static str,
+    pub(super) limit: usize,
+}
 
 /// Returns the value from `file`, from standard input if `value` is `-`, or else `value` itself.
 pub(super) fn read(
@@ -30,10 +35,10 @@ pub(super) fn read(
 }
 
 /// Reads all of `source`. Fails as soon as it exceeds the limit.
-pub(super) fn limited(
+fn limited(
     source: impl Read,
     name: &str,
-    (place, limit): Capacity,
+    Capacity { place, limit }: Capacity,
 ) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     source.take(limit as u64 + 1).read_to_end(&mut value).context(|| format!("read {name}"))?;
@@ -54,16 +59,31 @@ pub(super) fn print(value: &[u8]) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() && !ends_line { output::print("\n") } else { Ok(()) }
 }
 
-/// Formats bytes with two hexadecimal digits each.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Formats a value on one line: as text if it is UTF-8 without control characters, otherwise in
 /// hexadecimal.
 pub(super) fn line(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
-        _ => format!("0x{}", hex(value)),
+        _ => format!("0x{}", node::text::hex(value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_shown_as_text_if_they_are_printable() {
+        assert_eq!(line(b"half done"), "half done");
+        assert_eq!(line("größer".as_bytes()), "größer");
+        assert_eq!(line(b"two\nlines"), "0x74776f0a6c696e6573");
+        assert_eq!((line(&[0xff, 1]), line(b"")), ("0xff01".to_owned(), String::new()));
+    }
+
+    #[test]
+    fn input_past_the_limit_is_refused_without_reading_it_all() {
+        let capacity = Capacity { place: "register", limit: 9 };
+        assert_eq!(limited(&[1; 9][..], "it", capacity).unwrap().len(), 9);
+        assert!(limited(std::io::repeat(1), "it", capacity).is_err());
     }
 }

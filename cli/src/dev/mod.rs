@@ -22,7 +22,7 @@ mod record;
 mod registry;
 mod roster;
 mod start;
-mod status;
+pub(crate) mod status;
 mod stop;
 mod supervisor;
 

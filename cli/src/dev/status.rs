@@ -20,19 +20,25 @@ use crate::output::human::Table;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One process, as it is printed.
-#[derive(Debug, Serialize)]
-struct ProcessJson {
+#[derive(Debug, Serialize, schemars::JsonSchema)]
+pub(crate) struct ProcessJson {
+    /// The name of its folder inside the cluster's folder.
     pub(super) name: String,
+    /// `master`, `balancer`, `worker` or `storage`.
     tier: &'static str,
-    /// The node UUID, or `None` before the first start.
-    node: Option<String>,
-    /// The process ID, or `None` if it is not running.
+    /// Its node, once it was started.
+    node: Option<remuda::Uuid>,
+    /// Its process ID, if it is running.
     pub(super) pid: Option<u32>,
+    /// Its address for other nodes and clients.
     address: String,
+    /// The address on which it publishes telemetry.
     telemetry: String,
-    /// True if the process leads its tier, or `None` if no master responded.
+    /// True for the leading master and for a primary balancer; unknown if no master responded.
     leads: Option<bool>,
+    /// The number of its starts.
     starts: u64,
+    /// The way in which it last ended.
     ended: Option<String>,
 }
 
@@ -53,7 +59,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
         ProcessJson {
             name,
             tier: planned.tier.name(),
-            node: node.map(|node| node.to_string()),
+            node: node.map(|node| node.to_uuid()),
             pid: process.pid,
             address: planned.listen.clone(),
             telemetry: planned.telemetry.clone(),

@@ -6,7 +6,10 @@ use crate::failure::{Context, Failure};
 
 /// Prints a value as one line of JSON.
 pub(crate) fn print(value: &impl Serialize) -> Result<(), Failure> {
-    let mut line = serde_json::to_string(value).context(|| "write JSON".into())?;
-    line.push('\n');
-    super::print(&line)
+    super::print(&(text(value)? + "\n"))
+}
+
+/// Formats a value as JSON.
+pub(crate) fn text(value: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string(value).context(|| "write JSON".into())
 }

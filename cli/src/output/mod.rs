@@ -11,5 +11,5 @@ pub(crate) mod progress;
 mod stdout;
 pub(crate) mod style;
 
-pub(crate) use self::notes::{end_line, note};
-pub(crate) use self::stdout::{print, print_bytes, wrote};
+pub(crate) use self::notes::{end_line, note, notes};
+pub(crate) use self::stdout::{end_on_signals, print, print_bytes, wrote};

@@ -22,3 +22,8 @@ pub(crate) fn note(text: &str) {
     let label = style::Stream::Error.paint(style::note(), "note:");
     let _ = writeln!(std::io::stderr(), "{label} {text}");
 }
+
+/// Prints several notes.
+pub(crate) fn notes(texts: impl IntoIterator<Item: AsRef<str>>) {
+    texts.into_iter().for_each(|text| note(text.as_ref()));
+}

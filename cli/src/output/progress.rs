@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use client::TreeProgress;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+use remuda::Transferred;
 
 /// The redraw rate. This is a rough choice that looks smooth.
 const DRAWN_PER_S: u8 = 10;
@@ -20,16 +20,6 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Creates a bar for files and bytes with an unknown total.
-    pub(crate) fn files() -> Progress {
-        Progress::new(ProgressBar::no_length(), FILES)
-    }
-
-    /// Creates a bar for a known number of bytes.
-    pub(crate) fn bytes(whole: u64) -> Progress {
-        Progress::new(ProgressBar::new(whole), BYTES)
-    }
-
     /// Creates a bar for the tasks of a job.
     pub(crate) fn tasks(whole: u64) -> Progress {
         Progress::new(ProgressBar::new(whole), TASKS)
@@ -60,19 +50,6 @@ impl Progress {
         !self.bar.is_hidden()
     }
 
-    /// Shows the files and bytes done so far, without a total.
-    pub(crate) fn count(&mut self, so_far: TreeProgress) {
-        if self.is_visible() {
-            self.bar.set_message(so_far.files.to_string());
-            self.bar.set_position(so_far.bytes);
-        }
-    }
-
-    /// Shows how much of the whole is done.
-    pub(crate) fn show(&mut self, done: u64) {
-        self.bar.set_position(done);
-    }
-
     /// Shows the number of finished blocks, their total, and the bytes moved.
     pub(crate) fn show_blocks(&mut self, done: u64, whole: u64, moved: &str) {
         self.bar.set_message(format!(", {moved} moved"));
@@ -85,6 +62,29 @@ impl Progress {
         let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
         self.bar.set_message(format!("{failed}, {running} running"));
         self.bar.set_position(ended);
+    }
+}
+
+/// The bar of an upload or download. It appears for a folder or a large file.
+#[derive(Debug, Default)]
+pub(crate) struct TransferBar(Option<Progress>);
+
+impl TransferBar {
+    /// A rough estimate of one second of transfer.
+    const LARGE_BYTES: u64 = 64 << 20;
+
+    pub(crate) fn show(&mut self, so_far: Transferred) {
+        let progress = match so_far.total_bytes {
+            Some(..=TransferBar::LARGE_BYTES) => return,
+            Some(whole) => {
+                self.0.get_or_insert_with(|| Progress::new(ProgressBar::new(whole), BYTES))
+            }
+            None => self.0.get_or_insert_with(|| Progress::new(ProgressBar::no_length(), FILES)),
+        };
+        if progress.is_visible() {
+            progress.bar.set_message(so_far.files.to_string());
+            progress.bar.set_position(so_far.bytes);
+        }
     }
 }
 

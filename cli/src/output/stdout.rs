@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::notes::IS_LINE_OPEN;
 use super::style;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 
 /// Writes text to standard output and flushes it.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
@@ -35,4 +35,13 @@ pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
     {
         IS_LINE_OPEN.store(*last != b'\n', Ordering::Relaxed);
     }
+}
+
+/// Lets a stop signal end this process with success, between two lines of output.
+pub(crate) fn end_on_signals() -> Result<(), Failure> {
+    node::stop::Stop::on_signals().context(|| "watch for signals".into())?.on_request(|| {
+        let _whole_lines = std::io::stdout().lock();
+        std::process::exit(0);
+    });
+    Ok(())
 }

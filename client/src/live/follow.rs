@@ -108,11 +108,24 @@ impl TaskFollow<'_> {
     /// [`ClientError`] if the masters or storage do not answer, or the task does not exist. The
     /// call may be retried.
     pub fn next_event(&mut self) -> Result<Option<FollowEvent>, ClientError> {
+        self.next_event_while(&|| true)
+    }
+
+    /// Works like [`TaskFollow::next_event`], but returns `None` within seconds after `is_wanted`
+    /// has become false.
+    ///
+    /// # Errors
+    /// See [`TaskFollow::next_event`].
+    pub fn next_event_while(
+        &mut self,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Option<FollowEvent>, ClientError> {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
             }
             let place = match &self.stage {
+                _ if !is_wanted() => return Ok(None),
                 Stage::Ended => return Ok(None),
                 Stage::Searching => None,
                 Stage::Running(place) => Some(place.clone()),

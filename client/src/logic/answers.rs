@@ -152,6 +152,24 @@ pub struct NodeSummary {
 }
 
 impl NodeSummary {
+    /// Creates the summary of a node of which only these facts are known.
+    #[must_use]
+    pub fn new(node: NodeId, role: Role, address: String) -> NodeSummary {
+        NodeSummary {
+            node,
+            role,
+            address,
+            incarnation: Incarnation(1),
+            leads: false,
+            group: 0,
+            slot_count: 0,
+            index: LogIndex(0),
+            machine: MachineId(0),
+            telemetry_address: String::new(),
+            zone: String::new(),
+        }
+    }
+
     /// Returns the address as people see it, without the node's key.
     #[must_use]
     pub fn plain_address(&self) -> &str {

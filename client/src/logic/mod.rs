@@ -15,6 +15,7 @@ pub mod jobs;
 pub mod live;
 pub mod lock;
 pub mod registers;
+pub mod ring_progress;
 pub mod ring_view;
 pub mod rings;
 pub mod session;

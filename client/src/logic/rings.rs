@@ -91,7 +91,7 @@ pub struct NodeRingReport {
 }
 
 /// The status of the ring.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RingReport {
     /// The newest version.
     pub version: RingVersion,

@@ -109,7 +109,10 @@ impl Client {
     }
 
     /// Replaces [`TREE_OUTPUT`] with the outputs that it contains.
-    pub(crate) fn expand(&self, outputs: &mut Vec<Output>) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn expand(&self, outputs: &mut Vec<Output>) -> Result<(), ClientError> {
         let Some(at) = outputs.iter().position(|it| it.name == TREE_OUTPUT) else { return Ok(()) };
         if let OutputContent::File { file, .. } = outputs.remove(at).content {
             self.add_tree(file, b"", 1, outputs)?;

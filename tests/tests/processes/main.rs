@@ -60,6 +60,7 @@ mod registers;
 mod released;
 mod replicas;
 mod resources;
+mod rust_api;
 mod shell;
 mod small_disk;
 mod strangers;

@@ -21,6 +21,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("balancer", &["proto", "node"]),
     ("storage", &["proto", "node"]),
     ("client", &["proto", "node"]),
+    ("remuda", &["proto", "node", "client"]),
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client"]),
@@ -28,8 +29,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cluster-tests", EVERY_TIER),
 ];
 
-const EVERY_TIER: &[&str] =
-    &["proto", "node", "consensus", "master", "balancer", "storage", "client", "mount", "worker"];
+const EVERY_TIER: &[&str] = &[
+    "proto",
+    "node",
+    "consensus",
+    "master",
+    "balancer",
+    "storage",
+    "client",
+    "remuda",
+    "mount",
+    "worker",
+];
 
 /// Third-party crates, and the only workspace crates that may use them.
 const CONFINED: &[(&str, &[&str])] = &[
@@ -40,6 +51,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("fuser", &["mount"]),
     ("clap", &["cli", "cluster-tests"]),
     ("pyo3", &["python"]),
+    ("tokio", &["remuda", "cluster-tests"]),
 ];
 
 /// The only dependencies that `proto` may have outside its tests, so that it stays cheap to use.

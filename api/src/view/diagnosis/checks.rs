@@ -8,13 +8,13 @@ use node::checks::Finding;
 use proto::status::{RingState, Role};
 use proto::time::Duration;
 
-use super::entry::{Entry, entry};
+use super::finding::{Diagnosis, Finding as Entry};
 use super::survival;
-use crate::commands::connect::OrFail;
-use crate::commands::survey::Survey;
-use crate::commands::{health, ring, roster};
-use crate::failure::Failure;
-use crate::flags::ClusterArgs;
+use crate::blocking::Cluster;
+use crate::error::{Error, ErrorKind, Result};
+use crate::view::health::{Health, health};
+use crate::view::survey::Survey;
+use crate::view::words::HealthState;
 
 /// How long the masters and the storage nodes may take for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,74 +25,94 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// The largest difference between clocks that is not reported, in seconds.
 const CLOCK_SKEW_S: f64 = 1.0;
 
-/// Checks a cluster.
-pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Entry>, Failure> {
-    let (survey, mut client) = Survey::take(cluster)?;
-    client.set_timeout(REQUEST_TIMEOUT);
-    // Without a leader nothing is stored, and that says nothing about the storage nodes.
-    let has_leader = survey.ring.is_some();
-    let of = |node: &NodeSummary, finding| entry(&survey.roster, node, finding);
-    let mut entries: Vec<Entry> = health::findings(&survey).into_iter().map(Entry::from).collect();
-    for (node, text) in survey.faults() {
-        entries
-            .push(of(node, Finding::fault("health", text, "read the node's log, and repair it")));
-    }
-    let mut asked = Vec::new();
-    for state in &survey.nodes {
-        let address = state.node.plain_address();
-        let advice = "open that port in the firewalls, or set `reachable` on the node";
-        let finding = match (&state.status, survey.is_alive(state)) {
-            (Some(_), _) => {
-                asked.push((&state.node, needed_addresses(&survey, &state.node)));
-                continue;
-            }
-            (None, true) => {
-                let text = format!("it runs, but cannot reach {address} from here, to check it");
-                Finding::warning("reach", text, advice)
-            }
-            (None, false) => Finding::fault(
-                "reach",
-                "it does not answer",
-                format!("start it, {advice}; if it is gone for good: remuda nodes forget"),
-            ),
+/// # Diagnosis
+impl Cluster {
+    /// Tries the whole way on every machine, as `remuda doctor` does.
+    pub fn diagnose(&self) -> Result<Diagnosis> {
+        let (survey, cluster) = (Survey::take(self)?, self.with_timeout(REQUEST_TIMEOUT.to_std()));
+        let (client, roster) = (cluster.client(), &survey.roster);
+        let mut entries = of_survey(&survey);
+        // Without a leader nothing is stored, and that says nothing about the storage nodes.
+        let has_leader = survey.ring.is_some();
+        let untried =
+            |text: String, advice: &str| Entry::from(Finding::fault("task", text, advice));
+        let input = match has_leader.then(|| client.put_trial_input()) {
+            Some(Ok(input)) => Ok(input),
+            Some(Err(error)) => Err(untried(
+                format!("no trial task ran: {}", node::log::chain(&error)),
+                "repair the storage nodes first",
+            )),
+            None => Err(untried(
+                "no task and no block was tried, because no master leads".into(),
+                "repair the masters first",
+            )),
         };
-        entries.push(of(&state.node, finding));
-    }
-    let mut input = None;
-    if has_leader {
-        match client.put_trial_input() {
-            Ok(stored) => input = Some(stored),
-            Err(error) => {
-                let text = format!("no trial task ran: {}", node::log::chain(&error));
-                entries.push(Finding::fault("task", text, "repair the storage nodes first").into());
+        let input = input.map_err(|entry| entries.push(entry)).ok();
+        entries.extend(has_leader.then(|| blocks(client, &survey)).into_iter().flatten());
+        let answering = survey.nodes.iter().filter(|it| it.status.is_some()).map(|it| &it.node);
+        let asked: Vec<_> = answering.map(|node| (node, needed_addresses(&survey, node))).collect();
+        let results = client.check_nodes(&asked, input, CHECK_TIMEOUT)?;
+        if let Some(Err(text)) = results.first().filter(|_| results.iter().all(is_refused)) {
+            return Err(Error::new(
+                ErrorKind::NotAllowed,
+                format!("no node lets you check it: {text}"),
+            )
+            .with_hint("ask an admin to run this; you can run: remuda health"));
+        }
+        let mut checked = Vec::new();
+        for ((node, _), result) in asked.iter().zip(results) {
+            let advice = "checks need version 0.3 on the node; else read its log";
+            match result {
+                Ok(result) => checked.push((*node, result)),
+                Err(text) => {
+                    entries.push(Entry::about(roster, node, Finding::fault("node", text, advice)))
+                }
             }
         }
-        entries.extend(blocks(&client, &survey));
-    } else {
-        let text = "no task and no block was tried, because no master leads";
-        entries.push(Finding::fault("task", text, "repair the masters first").into());
-    }
-    let results = client.check_nodes(&asked, input, CHECK_TIMEOUT).or_fail()?;
-    if let Some(Err(text)) = results.first().filter(|_| results.iter().all(is_refused)) {
-        return Err(Failure::failed(format!("no node lets you check it: {text}"))
-            .hint("ask an admin to run this; you can run: remuda health"));
-    }
-    let mut checked = Vec::new();
-    for ((node, _), result) in asked.iter().zip(results) {
-        let advice = "checks need an admin and version 0.3 on the node; else read its log";
-        match result {
-            Ok(result) => checked.push((*node, result)),
-            Err(text) => entries.push(of(node, Finding::fault("node", text, advice))),
+        for ((node, result), clock) in checked.iter().zip(clocks(&checked)) {
+            let findings = result.report.findings.iter().cloned().chain([clock]);
+            entries.extend(findings.map(|it| Entry::about(roster, node, it)));
         }
+        let ring = has_leader.then(|| client.ring().ok()).flatten();
+        let overall = versions(roster, &checked).into_iter().chain(survival::check(
+            roster,
+            &checked,
+            ring.as_ref(),
+        ));
+        Ok(entries.into_iter().chain(overall.map(Entry::from)).collect())
     }
-    for ((node, result), clock) in checked.iter().zip(clocks(&checked)) {
-        entries
-            .extend(result.report.findings.iter().cloned().chain([clock]).map(|it| of(node, it)));
+}
+
+/// Returns the findings that need no trial: the health of the tiers, and the nodes out of reach.
+fn of_survey(survey: &Survey) -> Vec<Entry> {
+    let Health { tiers, warnings, .. } = health(survey);
+    let bad = tiers.iter().filter(|it| it.state != HealthState::Ok).map(|it| {
+        let text = format!("the {} tier is {}: {}", it.tier, it.state, it.text);
+        Finding::fault("health", text, "start or repair the nodes that `remuda health` names")
+    });
+    let warning = |text| Finding::warning("health", text, "see `remuda health`");
+    let mut entries: Vec<Entry> =
+        bad.chain(warnings.into_iter().map(warning)).map(Entry::from).collect();
+    entries.extend(entries.is_empty().then(|| Finding::ok("health", "every tier is ok").into()));
+    let mut add = |node, finding| entries.push(Entry::about(&survey.roster, node, finding));
+    for (node, text) in survey.faults() {
+        add(node, Finding::fault("health", text, "read the node's log, and repair it"));
     }
-    entries.extend(versions(&survey.roster, &checked).map(Entry::from));
-    let ring = has_leader.then(|| client.ring().ok()).flatten();
-    entries.extend(survival::check(&survey.roster, &checked, ring.as_ref()).map(Entry::from));
-    Ok(entries)
+    let advice = "open that port in the firewalls, or set `reachable` on the node";
+    for state in survey.nodes.iter().filter(|it| it.status.is_none()) {
+        let finding = if survey.is_alive(state) {
+            let text = format!(
+                "it runs, but cannot reach {} from here, to check it",
+                state.node.plain_address()
+            );
+            Finding::warning("reach", text, advice)
+        } else {
+            let advice = format!("start it, {advice}; if it is gone for good: remuda nodes forget");
+            Finding::fault("reach", "it does not answer", advice)
+        };
+        add(&state.node, finding);
+    }
+    entries
 }
 
 fn is_refused(result: &Result<Checked, String>) -> bool {
@@ -113,7 +133,7 @@ fn needed_addresses<'a>(survey: &'a Survey, from: &NodeSummary) -> Vec<&'a str> 
 
 /// Tries a block on each member of the ring that answers.
 fn blocks(client: &Client, survey: &Survey) -> Vec<Entry> {
-    let state = |node| ring::state_of(survey.ring.as_ref(), node).map(|it| it.state);
+    let state = |node| survey.ring.as_ref()?.node(node).map(|it| it.state);
     let members = survey.nodes.iter().filter(|it| it.status.is_some()).map(|it| &it.node);
     let members: Vec<_> = members.filter(|it| state(it.node) == Some(RingState::Member)).collect();
     let results = client.try_blocks(&members).unwrap_or_else(|error| {
@@ -127,7 +147,11 @@ fn blocks(client: &Client, survey: &Survey) -> Vec<Entry> {
             "read the node's log; if only large messages are lost, compare the MTU of the links",
         ),
     };
-    members.iter().zip(results).map(|(node, it)| entry(&survey.roster, node, finding(it))).collect()
+    members
+        .iter()
+        .zip(results)
+        .map(|(node, it)| Entry::about(&survey.roster, node, finding(it)))
+        .collect()
 }
 
 /// Compares each node's clock with the median of all.
@@ -154,8 +178,7 @@ fn versions(roster: &Roster, checked: &[(&NodeSummary, Checked)]) -> Option<Find
     if versions.len() <= 1 {
         return Some(Finding::ok("version", format!("{} runs", versions.pop_first()?.0)));
     }
-    let each =
-        versions.into_iter().map(|(it, on)| format!("{it} on {}", roster::listed(roster, on)));
+    let each = versions.into_iter().map(|(it, on)| format!("{it} on {}", roster.listed(on)));
     let text = format!("versions differ: {}", each.collect::<Vec<_>>().join("; "));
     Some(Finding::warning("version", text, "finish the upgrade"))
 }

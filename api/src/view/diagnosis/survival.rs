@@ -10,8 +10,6 @@ use proto::ids::NodeId;
 use proto::ring::Partition;
 use proto::status::Role;
 
-use crate::commands::roster::listed;
-
 /// Returns a warning for each machine whose loss stops work. Nodes without a report count as lost
 /// already. Nodes that share a running kernel are on one machine.
 pub(super) fn check(
@@ -31,7 +29,7 @@ pub(super) fn check(
         let (losses, remedies): (Vec<_>, Vec<_>) =
             losses(&alive, lost, master_count, &owners).into_iter().unzip();
         if !losses.is_empty() {
-            let (names, losses) = (listed(roster, lost.iter().copied()), losses.join(", "));
+            let (names, losses) = (roster.listed(lost.iter().copied()), losses.join(", "));
             let text = format!("if the machine of {names} fails, the cluster loses {losses}");
             findings.push(Finding::warning("survival", text, remedies.join("; ")));
         }
@@ -84,7 +82,7 @@ fn losses(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::ring::tests::summary;
+    use crate::view::tests::summary;
 
     #[test]
     fn a_machine_may_hold_one_node_of_each_tier() {

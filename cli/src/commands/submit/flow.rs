@@ -10,7 +10,7 @@ use toml::{Table, Value};
 
 use super::draft::Planned;
 use super::layers::standard_input;
-use super::needed::Cluster;
+use super::needed::Finder;
 use super::{draft, layers};
 use crate::failure::Failure;
 use crate::flags::Submit;
@@ -25,7 +25,7 @@ const NOT_OF_A_JOB: [&str; 5] = ["file", "wait", "dry-run", "json", "cluster"];
 pub(super) fn plan(
     path: &Path,
     flags: &Submit,
-    cluster: &mut Cluster<'_>,
+    finder: &mut Finder<'_>,
 ) -> Result<Vec<Planned>, Failure> {
     let name = if path == Path::new("-") {
         "standard input".to_owned()
@@ -36,18 +36,18 @@ pub(super) fn plan(
     let name_of = |table: &Table| {
         table.get("name").map(|it| scalar(it).unwrap_or_default()).unwrap_or_default()
     };
-    cluster.names = tables.iter().map(name_of).collect();
+    finder.names = tables.iter().map(name_of).collect();
     let mut all = Vec::new();
     for (at, table) in tables.iter().enumerate() {
-        cluster.above = at;
-        let label = match cluster.names[at].as_str() {
+        finder.above = at;
+        let label = match finder.names[at].as_str() {
             "" => format!("job {} of {name}", at + 1),
             own => format!("job {} ({own}) of {name}", at + 1),
         };
         let mut plan = || {
             let own = words(table).and_then(layers::parse).map_err(Failure::usage)?;
             let (script, flags) = layers::with_script(layers::over(flags.clone(), own))?;
-            draft::plan(flags, script, cluster)
+            draft::plan(flags, script, finder)
         };
         let mut planned = plan().map_err(|failure| failure.within(&label))?;
         planned.notes.iter_mut().for_each(|note| *note = format!("{label}: {note}"));

@@ -1,6 +1,6 @@
 //! Merges flags from several places. The command line overrides `--file`, which overrides a script.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -170,7 +170,7 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
     }
     let variable = |it: &OsString| it.as_bytes().split(|it| *it == b'=').next().map(<[u8]>::to_vec);
     let input = |it: &OsString| {
-        inputs::read(it).map_or_else(|_| it.clone(), |it| OsStr::new(it.name()).to_owned())
+        inputs::read(it, false).map_or_else(|_| it.clone(), |(name, _)| name.into())
     };
     merge!(top, base: name job array stdin script replicas priority max_fails max_crashes;
         wait dry_run reuse upload keep_links writable_inputs keep_scratch hold;

@@ -1,11 +1,10 @@
 //! Finds the jobs that `--after` and `job:` refer to. Contacts the cluster only if necessary.
 
-use client::Client;
-use client::logic::jobs::JobSelector;
 use proto::ids::JobId;
+use remuda::Uuid;
+use remuda::blocking::Cluster;
 
-use crate::commands::connect::{OrFail, connect};
-use crate::commands::jobs::selector;
+use crate::commands::connect::cluster;
 use crate::failure::Failure;
 use crate::flags::ClusterArgs;
 
@@ -22,30 +21,30 @@ pub(super) fn position(job: JobId) -> Option<usize> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needed {
     /// The job itself. For a name, this is the newest job with that name.
-    pub(super) job: JobId,
+    pub(super) job: Uuid,
     /// The job that `job` retries, or `job` itself.
-    pub(super) original: JobId,
+    pub(super) original: Uuid,
 }
 
 /// The cluster, and the jobs of the file that is being read.
 #[derive(Debug)]
-pub(super) struct Cluster<'a> {
+pub(super) struct Finder<'a> {
     cluster_args: &'a ClusterArgs,
-    client: Option<Client>,
+    cluster: Option<Cluster>,
     /// The names of the file's jobs.
     pub(super) names: Vec<String>,
     /// The number of the file's jobs that precede the current one.
     pub(super) above: usize,
 }
 
-impl<'a> Cluster<'a> {
-    pub(super) fn new(cluster_args: &'a ClusterArgs) -> Cluster<'a> {
-        Cluster { cluster_args, client: None, names: Vec::new(), above: 0 }
+impl<'a> Finder<'a> {
+    pub(super) fn new(cluster_args: &'a ClusterArgs) -> Finder<'a> {
+        Finder { cluster_args, cluster: None, names: Vec::new(), above: 0 }
     }
 
-    pub(super) fn client(&mut self) -> Result<&mut Client, Failure> {
-        let client = self.client.take().map_or_else(|| connect(self.cluster_args), Ok)?;
-        Ok(self.client.insert(client))
+    pub(super) fn cluster(&mut self) -> Result<&Cluster, Failure> {
+        let cluster = self.cluster.take().map_or_else(|| cluster(self.cluster_args), Ok)?;
+        Ok(self.cluster.insert(cluster))
     }
 
     pub(super) fn find(&mut self, text: &str) -> Result<Needed, Failure> {
@@ -55,7 +54,7 @@ impl<'a> Cluster<'a> {
         }
         let (above, below) = self.names.split_at(self.above);
         let at = above.iter().rposition(|name| name == text || text == "last");
-        if let Some(job) = at.map(|at| JobId(FIRST_PLACEHOLDER + at as u128)) {
+        if let Some(job) = at.map(placeholder) {
             return Ok(Needed { job, original: job });
         }
         if below.iter().any(|name| name == text) {
@@ -63,14 +62,22 @@ impl<'a> Cluster<'a> {
                 "job {text} must stand above the job that needs it"
             )));
         }
-        let client = self.client()?;
-        let found = client.status(selector(text)).or_fail()?;
-        let original = found.retry_of.filter(|it| client.status(JobSelector::Id(*it)).is_ok());
+        let cluster = self.cluster()?;
+        let found = cluster.job(text)?.status()?;
+        let original = found.retry_of.filter(|it| cluster.job_with_id(*it).status().is_ok());
         Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
     }
 
-    /// Returns a job's UUID, or its name if it is a job of the file.
-    pub(super) fn label(&self, job: JobId) -> String {
-        position(job).and_then(|at| self.names.get(at).cloned()).unwrap_or_else(|| job.to_string())
+    /// Replaces the placeholders in a text by the names of the file's jobs.
+    pub(super) fn label(&self, text: &mut String) {
+        let rest = text.strip_prefix("job:").unwrap_or(text);
+        let job = rest.split('/').next().unwrap_or_default();
+        if let Some(name) = job.parse().ok().and_then(position).and_then(|at| self.names.get(at)) {
+            *text = text.replacen(job, name, 1);
+        }
     }
+}
+
+fn placeholder(position: usize) -> Uuid {
+    Uuid::from_u128(FIRST_PLACEHOLDER + position as u128)
 }

@@ -10,7 +10,7 @@ use super::layers::start_of;
 use crate::commands::connect::OrFail;
 use crate::failure::Failure;
 use crate::flags::Submit;
-use crate::quantity::format_bytes;
+use node::display::format_bytes;
 
 /// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;

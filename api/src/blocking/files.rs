@@ -1,0 +1,202 @@
+//! Stores, fetches and lists files and folders. See `outputs.rs` for those of jobs.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use client::logic::transfer::PutReport;
+use client::{Client, FolderOptions, Links, Resolved};
+use node::display::format_bytes;
+use proto::ids::FileId;
+use proto::name::Pointer;
+
+use super::cluster::Cluster;
+use crate::error::{Error, ErrorKind, Result};
+use crate::source::{Root, Source};
+use crate::transfer::{Stored, Transferred, Upload};
+use crate::view::Entry;
+
+/// # Files
+impl Cluster {
+    /// Stores a local file or folder under a name.
+    pub fn put(&self, path: impl AsRef<Path>, name: &str) -> Result<Stored> {
+        self.upload(Upload::new(path.as_ref()).name(name), |_| {})
+    }
+
+    /// Stores bytes as a file under a name.
+    pub fn put_bytes(&self, content: impl Into<Vec<u8>>, name: &str) -> Result<Stored> {
+        check_name(name)?;
+        let content = content.into();
+        let length = content.len() as u64;
+        let (file, begun) = self.client().begin_put_bytes(content)?;
+        let report = begun.wait()??;
+        self.client().set_name(name, Pointer { is_tree: false, file, length }, report.stamp)?;
+        Ok(Stored { file: file.to_uuid(), notes: Vec::new() })
+    }
+
+    /// Stores a local file or folder with further settings, and reports the progress.
+    pub fn upload(&self, upload: &Upload, mut progress: impl FnMut(Transferred)) -> Result<Stored> {
+        let Upload { path, name, replica_count, .. } = upload;
+        name.as_deref().map(check_name).transpose()?;
+        let metadata = std::fs::metadata(path)
+            .map_err(|error| Error::invalid(format!("look at {}: {error}", path.display())))?;
+        let client = self.client().with_replicas(*replica_count);
+        let (client::Stored { pointer, report }, mut notes) = if metadata.is_dir() {
+            let mut options = FolderOptions::default();
+            options.keeps_times = upload.keeps_times;
+            options.links = if upload.keeps_links { Links::Keep } else { Links::FollowOutside };
+            client.put_tree_with(path, options, &mut |it| progress(Transferred::of_folder(it)))?
+        } else {
+            (client.put_file_with(path, &mut |it| progress(Transferred::of_file(it)))?, Vec::new())
+        };
+        if let Some(name) = name {
+            client.set_name_as(name, pointer, (metadata.mode() & 0o777) as u16, report.stamp)?;
+        }
+        notes.extend(already_stored(&report));
+        notes.extend(client::too_few_nodes(*replica_count, report.replica_count));
+        Ok(Stored { file: pointer.file.to_uuid(), notes })
+    }
+
+    /// Fetches a file or folder to a local path. Returns remarks for people.
+    pub fn get(&self, source: &Source, to: impl AsRef<Path>) -> Result<Vec<String>> {
+        self.download(source, to.as_ref(), |_| {})
+    }
+
+    /// Works like [`Cluster::get`], and reports the progress.
+    pub fn download(
+        &self,
+        source: &Source,
+        to: &Path,
+        mut progress: impl FnMut(Transferred),
+    ) -> Result<Vec<String>> {
+        // `x/` and `x/.` mean `x`.
+        let to: PathBuf = to.components().collect();
+        if let Some(folder) = to.parent().filter(|it| !it.as_os_str().is_empty() && !it.is_dir()) {
+            return Err(Error::invalid(format!("folder {} does not exist", folder.display())));
+        }
+        if let Root::Job(job) = &source.root {
+            return self.job(job)?.download(&source.path, &to, &mut progress);
+        }
+        let client = self.with_umask();
+        match self.resolve(source)? {
+            Resolved::File { file, mode, .. } => {
+                let mode = match &source.root {
+                    Root::Name(name) if mode.is_none() => client.mode_of(&client.name(name)?)?,
+                    _ => mode,
+                };
+                let mut report = |it| progress(Transferred::of_file(it));
+                client.get_file_as(file, mode.unwrap_or(0o666), &to, &mut report)?;
+            }
+            Resolved::Folder(folder) => {
+                refuse_used(&to)?;
+                client.get_folder(&folder, &to, &mut |it| progress(Transferred::of_folder(it)))?;
+            }
+            Resolved::Link(target) => return Err(is_link(&target)),
+        }
+        Ok(Vec::new())
+    }
+
+    /// Reads a file into memory.
+    pub fn read(&self, source: &Source) -> Result<Vec<u8>> {
+        let mut content = Vec::new();
+        match self.read_into(source, &mut content)?.pop() {
+            None => Ok(content),
+            Some(cut) => Err(Error::new(ErrorKind::Other, cut)),
+        }
+    }
+
+    /// Writes a file of any size to `target`, in order. Returns a remark if a part of a task's
+    /// output is missing.
+    pub fn read_into(&self, source: &Source, target: &mut dyn Write) -> Result<Vec<String>> {
+        if let Root::Job(job) = &source.root {
+            return self.job(job)?.read_into(&source.path, target);
+        }
+        match self.resolve(source)? {
+            Resolved::File { file, .. } => self.stream(file, target).map(|()| Vec::new()),
+            Resolved::Folder(_) => {
+                Err(Error::new(ErrorKind::Other, format!("{:?} is a folder", source.to_string()))
+                    .with_hint("list it: remuda ls SOURCE; or fetch it: remuda get SOURCE"))
+            }
+            Resolved::Link(target) => Err(is_link(&target)),
+        }
+    }
+
+    /// Lists the entries of a folder, or describes a single file.
+    pub fn list(&self, source: &Source) -> Result<Vec<Entry>> {
+        if let Root::Job(job) = &source.root {
+            return self.job(job)?.list(&source.path);
+        }
+        Ok(Entry::of_resolved(&source.file_name(), &self.resolve(source)?))
+    }
+
+    /// Removes a name. Its data is deleted later, unless something else uses it.
+    pub fn remove_name(&self, name: &str) -> Result<()> {
+        Ok(self.client().remove_name(name)?)
+    }
+
+    fn resolve(&self, source: &Source) -> Result<Resolved> {
+        let (client, path) = (self.client(), source.rooted_path());
+        Ok(match &source.root {
+            Root::File(file) => client.resolve_file(*file, &path)?,
+            Root::Name(name) | Root::Job(name) => {
+                client.resolve(client.name(name)?.pointer, &path)?
+            }
+        })
+    }
+
+    /// Returns a client whose downloads obey the umask, as those of `tar` do.
+    pub(super) fn with_umask(&self) -> Client {
+        let mut client = self.client().with_replicas(0);
+        client.obey_umask();
+        client
+    }
+
+    /// Buffers the pieces that arrive out of order. The client's window bounds that buffer.
+    pub(super) fn stream(&self, file: FileId, target: &mut dyn Write) -> Result<()> {
+        let mut pieces = self.client().stream(file, 0..u64::MAX);
+        let (mut early, mut at) = (BTreeMap::new(), 0);
+        while let Some(piece) = pieces.next_piece()? {
+            early.insert(piece.offset, piece.content);
+            while let Some(content) = early.remove(&at) {
+                write(target, &content)?;
+                at += content.len() as u64;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn write(target: &mut dyn Write, content: &[u8]) -> Result<()> {
+    target.write_all(content).map_err(|error| Error::cannot("write the output", &error))
+}
+
+pub(super) fn check_name(name: &str) -> Result<()> {
+    proto::name::key(name).map(drop).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// Fails if the target path of a folder already exists.
+pub(super) fn refuse_used(to: &Path) -> Result<()> {
+    if to.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("{} exists already", to.display()))
+        .with_hint("name a new folder: remuda get SOURCE TO"))
+}
+
+/// Returns the error for a symbolic link in place of a file.
+pub(super) fn is_link(target: &[u8]) -> Error {
+    let target = String::from_utf8_lossy(target);
+    let text =
+        format!("this is a symbolic link to {target:?}; links in stored folders are not followed");
+    Error::new(ErrorKind::Other, text)
+        .with_hint("use the path of the link's target, or get the whole folder")
+}
+
+fn already_stored(report: &PutReport) -> Option<String> {
+    let PutReport { block_count, block_bytes, present_count, present_bytes, .. } = *report;
+    let (present, all) = (format_bytes(present_bytes), format_bytes(block_bytes));
+    (present_count > 0).then(|| {
+        format!("{present_count} of {block_count} blocks ({present} of {all}) were already stored")
+    })
+}

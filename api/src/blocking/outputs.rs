@@ -1,0 +1,131 @@
+//! Fetches, lists and keeps the outputs of a job. A path here is `[TASK[/PATH]]`.
+
+use std::io::Write;
+use std::path::Path;
+
+use client::logic::answers::JobSummary;
+use client::{OutputAt, output_path};
+use proto::segment::{Output, OutputContent};
+use proto::status::OutputKind;
+
+use super::cluster::Cluster;
+use super::files::{check_name, is_link, refuse_used, write};
+use super::job::Job;
+use crate::error::{Error, Result};
+use crate::source::{Root, Source, task_and_path};
+use crate::transfer::{Stored, Transferred};
+use crate::view::Entry;
+
+/// # Keeping outputs
+impl Cluster {
+    /// Stores the outputs of a job's done tasks under a name, so that they outlive the job.
+    pub fn keep(&self, outputs: &Source, name: &str, replica_count: u8) -> Result<Stored> {
+        check_name(name)?;
+        let Root::Job(job) = &outputs.root else {
+            return Err(Error::invalid(format!("{outputs} is not the output of a job")));
+        };
+        let (job, client) = (self.job(job)?.summary()?, self.client().with_replicas(replica_count));
+        let (pointer, round) = client.put_results(&client.lineage(job.job)?, &outputs.path)?;
+        client.set_name(name, pointer, round)?;
+        let is_partial = job.state.is_final() && job.done_count < job.task_count;
+        let partial = "only the tasks that are done are in it, also those of retries";
+        let notes = unfinished(&job).into_iter().chain(is_partial.then(|| partial.to_owned()));
+        Ok(Stored { file: pointer.file.to_uuid(), notes: notes.collect() })
+    }
+}
+
+impl Job {
+    pub(super) fn download(
+        &self,
+        path: &[u8],
+        to: &Path,
+        progress: &mut dyn FnMut(Transferred),
+    ) -> Result<Vec<String>> {
+        let client = self.cluster.with_umask();
+        let Some((task, path)) = task_and_path(path)? else {
+            let job = self.summary()?;
+            refuse_used(to)?;
+            client.get_job_outputs(self.id, to, &mut |it| progress(Transferred::of_folder(it)))?;
+            let retried = job.retry_of.map(|original| format!(
+                "this job retries tasks of job {original}; for all tasks under their first index: remuda put job:{original} NAME; remuda get name:NAME"
+            ));
+            let empty = no_files(to, 1).filter(|_| job.done_count + job.failed_count > 0);
+            return Ok([unfinished(&job), empty, retried].into_iter().flatten().collect());
+        };
+        let output = match client.output_at(self.id, task, path)? {
+            OutputAt::One(output) => output,
+            OutputAt::Folder(outputs) => {
+                refuse_used(to)?;
+                client.get_outputs(&outputs, to, &mut |it| progress(Transferred::of_folder(it)))?;
+                let empty = path.is_empty().then(|| no_files(to, 0)).flatten();
+                return Ok(outputs.iter().filter_map(cut).chain(empty).collect());
+            }
+        };
+        match &output.content {
+            OutputContent::Packed(target) if output.kind == OutputKind::Link => {
+                return Err(is_link(target));
+            }
+            // A device such as /dev/stdout must not be replaced.
+            OutputContent::Packed(bytes)
+                if to.metadata().is_ok_and(|it| !it.is_file()) || to.starts_with("/dev") =>
+            {
+                let failed = |error| Error::cannot(format!("write {}", to.display()), &error);
+                std::fs::write(to, bytes).map_err(failed)?;
+            }
+            _ => client.get_output(&output, to, &mut |it| progress(Transferred::of_file(it)))?,
+        }
+        Ok(cut(&output).into_iter().collect())
+    }
+
+    pub(super) fn read_into(&self, path: &[u8], target: &mut dyn Write) -> Result<Vec<String>> {
+        let found =
+            task_and_path(path)?.map(|(task, path)| self.client().output_at(self.id, task, path));
+        let Some(OutputAt::One(output)) = found.transpose()? else {
+            return Err(Error::invalid("the outputs of a task are a folder")
+                .with_hint("print a file of it: remuda cat job:JOB/TASK/stdout"));
+        };
+        match &output.content {
+            OutputContent::Packed(link) if output.kind == OutputKind::Link => {
+                return Err(is_link(link));
+            }
+            OutputContent::Packed(bytes) => write(target, bytes)?,
+            OutputContent::File { file, .. } => self.cluster.stream(*file, target)?,
+        }
+        Ok(cut(&output).into_iter().collect())
+    }
+
+    pub(super) fn list(&self, path: &[u8]) -> Result<Vec<Entry>> {
+        let Some((task, path)) = task_and_path(path)? else {
+            return Ok(self.output_sizes()?.iter().map(|it| Entry::of_task(it.task)).collect());
+        };
+        let mut outputs = match self.client().output_at(self.id, task, path)? {
+            OutputAt::Folder(outputs) => outputs,
+            OutputAt::One(output) => vec![output],
+        };
+        outputs.sort_by(|one, other| output_path(one).cmp(output_path(other)));
+        Ok(outputs.iter().map(Entry::of_output).collect())
+    }
+}
+
+/// Says where tasks must write their files, if a download has only their streams at this depth.
+fn no_files(to: &Path, depth: usize) -> Option<String> {
+    fn has_file(folder: &Path, depth: usize) -> bool {
+        std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| match depth {
+            0 => entry.file_name() != "stdout" && entry.file_name() != "stderr",
+            _ => has_file(&entry.path(), depth - 1),
+        })
+    }
+    let text = "no task left a file: files are kept in $REMUDA_OUTPUTS, or by --output";
+    (!has_file(to, depth)).then(|| text.to_owned())
+}
+
+fn unfinished(job: &JobSummary) -> Option<String> {
+    crate::view::JobStatus::of(job).unfinished_note()
+}
+
+fn cut(output: &Output) -> Option<String> {
+    let path = String::from_utf8_lossy(output_path(output));
+    output
+        .is_cut
+        .then(|| format!("the task wrote more to {path} than is kept: its middle is missing"))
+}

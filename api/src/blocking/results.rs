@@ -1,0 +1,206 @@
+//! Reads the results of a job as its tasks end, and the output of a running task.
+
+use std::ops::Range;
+
+use client::logic::answers::OutcomeRun;
+use client::logic::live::OutputEvent;
+use client::{ClientError, FollowEvent, Results};
+use proto::description::Array;
+use proto::ids::TaskIndex;
+use proto::segment::Output;
+use proto::status::OutputKind;
+use proto::time::Duration;
+
+use super::cluster::Cluster;
+use super::feed::Feed;
+use super::job::Job;
+use crate::command::Command;
+use crate::error::Result;
+use crate::feed::Outlet;
+use crate::results::{Log, TaskResult};
+use crate::view::{Cause, Entry, Outcomes, TaskState};
+
+/// The longest wait for results before a reader checks that it is wanted, and not stuck.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    OfEnding,
+    OfTasks,
+}
+
+/// # Running
+impl Cluster {
+    /// Submits a job, waits until all its tasks are done, and returns their results in order.
+    pub fn run(&self, command: &Command) -> Result<Vec<TaskResult>> {
+        let job = self.submit(command)?;
+        job.wait_for_success()?;
+        job.checked_results()
+    }
+}
+
+/// # Results and logs
+impl Job {
+    /// Returns the result of each task as soon as it is recorded.
+    pub fn results(&self) -> Feed<TaskResult> {
+        self.feed_of_results(Order::OfEnding)
+    }
+
+    /// Returns the results in the order of the tasks.
+    pub fn results_in_order(&self) -> Feed<TaskResult> {
+        self.feed_of_results(Order::OfTasks)
+    }
+
+    /// Returns the result of one task, or `None` if it has not ended.
+    pub fn result(&self, task: u64) -> Result<Option<TaskResult>> {
+        // The outcome comes first: it is never recorded before its outputs.
+        let run = Outcomes::new(self.client(), self.id, task..task.saturating_add(1)).of(task)?;
+        let outputs = match TaskState::of(run.state) {
+            TaskState::Queued => return Ok(None),
+            TaskState::Cancelled => Vec::new(),
+            TaskState::Done | TaskState::Failed => {
+                self.client().task_outputs(self.id, TaskIndex(task))?
+            }
+        };
+        self.task_result(task, &Indexes::of(self)?, &run, outputs).map(Some)
+    }
+
+    /// Returns the output of one task while it runs, from its first byte to its end.
+    pub fn logs(&self, task: u64) -> Feed<Log> {
+        self.feed(move |job, outlet| {
+            if task >= job.summary()?.task_count {
+                return Err(ClientError::NoTask { job: job.id, task: TaskIndex(task) }.into());
+            }
+            let mut follow = job.client().follow_task(job.id, TaskIndex(task))?;
+            while let Some(event) = follow.next_event_while(&|| outlet.is_open())? {
+                outlet.send(match event {
+                    FollowEvent::Shown(OutputEvent::Attempt { instead_of: None, .. }) => continue,
+                    FollowEvent::Shown(OutputEvent::Attempt { .. }) => Log::Restarted,
+                    FollowEvent::Shown(OutputEvent::Printed {
+                        kind: OutputKind::Stdout,
+                        content,
+                    }) => Log::Stdout(content),
+                    FollowEvent::Shown(OutputEvent::Printed { content, .. }) => {
+                        Log::Stderr(content)
+                    }
+                    FollowEvent::Cut(_) => Log::Cut,
+                    FollowEvent::Ended(ended) => Log::Ended(TaskState::of(ended.state)),
+                });
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads all results of a job that has ended, and checks each.
+    pub(crate) fn checked_results(&self) -> Result<Vec<TaskResult>> {
+        let mut all = Vec::new();
+        self.read_results(Order::OfTasks, &|| true, &mut |result| all.push(result))?;
+        all.into_iter().map(TaskResult::check).collect()
+    }
+
+    fn feed_of_results(&self, order: Order) -> Feed<TaskResult> {
+        self.feed(move |job, outlet| {
+            job.read_results(order, &|| outlet.is_open(), &mut |result| _ = outlet.send(result))
+        })
+    }
+
+    fn feed<T: Send + 'static>(
+        &self,
+        fill: impl FnOnce(&Job, &Outlet<T>) -> Result<()> + Send + 'static,
+    ) -> Feed<T> {
+        let job = self.clone();
+        Feed(crate::Feed::start(move |outlet| {
+            fill(&job.cluster.connect_again()?.job_with_id(job.id()), outlet)
+        }))
+    }
+
+    fn read_results(
+        &self,
+        order: Order,
+        is_wanted: &dyn Fn() -> bool,
+        take: &mut dyn FnMut(TaskResult),
+    ) -> Result<()> {
+        let (client, reader) = (self.client(), Results::default());
+        let (mut left, indexes) = (self.summary()?.task_count, Indexes::of(self)?);
+        reader.add(self.id, std::slice::from_ref(&(0..left)), order == Order::OfTasks);
+        let mut may_be_waiting = true;
+        while left > 0 && is_wanted() {
+            let Some(arrival) = reader.next(client, CHECK_INTERVAL).map_err(|it| it.1)? else {
+                may_be_waiting = may_be_waiting && self.check_dependencies()?;
+                continue;
+            };
+            let mut outcomes = Outcomes::new(client, self.id, arrival.tasks.clone());
+            let mut written = arrival.outputs.into_iter().peekable();
+            for task in arrival.tasks.take_while(|_| is_wanted()) {
+                let outputs = written.next_if(|it| it.task_index == task).map(|it| it.outputs);
+                take(self.task_result(
+                    task,
+                    &indexes,
+                    &outcomes.of(task)?,
+                    outputs.unwrap_or_default(),
+                )?);
+                left -= 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn task_result(
+        &self,
+        task: u64,
+        indexes: &Indexes,
+        run: &OutcomeRun,
+        mut outputs: Vec<Output>,
+    ) -> Result<TaskResult> {
+        self.client().expand(&mut outputs)?;
+        let state = TaskState::of(run.state);
+        let mut result = TaskResult {
+            task,
+            index: indexes.index(task),
+            state,
+            exit_code: matches!(state, TaskState::Done | TaskState::Failed)
+                .then_some(run.exit_code),
+            cause: Cause::of(run.cause),
+            stdout: Vec::new(),
+            stderr: Vec::new(),
+            is_stdout_cut: false,
+            is_stderr_cut: false,
+            files: Vec::new(),
+            outputs: self.outputs().join(task.to_string()),
+        };
+        for output in &outputs {
+            let read = || self.client().read_output(output).map(|bytes| (bytes, output.is_cut));
+            match output.kind {
+                OutputKind::Stdout => (result.stdout, result.is_stdout_cut) = read()?,
+                OutputKind::Stderr => (result.stderr, result.is_stderr_cut) = read()?,
+                _ => result.files.push(Entry::of_output(output)),
+            }
+        }
+        Ok(result)
+    }
+}
+
+/// The values of `{index}` of a job's tasks.
+struct Indexes {
+    array: Array,
+    /// For a job of chosen tasks: the position of each run's first task, and the run.
+    chosen: Vec<(u64, Range<u64>)>,
+}
+
+impl Indexes {
+    fn of(job: &Job) -> Result<Indexes> {
+        let description = job.client().describe_fully(job.id)?.0.description;
+        let description = job.client().whole_description(description)?;
+        let runs = description.retry.into_iter().flat_map(|it| it.tasks);
+        let chosen = runs.scan(0, |next: &mut u64, run| {
+            Some((std::mem::replace(next, *next + (run.end - run.start)), run))
+        });
+        Ok(Indexes { array: description.array, chosen: chosen.collect() })
+    }
+
+    fn index(&self, task: u64) -> u64 {
+        let before = &self.chosen[..self.chosen.partition_point(|(first, _)| *first <= task)];
+        let origin = before.last().map_or(task, |(first, run)| run.start + (task - first));
+        self.array.number(TaskIndex(origin))
+    }
+}

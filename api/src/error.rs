@@ -1,0 +1,215 @@
+//! The one error type, and its conversions from the errors of the client.
+
+use std::fmt;
+
+use client::find::{FindError, VARIABLE};
+use client::logic::registers::RegisterError;
+use client::logic::session::CallFailure;
+use client::{ClientError, DraftError};
+use node::log::chain;
+use proto::name::NameError;
+use proto::status::ErrorCode;
+
+/// The result of an operation of this crate.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A failure, with a kind for programs and a message for people.
+///
+/// `Display` gives the message with all its causes. `Debug` adds the hint, so a `main` that returns
+/// this error prints both.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Error {
+    kind: ErrorKind,
+    text: String,
+    hint: Option<String>,
+}
+
+/// The kinds of failure that a program may want to tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The request or a setting is wrong. Repeating it will not help.
+    Invalid,
+    /// No cluster was found, or no master answered in time. A change may still have been made.
+    Unreachable,
+    /// The job, task, name or path does not exist, or was forgotten.
+    NotFound,
+    /// Your key does not allow this, or a quota is used up.
+    NotAllowed,
+    /// A job or task did not succeed, or waits for one that did not.
+    Unsuccessful,
+    /// A write may or may not have taken effect. Read the value to find out.
+    OutcomeUnknown,
+    /// Any other failure, such as a full disk.
+    Other,
+}
+
+impl Error {
+    /// Returns the kind of this failure.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Returns the way out, if there is one. It may name a command or flag of the command line.
+    #[must_use]
+    pub fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
+    pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Error {
+        Error { kind, text: text.into(), hint: None }
+    }
+
+    pub(crate) fn invalid(text: impl Into<String>) -> Error {
+        Error::new(ErrorKind::Invalid, text)
+    }
+
+    /// Creates the error of an `action` that failed on this machine.
+    pub(crate) fn cannot(action: impl fmt::Display, cause: &dyn std::error::Error) -> Error {
+        Error::new(ErrorKind::Other, format!("cannot {action}: {}", chain(cause)))
+    }
+
+    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Error {
+        Error { hint: Some(hint.into()), ..self }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)?;
+        self.hint.iter().try_for_each(|hint| write!(f, "\nhint: {hint}"))
+    }
+}
+
+impl std::error::Error for Error {}
+
+#[doc(hidden)]
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Error {
+        use ErrorKind::{Invalid, NotAllowed, NotFound, Other, OutcomeUnknown, Unreachable};
+        let of = |kind| Error::new(kind, chain(&error));
+        match &error {
+            ClientError::Call(CallFailure::Unreachable { .. }) => of(Unreachable).with_hint(
+                "check that its masters are running (local cluster: remuda dev status), \
+                or select another cluster: --cluster tcp://HOST:PORT",
+            ),
+            ClientError::Call(CallFailure::Refused { code, .. }) => of(match code {
+                ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::JobDiffers => Invalid,
+                ErrorCode::OtherCluster | ErrorCode::OtherVersion => Unreachable,
+                ErrorCode::NotFound | ErrorCode::Forgotten => NotFound,
+                ErrorCode::NotAllowed => NotAllowed,
+                ErrorCode::OutcomeUnknown => OutcomeUnknown,
+                _ => Other,
+            }),
+            ClientError::NotSendable(_)
+            | ClientError::Name(NameError::Name { .. })
+            | ClientError::Path { .. }
+            | ClientError::Register(RegisterError::TooLong { .. }) => of(Invalid),
+            ClientError::Register(RegisterError::NoRing) => of(Unreachable),
+            ClientError::Register(RegisterError::NoNode { .. }) => {
+                of(NotFound).with_hint("list the storage nodes: remuda df")
+            }
+            ClientError::Register(RegisterError::OutcomeUnknown { .. }) => of(OutcomeUnknown)
+                .with_hint(
+                    "read the register: if the read returns the new value, the write is complete",
+                ),
+            ClientError::Register(RegisterError::Unavailable { .. }) => {
+                of(Other).with_hint("see which storage nodes answer: remuda health")
+            }
+            ClientError::NoTask { .. } => of(NotFound),
+            ClientError::NoName { .. } => of(NotFound).with_hint("list the names: remuda ls"),
+            ClientError::NotEnded { .. } => {
+                of(Other).with_hint("show its output so far: remuda logs JOB/TASK")
+            }
+            ClientError::NoOutput { .. } => {
+                of(NotFound).with_hint("see what there is: remuda ls job:JOB/TASK")
+            }
+            ClientError::IsLink { .. } => {
+                of(Other).with_hint("use the path of the link's target, or the whole folder")
+            }
+            ClientError::NoEntry { .. } => {
+                of(NotFound).with_hint("see what there is: remuda ls name:NAME[/PATH]")
+            }
+            _ => of(Other),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl From<client::Closed> for Error {
+    fn from(closed: client::Closed) -> Error {
+        ClientError::from(closed).into()
+    }
+}
+
+#[doc(hidden)]
+impl From<FindError> for Error {
+    fn from(error: FindError) -> Error {
+        let (invalid, unreachable) =
+            (Error::invalid(chain(&error)), Error::new(ErrorKind::Unreachable, chain(&error)));
+        match error {
+            FindError::Stopped(folder) => unreachable
+                .with_hint(format!("start it: remuda dev --detach --dir {}", folder.display())),
+            FindError::None => unreachable.with_hint(
+                "start a cluster: remuda dev --detach; or select one: --cluster tcp://HOST:PORT",
+            ),
+            FindError::Several(several) => {
+                let lines =
+                    several.iter().map(|it| format!("\n  --cluster {}", it.folder.display()));
+                invalid.with_hint(format!("one of{}", lines.collect::<String>()))
+            }
+            FindError::Unknown(given)
+                if given.contains("://")
+                    && let Some(expected) = given
+                        .split(',')
+                        .find_map(|it| node::config::check_address(it.trim()).err()) =>
+            {
+                invalid.with_hint(format!("write {expected}"))
+            }
+            FindError::Unknown(_) => invalid.with_hint(format!(
+                "--cluster and {VARIABLE} accept node addresses, a cluster folder, a \
+                file, or a name from ~/.config/remuda"
+            )),
+            FindError::Read { .. } | FindError::File { .. } | FindError::NotOurs(_) => invalid,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl From<DraftError> for Error {
+    fn from(error: DraftError) -> Error {
+        let invalid = Error::invalid(chain(&error));
+        match &error {
+            DraftError::Unreadable { what: "program", .. } => invalid
+                .with_hint("for a program on the workers, give an absolute path or a bare name"),
+            DraftError::Unreadable { what: "input", .. } => invalid.with_hint(
+                "for data on the cluster, write name:N or file:UUID; list it with: remuda ls",
+            ),
+            DraftError::OtherKind {
+                what: "file of lines", found: "not an ordinary file", ..
+            } => invalid
+                .with_hint("pipe the lines into it: COMMAND | remuda submit --each-line - ..."),
+            DraftError::NotExecutable(path) => invalid
+                .with_hint(format!("chmod +x {}", node::text::quoted(&path.to_string_lossy()))),
+            DraftError::NotAProgram(_) => {
+                invalid.with_hint("begin a script with its interpreter, such as #!/bin/sh")
+            }
+            DraftError::NoInterpreter => {
+                invalid.with_hint("begin it with a line such as #!/bin/sh")
+            }
+            DraftError::TooManyLines => invalid.with_hint("split it into several jobs"),
+            DraftError::NoLineForInput { .. } => {
+                invalid.with_hint("add --each-line FILE, or use {index}")
+            }
+            DraftError::Invalid(wrong) if let Some(hint) = wrong.hint() => invalid.with_hint(hint),
+            _ => invalid,
+        }
+    }
+}

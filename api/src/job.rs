@@ -1,0 +1,171 @@
+//! The async handle of a job. It runs the methods of its blocking twin on tokio's pool.
+
+use uuid::Uuid;
+
+use crate::background::unblock;
+use crate::blocking::{self, Look};
+use crate::error::Result;
+use crate::feed::Feed;
+use crate::results::{Log, TaskResult};
+use crate::retry::Retry;
+use crate::source::Source;
+use crate::view::{
+    Accounting, Explanation, JobStatus, OutputSize, RunningTasks, TaskRun, TaskState,
+};
+
+/// A job in a cluster. Clones are cheap. Dropping a handle leaves the job alone.
+///
+/// A *task* here is a position in the job, from 0.
+#[derive(Clone, Debug)]
+pub struct Job(pub(crate) blocking::Job);
+
+/// # Identity
+impl Job {
+    /// Returns the job's UUID, with which another program can find it.
+    #[must_use]
+    pub fn id(&self) -> Uuid {
+        self.0.id()
+    }
+
+    /// Returns the warnings for people from the job's submission, such as lines that were left out.
+    #[must_use]
+    pub fn notes(&self) -> &[String] {
+        self.0.notes()
+    }
+
+    /// Returns the address of the job's outputs, to fetch them or to give them to another job.
+    #[must_use]
+    pub fn outputs(&self) -> Source {
+        self.0.outputs()
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&blocking::Job) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let job = self.0.clone();
+        unblock(move || work(&job)).await
+    }
+}
+
+/// # Waiting
+impl Job {
+    /// Waits until the job has ended, in any way. Thousands of waits share one thread.
+    ///
+    /// It fails with [`Unsuccessful`](crate::ErrorKind::Unsuccessful) if the job cannot start, because
+    /// one that it needs has failed or was cancelled.
+    pub async fn wait(&self) -> Result<JobStatus> {
+        loop {
+            match self.call(blocking::Job::look).await? {
+                Look::Ended(status) => return Ok(*status),
+                Look::Open { ending, pause } => {
+                    _ = tokio::time::timeout(pause, ending.wait()).await
+                }
+            }
+        }
+    }
+
+    /// Waits until the job has ended. Unless all its tasks are done, it fails with
+    /// [`Unsuccessful`](crate::ErrorKind::Unsuccessful), and says how many failed, why and where.
+    pub async fn wait_for_success(&self) -> Result<JobStatus> {
+        let status = self.wait().await?;
+        self.call(|it| it.judge(status)).await
+    }
+}
+
+/// # Results and logs
+impl Job {
+    /// Returns the result of each task once, as soon as it is recorded. Failed and cancelled tasks
+    /// have results too. A task without any output may take two seconds longer to appear.
+    pub fn results(&self) -> Feed<TaskResult> {
+        self.0.results().0
+    }
+
+    /// Works like [`Job::results`], in the order of the tasks.
+    pub fn results_in_order(&self) -> Feed<TaskResult> {
+        self.0.results_in_order().0
+    }
+
+    /// Returns the result of one task, or `None` if it has not ended.
+    pub async fn result(&self, task: u64) -> Result<Option<TaskResult>> {
+        self.call(move |it| it.result(task)).await
+    }
+
+    /// Returns the output of one task while it runs, from its first byte to its end. It waits for a
+    /// task that has not started.
+    pub fn logs(&self, task: u64) -> Feed<Log> {
+        self.0.logs(task).0
+    }
+}
+
+/// # Control
+///
+/// Each change returns the job's new status.
+impl Job {
+    /// Stops the running tasks, and starts no others. The results so far stay.
+    pub async fn cancel(&self) -> Result<JobStatus> {
+        self.call(blocking::Job::cancel).await
+    }
+
+    /// Starts no more tasks until the job is released. Running tasks go on.
+    pub async fn hold(&self) -> Result<JobStatus> {
+        self.call(blocking::Job::hold).await
+    }
+
+    /// Lets a job start that is held, or that waits for others.
+    pub async fn release(&self) -> Result<JobStatus> {
+        self.call(blocking::Job::release).await
+    }
+
+    /// Changes the job's priority. Jobs with a higher one start first.
+    pub async fn set_priority(&self, priority: i32) -> Result<JobStatus> {
+        self.call(move |it| it.set_priority(priority)).await
+    }
+
+    /// Removes a job that has ended, with its results.
+    pub async fn forget(&self) -> Result<JobStatus> {
+        self.call(blocking::Job::forget).await
+    }
+
+    /// Submits a new job that runs some tasks again, and uploads nothing. Returns `None` if there are
+    /// no such tasks. Jobs that wait for this one go on when the retry is done.
+    pub async fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
+        let retry = retry.clone();
+        Ok(self.call(move |it| it.retry(&retry)).await?.map(Job))
+    }
+}
+
+/// # Inspection
+impl Job {
+    /// Returns the job's state and its counts of tasks.
+    pub async fn status(&self) -> Result<JobStatus> {
+        self.call(blocking::Job::status).await
+    }
+
+    /// Lists the tasks as runs of equal outcome: all, or those in one state. The masters count
+    /// running tasks as queued; see [`Job::running`].
+    pub async fn tasks(&self, state: Option<TaskState>) -> Result<Vec<TaskRun>> {
+        self.call(move |it| it.tasks(state)).await
+    }
+
+    /// Asks all workers for the job's running tasks.
+    pub async fn running(&self) -> Result<RunningTasks> {
+        self.call(blocking::Job::running).await
+    }
+
+    /// Says why the job, or one task, is in its state, and what to do.
+    pub async fn explain(&self, task: Option<u64>) -> Result<Explanation> {
+        self.call(move |it| it.explain(task)).await
+    }
+
+    /// Returns the time and memory of each finished task. For millions of tasks, see
+    /// [`blocking::Job::accounting_with`].
+    pub async fn accounting(&self) -> Result<Accounting> {
+        self.call(blocking::Job::accounting).await
+    }
+
+    /// Returns the number and size of the outputs of each task that has any.
+    pub async fn output_sizes(&self) -> Result<Vec<OutputSize>> {
+        self.call(blocking::Job::output_sizes).await
+    }
+}

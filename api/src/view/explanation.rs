@@ -1,0 +1,171 @@
+//! The reasons for the state of a job or task. Nodes send a code, a number and the node concerned;
+//! `sentences.rs` puts them into words.
+
+mod sentences;
+
+use client::ClientError;
+use client::logic::explain::ReportedReason;
+use client::logic::jobs::JobSelector;
+use node::clock::time_of_day;
+use proto::ids::{NodeId, TaskIndex};
+use proto::status::{self as wire, Role};
+use schemars::JsonSchema;
+use serde::Serialize;
+use uuid::Uuid;
+
+use self::sentences::Sentences;
+use super::jobs::JobStatus;
+use super::storage::{Owner, owners};
+use super::words::Tier;
+use crate::blocking::Job;
+use crate::error::{Error, Result};
+
+/// The reasons for the state of a job or task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The job's UUID.
+    pub job: Uuid,
+    /// The task, unless the query is about the whole job.
+    pub task: Option<u64>,
+    /// Its state, as `remuda status` and `remuda tasks` show it.
+    pub state: &'static str,
+    /// The reasons for the delay, the most urgent first.
+    pub reasons: Vec<Reason>,
+    /// The nodes that did not answer.
+    #[serde(rename = "silent")]
+    pub unresponsive: Vec<UnresponsiveNode>,
+    /// The owner's share in words, if tasks wait for slots and several owners have jobs.
+    pub share: Option<String>,
+    /// The status of the job.
+    #[serde(skip)]
+    pub status: JobStatus,
+}
+
+/// One reason for the state of some tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Reason {
+    /// An identifier for programs, such as `too_large`, `slots_busy` or `finished`.
+    pub reason: &'static str,
+    /// The first affected task.
+    pub first_task: u64,
+    /// The number of affected tasks; they need not be consecutive.
+    pub tasks: u64,
+    /// The tier that reports the reason.
+    #[serde(rename = "told_by")]
+    pub reported_by: Tier,
+    /// The node that reports the reason.
+    pub node: Uuid,
+    /// The node that the reason is about.
+    pub subject: Option<Uuid>,
+    /// The name of that node.
+    pub subject_name: Option<String>,
+    /// A count whose meaning depends on the reason.
+    pub number: u64,
+    /// Additional text from the node.
+    pub text: String,
+    /// The reason as a sentence.
+    pub words: String,
+    /// The remedy, if one is needed.
+    pub advice: Option<String>,
+}
+
+/// A node that did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UnresponsiveNode {
+    /// The node's UUID.
+    pub node: Uuid,
+    /// Its name, or its UUID if it has none.
+    pub name: String,
+    /// The kind of the node.
+    pub tier: Tier,
+    /// Its registered address.
+    pub address: String,
+    /// Its name and address in words.
+    #[serde(skip)]
+    pub place: String,
+    /// True for an auxiliary balancer, whose absence delays nothing.
+    #[serde(skip)]
+    pub is_auxiliary: bool,
+}
+
+/// # Explanations
+impl Job {
+    /// Says why the job, or one task, is in its state, and what to do.
+    pub fn explain(&self, task: Option<u64>) -> Result<Explanation> {
+        let found = match self.client().explain(JobSelector::Id(self.id), task.map(TaskIndex)) {
+            Err(error @ ClientError::NoTask { .. }) => {
+                return Err(Error::invalid(error.to_string()).with_hint("task indexes start at 0"));
+            }
+            other => other?,
+        };
+        let roster = self.client().roster()?;
+        let sentences = Sentences {
+            explained: &found,
+            roster: &roster,
+            is_of_task: task.is_some(),
+            now: time_of_day(),
+        };
+        let reasons = found.told.iter().map(|it| Reason {
+            reason: it.reason.name(),
+            first_task: it.first_task,
+            tasks: it.task_count,
+            reported_by: Tier::of(it.tier),
+            node: it.by.to_uuid(),
+            subject: it.subject.map(NodeId::to_uuid),
+            subject_name: it.subject.map(|node| roster.name(node)),
+            number: it.number,
+            text: it.text.clone(),
+            words: sentences.words(it),
+            advice: sentences.advice(it),
+        });
+        let unresponsive = found.silent.iter().map(|node| UnresponsiveNode {
+            node: node.node.to_uuid(),
+            name: roster.name(node.node),
+            tier: Tier::of(node.role),
+            address: node.plain_address().to_owned(),
+            place: roster.place(node),
+            is_auxiliary: node.role == Role::Balancer && !node.leads,
+        });
+        let status = JobStatus::of(&found.job);
+        let is_running = found.told.iter().any(|it| it.reason == wire::Reason::Running);
+        let state = match &found.task {
+            Some(run) if run.state == wire::TaskState::Queued && is_running => "running",
+            Some(run) => run.state.name(),
+            None if !status.state.is_final() && !status.held && is_running => "running",
+            None => status.label(),
+        };
+        let waits = |it: &ReportedReason| {
+            matches!(it.reason, wire::Reason::SlotsBusy | wire::Reason::Behind)
+        };
+        let share =
+            found.told.iter().any(waits).then(|| share(&owners(self.client()), &status.owner));
+        let (reasons, unresponsive) = (reasons.collect(), unresponsive.collect());
+        Ok(Explanation {
+            job: self.id(),
+            task,
+            state,
+            reasons,
+            unresponsive,
+            share: share.flatten(),
+            status,
+        })
+    }
+}
+
+/// Describes an owner's share, if other owners have unfinished jobs too.
+fn share(owners: &[Owner], name: &str) -> Option<String> {
+    let own = owners.iter().find(|it| it.name == name && it.jobs > 0)?;
+    let count = owners.iter().filter(|it| it.jobs > 0).count();
+    let running: u64 = owners.iter().map(|it| it.running).sum();
+    (count > 1).then(|| {
+        format!(
+            "{count} owners share the slots: the share of {name} is {:.0}%, and {} of the {running} \
+             running tasks are theirs",
+            own.share * 100.0,
+            own.running,
+        )
+    })
+}

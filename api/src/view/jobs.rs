@@ -1,0 +1,244 @@
+//! The status of one job, and lists of jobs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::JobRetention;
+use client::logic::answers::JobSummary;
+use proto::ids::{JobId, LogIndex};
+use schemars::JsonSchema;
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::numbers::seconds;
+use super::words::JobState;
+use crate::blocking::{Cluster, Job};
+use crate::error::Result;
+
+/// The most jobs that one request fetches.
+const PAGE: usize = 1_000;
+
+/// The state of a job, with its counts of tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct JobStatus {
+    /// The job's UUID.
+    pub job: Uuid,
+    /// Its name; empty if it has none.
+    pub name: String,
+    /// It is `running` from its first outcome until it ends, even while no task runs; tables show
+    /// `queued` in that case.
+    pub state: JobState,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The tasks that exited with 0.
+    pub done: u64,
+    /// The tasks that failed and will not be attempted again.
+    pub failed: u64,
+    /// The running tasks, as the workers reported within the last second.
+    pub running: u64,
+    /// The attempts that were lost through no fault of the task.
+    pub lost_attempts: u64,
+    /// The attempts during which the worker died.
+    pub crashed_attempts: u64,
+    /// Jobs with a higher priority are dispatched first.
+    pub priority: i32,
+    /// True if its tasks are not dispatched until it is released.
+    pub held: bool,
+    /// The person who submitted it; in an open cluster `USER@HOST`, or empty if the client sent none.
+    pub owner: String,
+    /// The job whose tasks it retries.
+    pub retry_of: Option<Uuid>,
+    /// The time since its submission, excluding periods without a leading master.
+    #[serde(rename = "age_seconds", serialize_with = "seconds")]
+    #[schemars(with = "f64")]
+    pub age: Duration,
+    /// The lowest non-zero exit code of a failed task; 0 if no task failed.
+    pub exit_code: i32,
+    /// The time from its submission to its last outcome, once it has ended.
+    #[serde(rename = "seconds", serialize_with = "seconds")]
+    #[schemars(with = "Option<f64>")]
+    pub duration: Option<Duration>,
+    /// The number of result segments that the masters list.
+    pub segments: u64,
+    /// The jobs that it still waits for. Only `status` gives this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<Uuid>")]
+    pub after: Option<Vec<Uuid>>,
+    /// The time until the masters forget it. Only `status` gives this field, for a finished job with
+    /// limited retention.
+    #[serde(
+        rename = "kept_seconds",
+        serialize_with = "seconds",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "f64")]
+    pub kept: Option<Duration>,
+    /// True if it has ended, and stays until it is removed. Only `status` sets this.
+    #[serde(skip)]
+    pub is_kept_until_removed: bool,
+    /// True if it waits for other jobs. Only `status` and `jobs` set this.
+    #[serde(skip)]
+    pub is_waiting: bool,
+}
+
+impl JobStatus {
+    /// Returns true if every task is done.
+    #[must_use]
+    pub fn success(&self) -> bool {
+        self.state == JobState::Done
+    }
+
+    /// Returns the state as tables show it. It may be `held` or `waiting`, and is `running` only
+    /// while a task runs.
+    #[must_use]
+    pub fn label(&self) -> &'static str {
+        match self.state {
+            _ if self.held => "held",
+            _ if self.is_waiting => "waiting",
+            state if state.is_final() => state.name(),
+            _ if self.running > 0 => JobState::Running.name(),
+            _ => JobState::Queued.name(),
+        }
+    }
+
+    /// Returns a remark that more outputs may follow, unless the job has ended.
+    #[must_use]
+    pub fn unfinished_note(&self) -> Option<String> {
+        let JobStatus { state, tasks, done, failed, .. } = self;
+        (!state.is_final()).then(|| {
+            format!(
+                "the job is {state}; these are the outputs of {} of {tasks} tasks",
+                done + failed
+            )
+        })
+    }
+
+    pub(crate) fn of(job: &JobSummary) -> JobStatus {
+        JobStatus {
+            job: job.job.to_uuid(),
+            name: job.name.clone(),
+            state: JobState::of(job.state),
+            tasks: job.task_count,
+            done: job.done_count,
+            failed: job.failed_count,
+            running: job.running_count,
+            lost_attempts: job.lost_attempts,
+            crashed_attempts: job.crashed_attempts,
+            priority: job.priority,
+            held: job.is_held,
+            owner: job.owner.clone(),
+            retry_of: job.retry_of.map(JobId::to_uuid),
+            age: job.age.to_std(),
+            exit_code: job.exit_code,
+            duration: job.finished.map(|at| (at - job.submitted).to_std()),
+            segments: job.segment_count,
+            after: None,
+            kept: None,
+            is_kept_until_removed: false,
+            is_waiting: false,
+        }
+    }
+}
+
+/// The receipt of a submission.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Submitted {
+    /// The accepted job.
+    pub job: Uuid,
+    /// The number of its tasks.
+    pub tasks: u64,
+}
+
+impl From<JobStatus> for Submitted {
+    fn from(status: JobStatus) -> Submitted {
+        Submitted { job: status.job, tasks: status.tasks }
+    }
+}
+
+/// The receipt of a retry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Retried {
+    /// The new job.
+    pub job: Uuid,
+    /// The number of its tasks.
+    pub tasks: u64,
+    /// The job that the tasks originally belonged to.
+    pub retry_of: Uuid,
+}
+
+impl From<JobStatus> for Retried {
+    fn from(status: JobStatus) -> Retried {
+        Retried {
+            job: status.job,
+            tasks: status.tasks,
+            retry_of: status.retry_of.unwrap_or_default(),
+        }
+    }
+}
+
+/// The jobs to list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobFilter {
+    /// All jobs that the masters keep.
+    All,
+    /// The jobs that have not ended.
+    Unfinished,
+}
+
+/// A list of jobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobList {
+    /// The jobs, the newest first.
+    pub jobs: Vec<JobStatus>,
+    /// True if the limit has left out older jobs.
+    pub is_cut: bool,
+}
+
+/// # Status
+impl Job {
+    /// Returns the job's state and its counts of tasks.
+    pub fn status(&self) -> Result<JobStatus> {
+        let job = self.summary()?;
+        let mut status = JobStatus::of(&job);
+        let queued = (status.state == JobState::Queued).then_some(self.id);
+        let awaited = self.client().awaited(queued.as_slice())?;
+        status.is_waiting = !awaited.is_empty();
+        status.after = Some(awaited.iter().map(|it| it.job.to_uuid()).collect());
+        match self.client().kept(&job)? {
+            Some(JobRetention::For(span)) => status.kept = Some(span.to_std()),
+            kept => status.is_kept_until_removed = kept.is_some(),
+        }
+        Ok(status)
+    }
+}
+
+/// # Listing jobs
+impl Cluster {
+    /// Lists jobs, the newest first.
+    pub fn jobs(&self, filter: JobFilter, limit: usize) -> Result<JobList> {
+        let is_all = filter == JobFilter::All;
+        let (mut jobs, mut before) = (Vec::new(), Some(LogIndex(0)));
+        // One job more than the limit shows that the list is cut.
+        let page_size = if is_all { limit.saturating_add(1).min(PAGE) } else { PAGE };
+        while let Some(index) = before.filter(|_| jobs.len() <= limit) {
+            let page = self.client().jobs(index, page_size as u32)?;
+            before = page.next.filter(|_| !page.items.is_empty());
+            jobs.extend(
+                page.items.iter().filter(|it| is_all || !it.state.is_final()).map(JobStatus::of),
+            );
+        }
+        let is_cut = jobs.len() > limit;
+        jobs.truncate(limit);
+        let queued = jobs.iter().filter(|it| it.state == JobState::Queued);
+        let awaited =
+            self.client().awaited(&queued.map(|it| JobId(it.job.as_u128())).collect::<Vec<_>>())?;
+        let waiting: BTreeSet<Uuid> = awaited.iter().map(|it| it.by.to_uuid()).collect();
+        jobs.iter_mut().for_each(|it| it.is_waiting = waiting.contains(&it.job));
+        Ok(JobList { jobs, is_cut })
+    }
+}

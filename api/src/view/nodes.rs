@@ -1,0 +1,89 @@
+//! The roster, with each node's responsiveness.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use super::ring::report_if_quick;
+use super::words::{RingState, Tier};
+use crate::blocking::Cluster;
+use crate::error::Result;
+
+/// A node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Node {
+    /// The node's UUID.
+    pub node: Uuid,
+    /// Its name; empty for a node of an earlier release.
+    pub name: String,
+    /// The reason why a worker is drained, unless it takes tasks.
+    pub drained: Option<String>,
+    /// The kind of the node.
+    pub tier: Tier,
+    /// True for the leading master and for a primary balancer.
+    pub leads: bool,
+    /// True if it responded to this request.
+    pub answers: bool,
+    /// Its address for other nodes and clients.
+    pub address: String,
+    /// The address on which it publishes telemetry.
+    pub telemetry: String,
+    /// The number of its starts.
+    pub incarnation: u64,
+    /// The balancer group of a balancer or worker.
+    pub group: u64,
+    /// The number of tasks that a worker runs at a time.
+    pub slots: u32,
+    /// Its failure zone.
+    pub zone: String,
+    /// Its machine, the same for all nodes there; unknown for masters.
+    pub machine: Option<Uuid>,
+    /// A storage node's state in the ring, if a master leads.
+    pub ring: Option<RingState>,
+    /// The way in which a worker that responds provides inputs: the mounts `erofs` and `mounted`, or
+    /// `materialised` for fully fetched files.
+    pub inputs: Option<String>,
+    /// The named resources of a worker that responds.
+    pub resources: Option<Map<String, Value>>,
+}
+
+/// # Nodes
+impl Cluster {
+    /// Lists the nodes, by tier and address.
+    pub fn nodes(&self) -> Result<Vec<Node>> {
+        let roster = self.client().roster()?;
+        let (statuses, ring) =
+            (self.client().statuses(&roster.nodes)?, report_if_quick(self.client()));
+        let nodes = roster.nodes.iter().zip(statuses).map(|(node, status)| {
+            let (profile, answers) = (roster.profile(node.node), status.is_some());
+            let status: Value =
+                serde_json::from_str(&status.unwrap_or_default()).unwrap_or_default();
+            Node {
+                node: node.node.to_uuid(),
+                name: profile.name.clone(),
+                drained: profile.drain.clone(),
+                tier: Tier::of(node.role),
+                leads: node.leads,
+                answers,
+                address: node.plain_address().to_owned(),
+                telemetry: node.telemetry_address.clone(),
+                incarnation: node.incarnation.0,
+                group: node.group,
+                slots: node.slot_count,
+                zone: node.zone.clone(),
+                machine: (!node.machine.is_nil()).then(|| node.machine.to_uuid()),
+                ring: ring
+                    .as_ref()
+                    .and_then(|it| it.node(node.node))
+                    .map(|it| RingState::of(it.state)),
+                inputs: status["inputs"].as_str().map(str::to_owned),
+                resources: status["resources"].as_object().cloned(),
+            }
+        });
+        let mut nodes: Vec<Node> = nodes.collect();
+        nodes.sort_by_cached_key(|it| (it.tier.name(), it.address.clone()));
+        Ok(nodes)
+    }
+}

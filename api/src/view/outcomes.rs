@@ -1,0 +1,63 @@
+//! Reads the outcomes of a job's tasks, page by page.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use client::logic::answers::OutcomeRun;
+use client::{Client, ClientError};
+use proto::ids::{JobId, TaskIndex};
+use proto::status::TaskState;
+
+use crate::error::Result;
+
+/// The most runs that one request fetches.
+const PAGE: u64 = 1_000;
+
+/// The runs of equal outcome that cover a range of tasks, in order.
+pub(crate) struct Outcomes<'a> {
+    client: &'a Client,
+    job: JobId,
+    runs: VecDeque<OutcomeRun>,
+    unread: Range<u64>,
+    /// The number of done and failed tasks in the pages read so far.
+    pub(crate) finished_count: u64,
+}
+
+impl Outcomes<'_> {
+    pub(crate) fn new(client: &Client, job: JobId, tasks: Range<u64>) -> Outcomes<'_> {
+        Outcomes { client, job, runs: VecDeque::new(), unread: tasks, finished_count: 0 }
+    }
+
+    /// Returns the run that contains `task`. Tasks must be requested in increasing order.
+    pub(crate) fn of(&mut self, task: u64) -> Result<OutcomeRun> {
+        let run = self.find(|it| it.as_ref().map_or(true, |run| task < run.tasks.end));
+        let run = run.ok_or(ClientError::NoTask { job: self.job, task: TaskIndex(task) })??;
+        self.runs.push_front(run.clone());
+        Ok(run)
+    }
+
+    fn read(&mut self) -> Result<()> {
+        let unread = std::mem::take(&mut self.unread);
+        let limit = (unread.end - unread.start).min(PAGE) as u32;
+        let page = self.client.outcomes(self.job, unread.start, limit)?;
+        let finished =
+            page.items.iter().filter(|it| matches!(it.state, TaskState::Done | TaskState::Failed));
+        self.finished_count += finished.map(|run| run.tasks.end - run.tasks.start).sum::<u64>();
+        self.runs.extend(page.items);
+        self.unread = page.next.unwrap_or(unread.end)..unread.end;
+        Ok(())
+    }
+}
+
+impl Iterator for Outcomes<'_> {
+    type Item = Result<OutcomeRun>;
+
+    fn next(&mut self) -> Option<Result<OutcomeRun>> {
+        while self.runs.is_empty() && !self.unread.is_empty() {
+            if let Err(error) = self.read() {
+                return Some(Err(error));
+            }
+        }
+        self.runs.pop_front().map(Ok)
+    }
+}

@@ -1,0 +1,264 @@
+//! The job that a command would submit, as `remuda submit --dry-run` prints it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use client::{CheckedDraft, DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
+use proto::description::{
+    ALL_CPUS, DEFAULT_GRACE, IN_START_FOLDER, STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::numbers::seconds;
+use super::words::ProgramOrigin;
+use crate::command::CheckedCommand;
+use crate::error::Result;
+
+/// The job that a command would submit.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The job's name; empty if it has none.
+    pub name: String,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The number of the first task, unless tasks come from lines.
+    pub first_index: Option<u64>,
+    /// The difference between consecutive numbers, unless tasks come from lines.
+    pub step: Option<u64>,
+    /// The program, unless the tasks do nothing.
+    pub program: Option<String>,
+    /// The source of the program: the workers (including the folder in which tasks start), this
+    /// machine, or a script.
+    pub program_from: Option<ProgramOrigin>,
+    /// The program's arguments.
+    pub arguments: Vec<String>,
+    /// The inputs under `$REMUDA_INPUTS`.
+    pub inputs: Vec<PlannedInput>,
+    /// The addresses of the registers near which tasks would run.
+    pub registers: Vec<u64>,
+    /// The patterns of further outputs.
+    pub outputs: Vec<String>,
+    /// The variables and their values.
+    pub environment: BTreeMap<String, String>,
+    /// The CPUs per task; 0 for all CPUs of a worker.
+    pub cpus: f64,
+    /// The named resources and their amounts.
+    pub resources: BTreeMap<String, u64>,
+    /// The memory limit, if there is one.
+    pub memory_bytes: Option<u64>,
+    /// The time limit of an attempt, if there is one.
+    #[serde(rename = "time_limit_seconds", serialize_with = "seconds")]
+    #[schemars(with = "Option<f64>")]
+    pub time_limit: Option<Duration>,
+    /// The number of further attempts of a failed task.
+    pub retries: u32,
+    /// The limit on the worker deaths during one task.
+    pub max_crashes: u32,
+    /// The limit on failed tasks, if there is one.
+    pub max_fails: Option<u64>,
+    /// Jobs with a higher priority are dispatched first.
+    pub priority: i32,
+    /// True if the job would wait until it is released.
+    pub held: bool,
+    /// True if the working folders are kept.
+    pub keep_scratch: bool,
+    /// True if each task may overwrite its inputs.
+    pub writable_inputs: bool,
+    /// The chosen numbers of `--array`, unless they are a plain range.
+    pub numbers: Option<String>,
+    /// The columns of `--table` that the job uses.
+    pub columns: Option<Vec<String>>,
+    /// The folder of `--workdir`.
+    pub workdir: Option<String>,
+    /// The folder of `--in-place`.
+    pub in_place: Option<String>,
+    /// The source of `--stdin`.
+    pub stdin: Option<String>,
+    /// The jobs that must be done first.
+    pub after: Vec<String>,
+    /// The jobs that must have ended first.
+    pub after_any: Vec<String>,
+    /// The limits of `--at-most` by name; the job's own limit has an empty name.
+    pub at_most: BTreeMap<String, u64>,
+    /// The time between SIGTERM and SIGKILL.
+    #[serde(rename = "grace_seconds", serialize_with = "seconds")]
+    #[schemars(with = "f64")]
+    pub grace: Duration,
+    /// The time that a worker must have left.
+    #[serde(rename = "time_request_seconds", serialize_with = "seconds")]
+    #[schemars(with = "Option<f64>")]
+    pub time_request: Option<Duration>,
+    /// The most files to upload. Data that the cluster already has is not sent again.
+    pub upload_files: u64,
+    /// The total size of these files.
+    pub upload_bytes: u64,
+    /// The size of a program or script that would be uploaded.
+    #[serde(skip)]
+    pub program_bytes: Option<u64>,
+    /// The file of the lines, if it is uploaded as it is.
+    #[serde(skip)]
+    pub lines_file: Option<PathBuf>,
+    /// Remarks for people about the entries of uploaded folders.
+    #[serde(skip)]
+    pub notes: Vec<String>,
+}
+
+/// An input of a planned job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PlannedInput {
+    /// Its path under `$REMUDA_INPUTS`.
+    pub name: String,
+    /// Its local path or its address.
+    pub source: String,
+    /// The number of files, unless the input is already in the cluster.
+    pub files: Option<u64>,
+    /// The total size of these files.
+    pub bytes: Option<u64>,
+}
+
+impl CheckedCommand {
+    /// Describes the job, and measures its uploads. This blocks while it walks the local folders.
+    pub fn plan(&self) -> Result<Plan> {
+        let (survey, notes) = self.draft.survey_with_notes()?;
+        Ok(plan(&self.draft, &survey, notes))
+    }
+}
+
+fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
+    let options = draft.options();
+    let after = |is_any_end| {
+        options
+            .after
+            .iter()
+            .filter(|it| it.is_any_end == is_any_end)
+            .map(|it| it.job.to_string())
+            .collect()
+    };
+    let own = |name: &str| draft.draft().inputs.iter().find(|it| it.name == name).map(source);
+    let (settings, whole) = (draft.settings(), survey.whole());
+    let (program, arguments) = match &draft.draft().work {
+        Work::Noop(_) => (None, Vec::new()),
+        Work::Command { program, arguments } => {
+            (Some(describe(program)), arguments.iter().map(|it| lossy(it)).collect())
+        }
+    };
+    let (program, program_from) = program.unzip();
+    let (array, lines_file) = match &draft.draft().tasks {
+        Tasks::Array { array, .. } => (Some(array), None),
+        Tasks::EachLine(LinesFrom::Local(path)) => (None, Some(path.clone())),
+        Tasks::EachLine(LinesFrom::Memory(_)) => (None, None),
+    };
+    let (first_index, step) = array.map(|it| (it.first, it.step)).unzip();
+    Plan {
+        name: settings.name.clone(),
+        tasks: draft.task_count(),
+        first_index,
+        step,
+        program,
+        program_from,
+        arguments,
+        inputs: inputs(draft, survey),
+        registers: settings.registers.clone(),
+        outputs: settings.outputs.clone(),
+        environment: settings
+            .environment
+            .iter()
+            .filter(|it| it.0 != UMASK_VARIABLE)
+            .cloned()
+            .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
+            .collect(),
+        cpus: if settings.cpu_milli == ALL_CPUS {
+            0.0
+        } else {
+            f64::from(settings.cpu_milli) / 1_000.0
+        },
+        resources: settings.resources.clone(),
+        memory_bytes: Some(settings.memory_bytes).filter(|it| *it > 0),
+        time_limit: settings.time_limit.map(|it| it.to_std()),
+        retries: settings.retries,
+        max_crashes: settings.max_crashes,
+        max_fails: settings.max_fails,
+        priority: settings.priority,
+        held: settings.is_held,
+        keep_scratch: settings.keep_scratch,
+        writable_inputs: settings.writable_inputs,
+        numbers: settings.retry.as_ref().map(|it| numbers(&it.tasks, first_index.unwrap_or(0))),
+        columns: options.columns.as_ref().map(|all| all.iter().map(|it| it.1.clone()).collect()),
+        workdir: own(WORKDIR_INPUT),
+        in_place: if let Start::InPlace(path) = &options.start { Some(lossy(path)) } else { None },
+        stdin: own(STDIN_INPUT)
+            .map(|it| if it.starts_with("/proc/self/fd/") { "-".into() } else { it }),
+        after: after(false),
+        after_any: after(true),
+        at_most: options.at_most.iter().cloned().collect(),
+        grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
+        time_request: options.time_request.map(|it| it.to_std()),
+        upload_files: whole.files,
+        upload_bytes: whole.bytes,
+        program_bytes: survey.program.map(|it| it.bytes),
+        lines_file,
+        notes,
+    }
+}
+
+fn describe(program: &DraftProgram) -> (String, ProgramOrigin) {
+    match program {
+        DraftProgram::Installed(path) => match path.strip_prefix(IN_START_FOLDER) {
+            Some(inside) => (format!("./{}", lossy(inside)), ProgramOrigin::Worker),
+            None => (lossy(path), ProgramOrigin::Worker),
+        },
+        DraftProgram::Local(path) => (path.display().to_string(), ProgramOrigin::Upload),
+        DraftProgram::Script(_) => ("script".to_owned(), ProgramOrigin::Script),
+    }
+}
+
+fn inputs(draft: &CheckedDraft, survey: &Survey) -> Vec<PlannedInput> {
+    let files =
+        draft.draft().inputs.iter().zip(&survey.inputs).map(|(input, extent)| PlannedInput {
+            name: input.name.clone(),
+            source: source(input),
+            files: extent.map(|it| it.files),
+            bytes: extent.map(|it| it.bytes),
+        });
+    let results = draft.options().results.iter().map(|it| PlannedInput {
+        name: it.name.clone(),
+        source: format!("job:{}/{}", it.job, it.path).trim_end_matches('/').to_owned(),
+        files: None,
+        bytes: None,
+    });
+    files
+        .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
+        .chain(results)
+        .collect()
+}
+
+/// Formats runs of positions as `--array` takes them.
+fn numbers(runs: &[std::ops::Range<u64>], base: u64) -> String {
+    let run = |run: &std::ops::Range<u64>| match run.end - run.start {
+        1 => (base + run.start).to_string(),
+        _ => format!("{}-{}", base + run.start, base + (run.end - 1)),
+    };
+    runs.iter().map(run).collect::<Vec<_>>().join(",")
+}
+
+fn lossy(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// Formats an input's source as the user would write it.
+fn source(input: &DraftInput) -> String {
+    let inside = |root: String, path: &[u8]| match path {
+        [] => root,
+        path => format!("{root}/{}", String::from_utf8_lossy(path)),
+    };
+    let whole = match &input.from {
+        InputFrom::Local(path) => path.display().to_string(),
+        InputFrom::Name { name, path } => inside(format!("name:{name}"), path),
+        InputFrom::File { file, path } => inside(format!("file:{file}"), path),
+    };
+    inside(whole, input.entry.as_bytes())
+}

@@ -1,0 +1,97 @@
+//! `remuda tasks`: lists the outcomes of a job's tasks, or its running tasks.
+
+use std::time::UNIX_EPOCH;
+
+use node::clock::time_of_day;
+use node::text::first_few;
+use remuda::blocking::Job;
+use remuda::view::{TaskRun, TaskState};
+
+use super::connect::cluster;
+use crate::failure::Failure;
+use crate::flags::Tasks;
+use crate::output::human::Table;
+use crate::output::{self, json};
+
+const STATES: [TaskState; 4] =
+    [TaskState::Queued, TaskState::Done, TaskState::Failed, TaskState::Cancelled];
+
+/// Runs `remuda tasks`.
+pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
+    let job = cluster(&flags.listing.cluster_args)?.job(&flags.job)?;
+    // The masters do not know which dispatched tasks are running.
+    if flags.running || flags.state.as_deref() == Some("running") {
+        return list_running(&job, flags.listing.json);
+    }
+    let state = STATES.into_iter().find(|it| flags.state.as_deref() == Some(it.name()));
+    let state = state.or(flags.failed.then_some(TaskState::Failed));
+    let runs = job.tasks(state)?;
+    if flags.listing.json {
+        return json::print(&runs);
+    }
+    output::print(&table(runs))?;
+    if state.is_none_or(|it| it == TaskState::Queued)
+        && let count @ 1.. = job.status()?.running
+    {
+        output::note(&format!(
+            "{count} of the queued tasks are running now: remuda tasks {} --running",
+            flags.job
+        ));
+    }
+    Ok(())
+}
+
+fn table(runs: Vec<TaskRun>) -> String {
+    let head = ["tasks", "count", "state", "exit code", "attempts", "cause", "failed on"];
+    let columns = head.len() - usize::from(runs.iter().all(|it| it.failed_on.is_empty()));
+    let mut table = Table::new(&head[..columns]);
+    for run in runs {
+        let (exit_code, attempts) = match matches!(run.state, TaskState::Done | TaskState::Failed) {
+            true => (run.exit_code.to_string(), run.earlier_attempts.saturating_add(1)),
+            false => (String::new(), run.earlier_attempts),
+        };
+        let tasks = match run.task_count {
+            1 => run.first_task.to_string(),
+            count => format!("{}-{}", run.first_task, run.first_task + count - 1),
+        };
+        let cells = [
+            tasks,
+            run.task_count.to_string(),
+            run.state.to_string(),
+            exit_code,
+            if attempts == 0 { String::new() } else { attempts.to_string() },
+            run.cause.map(|it| it.to_string()).unwrap_or_default(),
+            first_few(run.failed_on),
+        ];
+        table.row(cells[..columns].to_vec());
+    }
+    table.render()
+}
+
+fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
+    let running = job.running()?;
+    if let count @ 1.. = running.unresponsive.len() {
+        let names = first_few(running.unresponsive);
+        output::note(&format!(
+            "{count} workers do not respond; their tasks are not listed: {names}"
+        ));
+    }
+    if as_json {
+        return json::print(&running.tasks);
+    }
+    let mut table = Table::new(&["task", "worker", "runs for", "progress", "text"]);
+    let now = UNIX_EPOCH + time_of_day().to_std();
+    for it in running.tasks {
+        // Clock skew between machines can put the start in the future.
+        let seconds = now.duration_since(it.started).unwrap_or_default().as_secs_f64();
+        let progress = it.progress.map(|part| format!("{:.1} %", part * 100.0));
+        table.row(vec![
+            it.task.to_string(),
+            it.worker_name,
+            format!("{seconds:.1} s"),
+            progress.unwrap_or_default(),
+            it.text,
+        ]);
+    }
+    output::print(&table.render())
+}
