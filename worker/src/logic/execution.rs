@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use node::logic::network::NetworkEffect;
 use proto::description::Runtime;
-use proto::ids::FileId;
-use proto::messages::task::TaskFree;
+use proto::ids::{FileId, JobId};
+use proto::messages::task::{TaskFree, TaskRun};
 use proto::record::encode;
 use proto::segment::{AccountingEntry, Output};
 use proto::status::{Cause, TaskState};
@@ -84,14 +84,21 @@ impl Worker {
             replica_count: description.output_replicas(),
             entries: if is_internal { Vec::new() } else { vec![entry] },
         };
-        let since = || self.means.get(&job).map_or(now, |means| means.since);
-        let job_age = is_call.then(|| now.since(since()));
-        let written = Written { outcome, outputs: end.outputs, job_task_count, job_age };
-        let due = match has_process {
-            true => self.interruptions.hold(now, (end.wall, self.setting.tenure), written),
-            false => Some(written),
-        };
-        due.into_iter().for_each(|written| self.report(written));
+        // Millions of noop tasks a second take this way, so it avoids moving the larger `Written`.
+        if !has_process && end.outputs.is_empty() {
+            self.results.add(outcome);
+        } else {
+            let since = || self.means.get(&job).map_or(now, |means| means.since);
+            let job_age = is_call.then(|| now.since(since()));
+            let written = Written { outcome, outputs: end.outputs, job_task_count, job_age };
+            let due = match has_process {
+                true => self.interruptions.hold(now, end.wall, self.setting.tenure, written),
+                false => Some(written),
+            };
+            if let Some(written) = due {
+                self.report(written);
+            }
+        }
         self.ended_count += 1;
         if matches!(end.state, TaskState::Done | TaskState::Failed) {
             let newest = TaskAverages {
@@ -106,17 +113,7 @@ impl Worker {
         let freed = self.freed.entry(job).or_default();
         freed.busy_us += wall_us;
         freed.cannot_start |= cannot_start;
-        let runs = &mut freed.runs;
-        let state = end.state.to_wire();
-        match runs.last_mut() {
-            Some(last)
-                if last.first_task + last.task_count == task
-                    && (last.attempt, last.state) == (attempt, state) =>
-            {
-                last.task_count += 1;
-            }
-            _ => runs.push(task_run(job, &(task..task + 1), attempt, state)),
-        }
+        extend_runs(&mut freed.runs, job, task, attempt, end.state);
         if self.held.end(end.slot) {
             self.capacity.release(end.slot);
         }
@@ -271,5 +268,19 @@ impl Worker {
         if self.means.len() > MEANS {
             self.means.clear();
         }
+    }
+}
+
+/// Adds a task to the last run if it continues that, and else as a new run.
+fn extend_runs(runs: &mut Vec<TaskRun>, job: JobId, task: u64, attempt: u64, state: TaskState) {
+    let state = state.to_wire();
+    match runs.last_mut() {
+        Some(last)
+            if last.first_task + last.task_count == task
+                && (last.attempt, last.state) == (attempt, state) =>
+        {
+            last.task_count += 1;
+        }
+        _ => runs.push(task_run(job, &(task..task + 1), attempt, state)),
     }
 }

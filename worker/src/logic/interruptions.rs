@@ -51,7 +51,8 @@ impl Interruptions {
     pub(super) fn hold(
         &mut self,
         now: Instant,
-        (wall, tenure): (Duration, Tenure),
+        wall: Duration,
+        tenure: Tenure,
         written: Written,
     ) -> Option<Written> {
         let wait = match tenure {
