@@ -135,7 +135,7 @@ fn table(shown: &[ProcessJson]) -> String {
             it.pid.map(|pid| pid.to_string()).unwrap_or_default(),
             leads.into(),
             it.address.clone(),
-            it.node.clone().unwrap_or_default(),
+            it.node.map(|node| node.to_string()).unwrap_or_default(),
             it.starts.to_string(),
             it.ended.clone().unwrap_or_default(),
         ]);
