@@ -43,7 +43,7 @@ impl<S: StateMachine> Member<S> {
         let new_term = entry.term > self.applied_term;
         self.applied = entry.index;
         self.applied_term = entry.term;
-        self.bytes_since_snapshot += size(entry);
+        self.snapshots.bytes_since += size(entry);
         if new_term {
             for ticket in self.pending.end_before(entry.term) {
                 effects.push(Effect::Failed { ticket, failure: Failure::Dropped });

@@ -19,10 +19,10 @@ impl<S: StateMachine> Member<S> {
 
     /// Transfers leadership if this leader's disk is full or slow.
     pub(super) fn transfer_if_disk_unhealthy(&mut self) {
-        if self.room != LogSpace::Enough {
+        if self.space.log != LogSpace::Enough {
             // A full disk may also be stalled. Check for space first, so that every voter still
             // gets an offer in turn.
-            if self.now >= self.hand_over_due {
+            if self.now >= self.space.hand_over_due {
                 self.hand_over();
             }
         } else if self.is_disk_stalled() {
@@ -38,7 +38,7 @@ impl<S: StateMachine> Member<S> {
         others
             .filter_map(|(id, _)| Some((progress.get(id.0)?, *id)))
             .max_by_key(|(progress, id)| {
-                (progress.recent_active, !self.handed_to.contains(id), progress.matched)
+                (progress.recent_active, !self.space.handed_to.contains(id), progress.matched)
             })
             .map(|(_, id)| id)
     }
@@ -48,26 +48,26 @@ impl<S: StateMachine> Member<S> {
     /// Offers are spaced out, because the leader accepts no requests during a transfer and all
     /// members may be out of space.
     fn hand_over(&mut self) {
-        self.hand_over_due = self.now + self.config.timeout;
+        self.space.hand_over_due = self.now + self.config.timeout;
         let Some(successor) = self.successor() else { return };
         self.on_transfer(Some(successor));
-        if !self.handed_to.insert(successor) {
+        if !self.space.handed_to.insert(successor) {
             // Every candidate has had an offer, so start a new round.
-            self.handed_to = BTreeSet::from([successor]);
+            self.space.handed_to = BTreeSet::from([successor]);
         }
     }
 
     /// Returns true if this member is not the leader and cannot follow because its disk is full.
     /// Requests must then go to another member.
     pub(super) fn is_blocked_by_full_disk(&self) -> bool {
-        self.room == LogSpace::Gone && !self.is_leader()
+        self.space.log == LogSpace::Gone && !self.is_leader()
     }
 
     /// Returns true for every second tick while disk space is low. The member then campaigns after
     /// all others, and leads only if no other member does.
     pub(super) fn skips_tick(&mut self) -> bool {
-        self.skipped_tick = self.room != LogSpace::Enough && !self.skipped_tick;
-        self.skipped_tick
+        self.space.skipped_tick = self.space.log != LogSpace::Enough && !self.space.skipped_tick;
+        self.space.skipped_tick
     }
 
     pub(super) fn on_room(&mut self, room: LogSpace, text: &str, effects: &mut Vec<EffectOf<S>>) {
@@ -76,10 +76,10 @@ impl<S: StateMachine> Member<S> {
         } else {
             tracing::warn!(member = %self.me, ?room, reason = text, "the disk is full");
         }
-        let was = std::mem::replace(&mut self.room, room);
+        let was = std::mem::replace(&mut self.space.log, room);
         if room == LogSpace::Enough {
-            self.handed_to.clear();
-        } else if let Some(latest) = self.latest.filter(|_| was == LogSpace::Enough) {
+            self.space.handed_to.clear();
+        } else if let Some(latest) = self.snapshots.latest.filter(|_| was == LogSpace::Enough) {
             // Free space by discarding the log between the previous snapshot and the latest one.
             effects.push(Effect::Disk(Job::Compact { through: latest.index }));
         }

@@ -3,7 +3,7 @@
 //! This module handles the inputs: requests, messages, time and disk results. See `ready` for the
 //! handling of Raft's output, and `apply` for committed entries.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use fastrand::Rng;
@@ -21,6 +21,7 @@ use super::ids::{LogTime, MemberId, Term, Ticket, TransferId};
 use super::image::{Configuration, SnapshotHead};
 use super::job::{Done, LogSpace, Recovered};
 use super::log_clock::LogClock;
+use super::member_parts::{Snapshots, Space};
 use super::membership::MemberInfo;
 use super::message::{Answer, Message, ReceiverState};
 use super::outstanding::Outstanding;
@@ -28,7 +29,7 @@ use super::pending::Pending;
 use super::reads::Reads;
 use super::state_machine::{RestoreError, StateMachine};
 use super::storage::Storage;
-use super::transfer::{IncomingSnapshot, OutgoingSnapshot, SnapshotInfo};
+use super::transfer::SnapshotInfo;
 
 /// Raft sends at most this many bytes of entries in one message.
 pub(super) const APPEND_BYTES: u64 = 1 << 20;
@@ -60,7 +61,7 @@ pub type EffectOf<S> = Effect<<S as StateMachine>::Output, <S as StateMachine>::
 /// start with [`Event::Tick`].
 pub struct Member<S: StateMachine> {
     pub(super) config: Config,
-    identity: Identity,
+    pub(super) identity: Identity,
     pub(super) me: MemberId,
     pub(super) node: RawNode<Storage>,
     pub(super) machine: S,
@@ -79,7 +80,7 @@ pub struct Member<S: StateMachine> {
     pub(super) configuration: Configuration,
 
     /// The last term in which this member led, with that term's clock for log time.
-    clock: Option<(u64, LogClock)>,
+    pub(super) clock: Option<(u64, LogClock)>,
     pub(super) pending: Pending,
     /// The membership change that completes when the joint configuration ends.
     pub(super) leaving: Option<Ticket>,
@@ -95,25 +96,10 @@ pub struct Member<S: StateMachine> {
     /// The highest term that the disk has confirmed.
     pub(super) durable_term: u64,
 
-    /// The disk space available for the log.
-    pub(super) room: LogSpace,
-    /// On a leader without disk space, the time of the next leadership offer. `handed_to` holds the
-    /// members that had an offer in this round.
-    pub(super) hand_over_due: Instant,
-    pub(super) handed_to: BTreeSet<MemberId>,
-    /// True if the last tick was skipped for lack of disk space.
-    pub(super) skipped_tick: bool,
+    pub(super) space: Space,
+    pub(super) snapshots: Snapshots,
 
-    /// The newest durable snapshot of this member.
-    pub(super) latest: Option<SnapshotInfo>,
-    /// The snapshot of this member's state that is being written, if any.
-    pub(super) writing: Option<SnapshotHead>,
-    pub(super) rewrite_and_sync: Instant,
-    pub(super) bytes_since_snapshot: usize,
-    pub(super) outgoing_snapshots: BTreeMap<MemberId, OutgoingSnapshot>,
-    next_transfer: u64,
-    pub(super) receiving: Option<(MemberId, IncomingSnapshot)>,
-
+    /// The leader, term and role that the driver last heard of.
     told: (Option<MemberId>, Term, Role),
     /// True once the initial membership has been reported to the driver.
     has_begun: bool,
@@ -194,17 +180,8 @@ impl<S: StateMachine> Member<S> {
             outstanding: VecDeque::new(),
             next_batch: 1,
             durable_term: term,
-            room: LogSpace::Enough,
-            hand_over_due: now,
-            handed_to: BTreeSet::new(),
-            skipped_tick: false,
-            latest,
-            writing: None,
-            rewrite_and_sync: now,
-            bytes_since_snapshot: 0,
-            outgoing_snapshots: BTreeMap::new(),
-            next_transfer: 1,
-            receiving: None,
+            space: Space::new(now),
+            snapshots: Snapshots::new(latest, now),
             told: (None, Term(0), Role::Learner),
             has_begun: false,
             reported_applied: applied,
@@ -296,12 +273,12 @@ impl<S: StateMachine> Member<S> {
             effects.push(Effect::Failed { ticket, failure: Failure::NoLeader });
         }
         let now = self.now;
-        let stuck = self.outgoing_snapshots.iter().filter(|(_, sending)| sending.is_stuck(now));
+        let stuck = self.snapshots.outgoing.iter().filter(|(_, sending)| sending.is_stuck(now));
         for to in stuck.map(|(&to, _)| to).collect::<Vec<_>>() {
             self.stop_sending(to, SnapshotStatus::Failure);
         }
-        if self.receiving.as_ref().is_some_and(|(_, receiving)| receiving.is_stuck(now)) {
-            self.receiving = None;
+        if self.snapshots.receiving.as_ref().is_some_and(|(_, receiving)| receiving.is_stuck(now)) {
+            self.snapshots.receiving = None;
         }
         if self.is_leader() {
             self.transfer_if_disk_unhealthy();
@@ -321,7 +298,7 @@ impl<S: StateMachine> Member<S> {
             },
             Event::Unreachable(member) => {
                 self.node.report_unreachable(member.0);
-                if self.outgoing_snapshots.contains_key(&member) {
+                if self.snapshots.outgoing.contains_key(&member) {
                     self.stop_sending(member, SnapshotStatus::Failure);
                 }
             }
@@ -408,11 +385,11 @@ impl<S: StateMachine> Member<S> {
             // A campaign would look for entries that the snapshot has replaced.
             return;
         }
-        if is_asked_to_lead && self.room != LogSpace::Enough {
+        if is_asked_to_lead && self.space.log != LogSpace::Enough {
             // A member that is short of disk space would not be a better leader.
             return;
         }
-        if self.room == LogSpace::Gone && !message.entries.is_empty() {
+        if self.space.log == LogSpace::Gone && !message.entries.is_empty() {
             // Earlier entries are already waiting for disk space, and these would pile up in
             // memory. The leader will resend them.
             return;
@@ -445,9 +422,9 @@ impl<S: StateMachine> Member<S> {
             Done::SnapshotStored { index } => self.on_snapshot_stored(index, effects),
             Done::SnapshotFailed { index, error } => {
                 tracing::warn!(%index, error, "a snapshot could not be written");
-                if self.writing.take_if(|head| head.index == index).is_some() {
-                    self.rewrite_and_sync = self.now + self.config.timeout;
-                } else if let Some((from, receiving)) = self.receiving.take() {
+                if self.snapshots.writing.take_if(|head| head.index == index).is_some() {
+                    self.snapshots.retry_at = self.now + self.config.timeout;
+                } else if let Some((from, receiving)) = self.snapshots.receiving.take() {
                     self.credit(from, &receiving, ReceiverState::Stopped, effects);
                 }
             }
@@ -510,15 +487,15 @@ impl<S: StateMachine> Member<S> {
         let (leader, term, role) = seen;
         if (leader, term) != (self.told.0, self.told.1) {
             self.reads.ask_again();
-            if self.receiving.as_ref().is_some_and(|(_, one)| one.complete.is_none()) {
-                self.receiving = None;
+            if self.snapshots.receiving.as_ref().is_some_and(|(_, one)| one.complete.is_none()) {
+                self.snapshots.receiving = None;
             }
         }
         self.told = seen;
         if role == Role::Leader {
             self.leader_clock();
         } else {
-            self.outgoing_snapshots.clear();
+            self.snapshots.outgoing.clear();
         }
         let ticks = self.config.election_ticks;
         self.election_timeout = self.rng.usize(ticks..2 * ticks);
@@ -577,164 +554,11 @@ impl<S: StateMachine> Member<S> {
     }
 
     pub(super) fn new_transfer(&mut self) -> TransferId {
-        self.next_transfer += 1;
+        self.snapshots.next_transfer += 1;
         // Include the incarnation, so that ids are unique across restarts.
-        TransferId(self.config.incarnation.0 << 32 | (self.next_transfer & u64::from(u32::MAX)))
-    }
-
-    /// Returns the member's current role.
-    #[must_use]
-    pub fn role(&self) -> Role {
-        match self.node.raft.state {
-            StateRole::Leader => Role::Leader,
-            StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
-            StateRole::Follower if self.node.raft.promotable() => Role::Follower,
-            StateRole::Follower => Role::Learner,
-        }
-    }
-
-    /// Returns the leader, if this member knows it.
-    #[must_use]
-    pub fn leader(&self) -> Option<MemberId> {
-        Some(MemberId(self.node.raft.leader_id)).filter(|leader| leader.0 != 0)
-    }
-
-    /// Returns the current term.
-    #[must_use]
-    pub fn term(&self) -> Term {
-        Term(self.node.raft.term)
-    }
-
-    /// Returns the identity stored in the member's folder.
-    #[must_use]
-    pub fn identity(&self) -> Identity {
-        self.identity
-    }
-
-    /// Returns the index of the last applied entry.
-    #[must_use]
-    pub fn applied_index(&self) -> LogIndex {
-        LogIndex(self.applied)
-    }
-
-    /// Returns the index of the last entry that is known to be committed.
-    #[must_use]
-    pub fn committed_index(&self) -> LogIndex {
-        LogIndex(self.node.raft.raft_log.committed)
-    }
-
-    /// Returns the index of the last entry in the local log, committed or not.
-    #[must_use]
-    pub fn last_index(&self) -> LogIndex {
-        LogIndex(self.node.raft.raft_log.last_index())
-    }
-
-    /// Returns the log time of the last applied entry.
-    #[must_use]
-    pub fn log_time(&self) -> LogTime {
-        self.log_time
-    }
-
-    /// Returns the log time that an entry proposed now would get, or `None` if this member is not
-    /// the leader.
-    #[must_use]
-    pub fn leader_time(&self, now: Instant) -> Option<LogTime> {
-        let (term, clock) = self.clock?;
-        self.leads_in(term).then(|| clock.read(now))
-    }
-
-    /// Returns the index of the last entry in the newest durable snapshot, or 0 if there is none.
-    #[must_use]
-    pub fn snapshot_index(&self) -> LogIndex {
-        self.latest.map_or(LogIndex(0), |place| place.index)
-    }
-
-    /// Returns the state machine.
-    #[must_use]
-    pub fn state(&self) -> &S {
-        &self.machine
-    }
-
-    /// Computes the digest of the state.
-    #[must_use]
-    #[cfg(test)]
-    pub(crate) fn state_digest(&self) -> [u8; 32] {
-        self.machine.digest()
-    }
-
-    /// Returns all members of the cluster as of the last applied entry.
-    #[must_use]
-    pub fn members(&self) -> &BTreeMap<MemberId, MemberInfo> {
-        &self.members
-    }
-
-    /// Returns the last replicated log index of each member. The map is empty unless this member is
-    /// the leader.
-    #[must_use]
-    pub fn progress(&self) -> BTreeMap<MemberId, LogIndex> {
-        let progress = self.node.raft.prs().iter().filter(|_| self.is_leader());
-        progress.map(|(&id, one)| (MemberId(id), LogIndex(one.matched))).collect()
-    }
-
-    /// Returns the disk space available for the log.
-    #[must_use]
-    pub fn room(&self) -> LogSpace {
-        self.room
-    }
-
-    /// Returns the number of pending commands and membership changes.
-    #[must_use]
-    pub fn pending_count(&self) -> usize {
-        self.pending.len()
-    }
-
-    /// Returns a one-line, human-readable summary of the member's status.
-    #[must_use]
-    pub fn explain(&self) -> String {
-        let leader = self.leader().map_or("nobody".to_owned(), |leader| leader.to_string());
-        format!(
-            "member {}: {:?} in term {} under {leader}; applied {}, committed {}, last {}; {} \
-             batches wait for the disk (room: {:?}); {} requests pending; {} snapshots going \
-             out, {} coming in; halted: {}",
-            self.me,
-            self.role(),
-            self.term(),
-            self.applied,
-            self.committed_index(),
-            self.last_index(),
-            self.outstanding.len(),
-            self.room,
-            self.pending.len(),
-            self.outgoing_snapshots.len(),
-            usize::from(self.receiving.is_some()),
-            self.halted
+        TransferId(
+            self.config.incarnation.0 << 32 | (self.snapshots.next_transfer & u64::from(u32::MAX)),
         )
-    }
-
-    /// Checks the member's internal invariants, and panics if one is violated.
-    pub fn check_invariants(&self) {
-        self.pending.check_invariants();
-        self.reads.check_invariants();
-        let log = &self.node.raft.raft_log;
-        log.store().check_invariants();
-        assert!(self.applied <= log.committed, "only what is committed is applied");
-        assert!(log.applied <= self.applied);
-        assert!(self.latest.is_none_or(|place| place.index.0 <= self.applied));
-        assert!(self.outstanding.iter().is_sorted_by_key(|one| one.number));
-        let known: Vec<u64> = self.members.keys().map(|id| id.0).collect();
-        let mut configured: Vec<u64> = self.configuration.ids().collect();
-        configured.sort_unstable();
-        configured.dedup();
-        assert_eq!(known, configured, "every member's address is known, and nobody else's");
-        for (id, info) in &self.members {
-            assert_eq!(info.voter, self.configuration.voters.contains(&id.0));
-        }
-    }
-
-    /// Lets tests corrupt the state without going through the log.
-    #[cfg(test)]
-    pub(crate) fn state_mut(&mut self) -> &mut S {
-        &mut self.machine
     }
 }
 

@@ -1,10 +1,11 @@
 //! The logic of a member. It has no clock, disk, socket or randomness of its own.
 //!
-//! `member` is the entry point: it takes events and has the accessors. `requests` proposes or
+//! `member` is the entry point: it takes events. `accessors` shows its state. `requests` proposes or
 //! forwards requests, `ready` turns Raft's output into effects in a safe order, and `apply` applies
 //! committed entries. `pending`, `reads`, `transfer`, `digests` and `log_clock` keep their own
 //! state and do not depend on Raft.
 
+mod accessors;
 mod apply;
 mod digests;
 mod effect;
@@ -16,6 +17,7 @@ pub(crate) mod image;
 pub(crate) mod job;
 mod log_clock;
 mod member;
+mod member_parts;
 mod membership;
 mod message;
 mod outstanding;

@@ -206,17 +206,17 @@ impl<S: StateMachine> Member<S> {
         message: &RaftMessage,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        let place = self.latest.expect("Raft sends only a snapshot that there is");
+        let place = self.snapshots.latest.expect("Raft sends only a snapshot that there is");
         let transfer = self.new_transfer();
         let raft = encode(message);
         let offer = Message::Offer { transfer, length: place.length, raft: &raft };
         effects.push(Effect::Send { to, bytes: offer.encode() });
-        self.outgoing_snapshots.insert(to, OutgoingSnapshot::new(transfer, place, self.now));
+        self.snapshots.outgoing.insert(to, OutgoingSnapshot::new(transfer, place, self.now));
         self.continue_sending(to, 0, effects);
     }
 
     fn continue_sending(&mut self, to: MemberId, received: u64, effects: &mut Vec<EffectOf<S>>) {
-        let Some(sending) = self.outgoing_snapshots.get_mut(&to) else { return };
+        let Some(sending) = self.snapshots.outgoing.get_mut(&to) else { return };
         let SnapshotInfo { index, term, .. } = sending.place;
         let transfer = sending.transfer;
         for (offset, length) in sending.credit(received, self.now) {
@@ -226,7 +226,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     pub(super) fn stop_sending(&mut self, to: MemberId, status: SnapshotStatus) {
-        if self.outgoing_snapshots.remove(&to).is_some() {
+        if self.snapshots.outgoing.remove(&to).is_some() {
             self.node.report_snapshot(to.0, status);
         }
     }
@@ -239,7 +239,7 @@ impl<S: StateMachine> Member<S> {
         effects: &mut Vec<EffectOf<S>>,
     ) {
         let Some((&to, _)) =
-            self.outgoing_snapshots.iter().find(|(_, one)| one.transfer == transfer)
+            self.snapshots.outgoing.iter().find(|(_, one)| one.transfer == transfer)
         else {
             return;
         };
@@ -261,7 +261,7 @@ impl<S: StateMachine> Member<S> {
         reception: ReceiverState,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        if self.outgoing_snapshots.get(&from).is_none_or(|sending| sending.transfer != transfer) {
+        if self.snapshots.outgoing.get(&from).is_none_or(|sending| sending.transfer != transfer) {
             return;
         }
         match reception {
@@ -299,7 +299,7 @@ impl<S: StateMachine> Member<S> {
             return;
         }
         match IncomingSnapshot::new(transfer, index, length, raft, self.now) {
-            Some(receiving) => self.receiving = Some((from, receiving)),
+            Some(receiving) => self.snapshots.receiving = Some((from, receiving)),
             None => effects.push(done(ReceiverState::Stopped)),
         }
     }
@@ -338,7 +338,7 @@ impl<S: StateMachine> Member<S> {
     ) {
         let current =
             |one: &mut (MemberId, IncomingSnapshot)| one.0 == from && one.1.transfer == transfer;
-        let Some((_, mut receiving)) = self.receiving.take_if(current) else {
+        let Some((_, mut receiving)) = self.snapshots.receiving.take_if(current) else {
             // This member has abandoned the transfer. Reply so that the sender stops waiting.
             let (received, reception) = (0, ReceiverState::Stopped);
             let bytes = Message::Credit { transfer, received, reception }.encode();
@@ -359,7 +359,7 @@ impl<S: StateMachine> Member<S> {
             let (index, term) = (head.index, head.term);
             effects.push(Effect::Disk(Job::StoreSnapshot { index, term, content }));
         }
-        self.receiving = Some((from, receiving));
+        self.snapshots.receiving = Some((from, receiving));
     }
 
     /// Returns the metadata of a fully received snapshot, if it matches the offer.
@@ -379,22 +379,22 @@ impl<S: StateMachine> Member<S> {
         let complete = |one: &mut (MemberId, IncomingSnapshot)| {
             one.1.index == index && one.1.complete.is_some()
         };
-        let Some((from, receiving)) = self.receiving.take_if(complete) else { return };
+        let Some((from, receiving)) = self.snapshots.receiving.take_if(complete) else { return };
         self.credit(from, &receiving, ReceiverState::Done, effects);
         let Some(message) = self.offered(from, &receiving.raft) else { return };
         // Raft decides whether it still needs the snapshot. If so, the next `Ready` contains it,
         // and `install` finds the content in `receiving`.
-        self.receiving = Some((from, receiving));
+        self.snapshots.receiving = Some((from, receiving));
         if let Err(error) = self.node.step(message) {
             tracing::debug!(%from, %error, "Raft refused a snapshot");
         }
         self.drain(effects);
-        self.receiving = None;
+        self.snapshots.receiving = None;
     }
 
     /// Replaces the state with that of a received snapshot.
     fn install(&mut self, index: u64, effects: &mut Vec<EffectOf<S>>) {
-        let content = self.receiving.as_ref().and_then(|(_, one)| one.complete.clone());
+        let content = self.snapshots.receiving.as_ref().and_then(|(_, one)| one.complete.clone());
         let content = content.expect("a snapshot is received before Raft gets it");
         let (head, state) = image::decode(&content).expect("it was decoded when it arrived");
         assert_eq!(head.index.0, index, "the snapshot is the one that Raft took");
@@ -407,9 +407,9 @@ impl<S: StateMachine> Member<S> {
         self.applied_term = head.term.0;
         self.reported_applied = index;
         self.log_time = self.log_time.max(head.log_time);
-        self.bytes_since_snapshot = 0;
+        self.snapshots.bytes_since = 0;
         let length = content.len() as u64;
-        self.latest = Some(SnapshotInfo { index: head.index, term: head.term, length });
+        self.snapshots.latest = Some(SnapshotInfo { index: head.index, term: head.term, length });
         self.members = head.members;
         self.configuration = head.configuration;
         effects.push(Effect::Installed { index: LogIndex(index) });
@@ -420,13 +420,17 @@ impl<S: StateMachine> Member<S> {
 
     /// Starts writing a snapshot if the log has grown enough or another member needs one.
     pub(super) fn write_snapshot(&mut self, effects: &mut Vec<EffectOf<S>>) {
-        let grown = self.bytes_since_snapshot >= self.config.snapshot_after_bytes;
+        let grown = self.snapshots.bytes_since >= self.config.snapshot_after_bytes;
         // If disk space is low, snapshot as soon as compaction may free a file.
-        let is_tight =
-            self.room != LogSpace::Enough && self.bytes_since_snapshot >= LOW_SPACE_SNAPSHOT_BYTES;
+        let is_tight = self.space.log != LogSpace::Enough
+            && self.snapshots.bytes_since >= LOW_SPACE_SNAPSHOT_BYTES;
         let wanted = grown || is_tight || self.node.store().is_snapshot_wanted();
-        let newer = self.latest.is_none_or(|place| place.index.0 < self.applied);
-        if !wanted || !newer || self.writing.is_some() || self.now < self.rewrite_and_sync {
+        let newer = self.snapshots.latest.is_none_or(|place| place.index.0 < self.applied);
+        if !wanted
+            || !newer
+            || self.snapshots.writing.is_some()
+            || self.now < self.snapshots.retry_at
+        {
             return;
         }
         let head = SnapshotHead {
@@ -436,8 +440,8 @@ impl<S: StateMachine> Member<S> {
             members: self.members.clone(),
             configuration: self.configuration.clone(),
         };
-        self.bytes_since_snapshot = 0;
-        self.writing = Some(head.clone());
+        self.snapshots.bytes_since = 0;
+        self.snapshots.writing = Some(head.clone());
         let state = self.machine.snapshot();
         effects.push(Effect::Disk(Job::WriteSnapshot { head, state }));
     }
@@ -448,22 +452,22 @@ impl<S: StateMachine> Member<S> {
         length: u64,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        let Some(head) = self.writing.take_if(|head| head.index == index) else { return };
-        if self.latest.is_some_and(|place| place.index >= index) {
+        let Some(head) = self.snapshots.writing.take_if(|head| head.index == index) else { return };
+        if self.snapshots.latest.is_some_and(|place| place.index >= index) {
             // A newer snapshot was received in the meantime.
             return;
         }
         self.node.mut_store().compact(head.metadata(), self.config.trailing_bytes);
         // If space allows, keep the log back to the previous snapshot, so that recovery can fall
         // back to it if this one is damaged.
-        let through = match self.room {
-            LogSpace::Enough => self.latest.map(|before| before.index),
+        let through = match self.space.log {
+            LogSpace::Enough => self.snapshots.latest.map(|before| before.index),
             LogSpace::Short | LogSpace::Gone => Some(index),
         };
         if let Some(through) = through {
             effects.push(Effect::Disk(Job::Compact { through }));
         }
-        self.latest = Some(SnapshotInfo { index, term: head.term, length });
+        self.snapshots.latest = Some(SnapshotInfo { index, term: head.term, length });
     }
 }
 

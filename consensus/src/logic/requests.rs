@@ -103,7 +103,7 @@ impl<S: StateMachine> Member<S> {
 
     /// Proposes a command if the disk has space for it.
     fn propose_command(&mut self, origin: Origin, command: &[u8]) -> Result<(), Failure> {
-        let has_room = match self.room {
+        let has_room = match self.space.log {
             LogSpace::Enough => true,
             LogSpace::Short => S::is_allowed_on_full_disk(command),
             LogSpace::Gone => false,

@@ -3,17 +3,14 @@
 //!
 //! The spawn helper starts, awaits and kills the process. If the helper dies, the task's result is
 //! unknown, so the task is lost and not failed. See `inputs/` for fetching, `invocation.rs` for the
-//! command line and environment, and `outputs.rs` for the outputs.
+//! command line and environment, `supervision.rs` for the limits, and `outputs.rs` for the outputs.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 
 use node::clock::{Clock, time_of_day};
-use proto::description::{DEFAULT_GRACE, Runtime as RuntimeKind};
+use proto::description::Runtime as RuntimeKind;
 use proto::status::{Cause, TaskState};
-use proto::time::{Duration, Instant};
-use rustix::event::Timespec;
-use rustix::process::Pid;
+use proto::time::Duration;
 
 use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
@@ -21,10 +18,10 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
-use super::memory::{Excess, Memory};
 use super::outputs;
 use super::per_task_inputs::PerTaskInputs;
 use super::stage::Stage;
+use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space;
@@ -32,16 +29,10 @@ use crate::inputs::placeholders::{PlaceholderValues, origin};
 use crate::inputs::{InputError, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::running::RunningTask;
-use crate::spawn::{Answer, ReportStart, Running};
-
-/// The interval between checks of a task's memory and output size.
-pub(super) const SAMPLE: Duration = Duration::from_millis(100);
+use crate::spawn::ReportStart;
 
 /// How long a slot pauses after the machine, not the task, caused a failure.
 pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-
-/// The exit code of a process killed by SIGKILL.
-pub(super) const EXIT_KILLED: i32 = -9;
 
 /// Executes tasks as processes.
 #[derive(Debug)]
@@ -51,15 +42,6 @@ pub(super) struct CommandRuntime {
     /// A reusable folder that the last task left unchanged.
     spare: Option<TaskFolder>,
     wake: Wake,
-}
-
-/// The result of a process.
-struct Ended {
-    ending: Ending,
-    /// True if it is certain that no process of the task remains.
-    left_no_processes: bool,
-    /// True if the disk was found full while the task ran.
-    was_full: bool,
 }
 
 impl CommandRuntime {
@@ -84,7 +66,8 @@ impl CommandRuntime {
         &mut self,
         task: &Task<'_>,
         folder: &mut TaskFolder,
-        (prepared, stage): (&Prepared, &mut Stage<'_>),
+        prepared: &Prepared,
+        stage: &mut Stage<'_>,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         self.context.check_user()?;
@@ -95,7 +78,7 @@ impl CommandRuntime {
         let line = prepared.line(origin, cancel)?;
         let places = &PlaceholderValues::new(description, &task.spec.options, origin, line)?;
         let (view, context) = (prepared.view(), &self.context);
-        let own = view.map(|view| PerTaskInputs::find(view, (origin, places), folder, cancel));
+        let own = view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel));
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
@@ -106,9 +89,10 @@ impl CommandRuntime {
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
         let report_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
-        let mut running = self.context.spawner.spawn(command, entrance, report_start)?;
-        let ended = self.watch(task, folder, cancel, &mut running, &wake, cgroup.as_ref())?;
-        drop((running, cgroup));
+        let running = context.spawner.spawn(command, entrance, report_start)?;
+        let ended = Supervision::new(context, task, cancel, running, cgroup.as_ref())
+            .wait(folder, &wake)?;
+        drop(cgroup);
         if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
@@ -166,146 +150,43 @@ impl CommandRuntime {
         explain(folder, &reason);
     }
 
-    /// Waits for the task to end, and stops it if it reaches a limit or is cancelled.
-    fn watch(
+    /// Returns the ending of a task that did not run to its end.
+    fn ending_of(
         &self,
+        error: RunError,
         task: &Task<'_>,
         folder: &mut TaskFolder,
         cancel: &Cancel,
-        running: &mut Running,
-        wake: &OwnedFd,
-        cgroup: Option<&Cgroup>,
-    ) -> Result<Ended, RunError> {
-        let description = &task.spec.description;
-        // The time limit starts after the inputs are prepared.
-        let limit = description.time_limit.map(|limit| self.clock.now() + limit);
-        let grace = task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
-        let (mut leader, mut stopped, mut kill_at, mut given_up) =
-            (None, None, None::<Instant>, None);
-        let (mut hit_process_limit, mut was_full) = (false, false);
-        let crowded = |running: &Running| {
-            running.hit_process_limit() || cgroup.is_some_and(Cgroup::hit_process_limit)
-        };
-        let mut memory = Memory::new(description.memory_bytes, cgroup);
-        let mut sample_due = self.clock.now() + SAMPLE;
-        loop {
-            let until = match limit {
-                Some(limit) if stopped.is_none() => limit.min(sample_due),
-                _ => sample_due,
-            };
-            // A cancellation before `wake` was registered did not signal it, so do not block.
-            let timeout = match (cancel.is_cancelled(), stopped.is_none()) {
-                (true, true) => Duration::ZERO,
-                _ => until.since(self.clock.now()),
-            };
-            match running.wait(timespec(timeout), wake.as_fd())? {
-                Some(Answer::Started { pid, .. }) => {
-                    leader = Pid::from_raw(pid.cast_signed());
-                    continue;
-                }
-                // The start may have failed because the task was being killed.
-                Some(Answer::NotStarted { .. })
-                    if matches!(stopped, Some((_, Cause::Cancelled))) =>
-                {
-                    return Err(RunError::Cancelled);
-                }
-                Some(Answer::NotStarted { reason, blame, .. }) => {
-                    let text = format!("the program cannot be started: {reason}");
-                    return Err(RunError::of_start(blame, text));
-                }
-                Some(Answer::Ended {
-                    exit_code,
-                    cpu_us,
-                    peak_memory_bytes,
-                    left_no_processes,
-                    ..
-                }) => {
-                    memory.look(None);
-                    hit_process_limit |= crowded(running);
-                    let ending = match stopped {
-                        // The task may have exited just before the worker's signal.
-                        Some((state, cause @ (Cause::MemoryLimit | Cause::ProcessLimit)))
-                            if exit_code >= 0 =>
-                        {
-                            Ending::of(state, EXIT_KILLED, cause)
-                        }
-                        Some((state, cause)) => Ending::of(state, exit_code, cause),
-                        // The task fails regardless of which process was killed and how the others
-                        // reacted.
-                        _ if memory.excess == Excess::Enforced => {
-                            Ending::of(TaskState::Failed, EXIT_KILLED, Cause::MemoryLimit)
-                        }
-                        _ if hit_process_limit => {
-                            Ending::of(TaskState::Failed, EXIT_KILLED, Cause::ProcessLimit)
-                        }
-                        _ if exit_code < 0 => {
-                            Ending::of(TaskState::Failed, exit_code, Cause::Signal)
-                        }
-                        _ => Ending::exit(exit_code),
-                    };
-                    let peak_memory_bytes = peak_memory_bytes.max(memory.peak_bytes);
-                    let cpu = Duration::from_micros(cpu_us);
-                    let ending = Ending { cpu, peak_memory_bytes, ..ending };
-                    // A successful task needs no disk check.
-                    was_full |= exit_code != 0 && disk_space::is_full(folder.path());
-                    return Ok(Ended { ending, left_no_processes, was_full });
-                }
-                None => {
-                    // Reset the eventfd. It may be unset, or still set from the previous piece.
-                    let _ = rustix::io::read(wake, &mut [0; 8]);
-                }
+    ) -> Ending {
+        match error {
+            RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+            RunError::NoFolder(path) => {
+                tracing::warn!(job = %task.spec.job, folder = %path.display(),
+                    "this worker does not see the folder of --in-place, and leaves the job to others");
+                Ending::of(TaskState::Returned, 0, Cause::None)
             }
-            let now = self.clock.now();
-            if given_up.is_some_and(|given_up| given_up <= now) {
-                // The task may have stopped the helper, or the helper waits for a process that does
-                // not exit.
-                tracing::warn!(job = %task.spec.job, task = %task.index,
-                    "a spawn helper does not end its task: it is killed");
-                running.kill_helper();
-                return Err(RunError::HelperDied);
+            RunError::Unfit(reason) => {
+                self.context.note_unfit(task.spec.job, &reason);
+                explain(folder, &reason);
+                Ending::of(TaskState::Returned, EXIT_NOT_STARTED, Cause::NotStarted)
             }
-            if sample_due <= now {
-                sample_due = now + SAMPLE;
-                if let Err(error) = folder.thin_streams() {
-                    tracing::warn!(%error, "cannot limit a task's output");
-                }
-                memory.look(leader);
-                hit_process_limit |= crowded(running);
-                was_full |= disk_space::is_full(folder.path());
-                if !running.resume_helper() {
-                    tracing::warn!(job = %task.spec.job, task = %task.index,
-                        "a spawn helper is stopped again and again: it is killed");
-                    running.kill_helper();
-                    return Err(RunError::HelperDied);
-                }
+            RunError::Task(cause, reason) => {
+                tracing::debug!(job = %task.spec.job, task = %task.index, reason,
+                    "a task was not started");
+                explain(folder, &reason);
+                Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause)
             }
-            let excess = match (memory.excess, hit_process_limit) {
-                (Excess::None, false) => None,
-                (Excess::None, true) => Some(Cause::ProcessLimit),
-                _ => Some(Cause::MemoryLimit),
-            };
-            if stopped.is_none() {
-                let reason = match excess {
-                    _ if cancel.is_cancelled() => Some((TaskState::Lost, Cause::Cancelled)),
-                    _ if limit.is_some_and(|limit| limit <= now) => {
-                        Some((TaskState::Failed, Cause::TimeLimit))
-                    }
-                    excess => excess.map(|cause| (TaskState::Failed, cause)),
-                };
-                stopped = reason;
-                if stopped.is_some() && excess.is_none() && grace != Duration::ZERO {
-                    running.terminate();
-                }
+            RunError::Machine(cause, error) => {
+                tracing::warn!(job = %task.spec.job, task = %task.index, %error,
+                    "a task cannot be executed here");
+                cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
+                Ending::of(TaskState::Lost, 0, cause)
             }
-            if stopped.is_some() && given_up.is_none() {
-                // A stopping worker shortens a grace period that has already begun.
-                let latest =
-                    now + if excess.is_some() { Duration::ZERO } else { cancel.grace(grace) };
-                if *kill_at.insert(kill_at.unwrap_or(latest).min(latest)) <= now {
-                    running.kill();
-                    given_up = Some(now + self.context.spawner.timeout());
-                    cgroup.into_iter().for_each(Cgroup::kill);
+            RunError::HelperDied => {
+                if let Err(error) = self.context.spawner.kill_left_over(folder.path()) {
+                    tracing::warn!(%error, "a task keeps running without supervision");
                 }
+                Ending::of(TaskState::Lost, 0, Cause::CutOff)
             }
         }
     }
@@ -316,12 +197,6 @@ fn explain(folder: &mut TaskFolder, reason: &str) {
     if let Err(error) = folder.explain(reason) {
         tracing::warn!(%error, "a task's standard error cannot be written");
     }
-}
-
-pub(super) fn timespec(duration: Duration) -> Timespec {
-    let (seconds, micros) = (duration.as_micros() / 1_000_000, duration.as_micros() % 1_000_000);
-    let tv_sec = seconds.try_into().unwrap_or(i64::MAX);
-    Timespec { tv_sec, tv_nsec: (micros * 1_000).try_into().unwrap_or(0) }
 }
 
 impl Runtime for CommandRuntime {
@@ -356,7 +231,7 @@ impl Runtime for CommandRuntime {
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
                 Err(InputError::Trouble("the job's description came late".to_owned()).into())
             }
-            Ok(prepared) => self.run(task, &mut folder, (prepared, &mut stage), cancel),
+            Ok(prepared) => self.run(task, &mut folder, prepared, &mut stage, cancel),
             Err(missing) => Err(missing.clone().into()),
         };
         let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
@@ -370,36 +245,11 @@ impl Runtime for CommandRuntime {
                 }
                 ended.ending
             }
-            Err(RunError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-            Err(RunError::NoFolder(path)) => {
-                tracing::warn!(job = %task.spec.job, folder = %path.display(),
-                    "this worker does not see the folder of --in-place, and leaves the job to others");
-                Ending::of(TaskState::Returned, 0, Cause::None)
-            }
-            Err(RunError::Unfit(reason)) => {
-                stage.sources.patterns = &[];
-                self.context.note_unfit(task.spec.job, &reason);
-                explain(&mut folder, &reason);
-                Ending::of(TaskState::Returned, EXIT_NOT_STARTED, Cause::NotStarted)
-            }
-            Err(RunError::Task(cause, reason)) => {
-                stage.sources.patterns = &[];
-                tracing::debug!(job = %task.spec.job, task = %task.index, reason,
-                    "a task was not started");
-                explain(&mut folder, &reason);
-                Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause)
-            }
-            Err(RunError::Machine(cause, error)) => {
-                tracing::warn!(job = %task.spec.job, task = %task.index, %error,
-                    "a task cannot be executed here");
-                cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
-                Ending::of(TaskState::Lost, 0, cause)
-            }
-            Err(RunError::HelperDied) => {
-                if let Err(error) = self.context.spawner.kill_left_over(folder.path()) {
-                    tracing::warn!(%error, "a task keeps running without supervision");
+            Err(error) => {
+                if matches!(error, RunError::Unfit(_) | RunError::Task(..)) {
+                    stage.sources.patterns = &[];
                 }
-                Ending::of(TaskState::Lost, 0, Cause::CutOff)
+                self.ending_of(error, task, &mut folder, cancel)
             }
         };
         listed.is_at(RunningStage::Outputs);

@@ -29,6 +29,7 @@ mod removal;
 mod runtimes;
 mod stage;
 mod streams;
+mod supervision;
 mod task;
 mod temporary;
 #[cfg(test)]

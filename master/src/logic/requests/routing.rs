@@ -73,75 +73,25 @@ impl Master {
             return Ok(());
         }
         match record.message_type() {
-            RaftMessage::TYPE => {
-                let (message, [content]) = record.open::<RaftMessage, 1>()?;
-                if self.members.heard(&message, sender.peer) {
-                    self.locate_masters(effects);
-                }
-                if message.to_member == self.setting.member.0 {
-                    let (from, bytes) = (MemberId(message.from_member), content.to_vec());
-                    self.consensus(now, consensus::Event::Message { from, bytes }, effects);
-                }
-            }
+            RaftMessage::TYPE => self.on_raft(now, sender, record, effects)?,
             RunningCounts::TYPE => {
                 let (counts, [running]) = record.open::<RunningCounts, 1>()?;
                 self.running.told(now, counts.group, items_of(running).unwrap_or_default());
                 self.questions.note_progress();
             }
             JobSubmit::TYPE => self.on_submit(sender, record, effects)?,
-            JobCancel::TYPE => {
-                let job = record.read::<JobCancel>()?.job_uuid.into();
-                self.propose(sender, record, ClientChange::Cancel { job }, effects);
-            }
-            JobChange::TYPE => {
-                let asked = record.read::<JobChange>()?;
-                let Some(change) = change_of(&asked) else {
-                    let message_type = JobChange::TYPE;
-                    return Err(RecordError::Value { message_type, field: "change" });
-                };
-                let job = asked.job_uuid.into();
-                self.propose(sender, record, ClientChange::Change { job, change }, effects);
-            }
-            KeyTransaction::TYPE => {
-                let (transaction, parts) = record.open::<KeyTransaction, 3>()?;
-                let Some(change) = transaction_of(parts, transaction.stored_round) else {
-                    return Err(RecordError::Part {
-                        message_type: KeyTransaction::TYPE,
-                        part: "bytes",
-                    });
-                };
-                self.propose(sender, record, change, effects);
-            }
-            SegmentFold::TYPE => {
-                let fold = record.read::<SegmentFold>()?;
-                let job = fold.job_uuid.into();
-                let change = ClientChange::Fold {
-                    job,
-                    fold: fold.fold,
-                    file: fold.segment_uuid.into(),
-                    segment_count: fold.segment_count,
-                    worker: fold.worker_uuid.into(),
-                    incarnation: Incarnation(fold.worker_incarnation),
-                    stored_round: fold.stored_round,
-                };
-                self.propose(sender, record, change, effects);
+            JobCancel::TYPE
+            | JobChange::TYPE
+            | KeyTransaction::TYPE
+            | SegmentFold::TYPE
+            | NodeForget::TYPE => {
+                self.propose(sender, record, client_change(record)?, effects);
             }
             RootQuery::TYPE => {
                 let query = record.read::<RootQuery>()?;
                 self.list_roots(sender.peer, record.request_id(), &query, effects);
             }
             SweepMark::TYPE => self.on_mark(sender, record, effects)?,
-            NodeForget::TYPE => {
-                let forget = record.read::<NodeForget>()?;
-                let (node, incarnation) =
-                    (forget.entry_uuid.into(), Incarnation(forget.incarnation));
-                self.propose(
-                    sender,
-                    record,
-                    ClientChange::ForgetNode { node, incarnation },
-                    effects,
-                );
-            }
             RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
             StorageReport::TYPE => self.on_storage_report(now, sender, record, effects)?,
             RegisterActivate::TYPE => self.on_activate(now, sender, record, effects)?,
@@ -157,15 +107,7 @@ impl Master {
             RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
             WorkersSilent::TYPE => self.on_silent(now, sender, record, effects)?,
             WorkerStatus::TYPE | WorkerSegment::TYPE => {
-                if record.is_given_form() {
-                    let refusal = Output::refused(
-                        ErrorCode::NotAllowed,
-                        "outcomes are taken from registered workers only: say hello as one",
-                    );
-                    self.refuse(sender, record, &refusal, effects);
-                } else if let Some(frame) = self.frames.take(sender, record)? {
-                    self.on_frame(now, sender, record, frame, effects);
-                }
+                self.on_outcomes(now, sender, record, effects)?
             }
             MemberJoin::TYPE => self.on_join(now, sender, record, effects)?,
             MemberRemove::TYPE => self.on_member_remove(sender, record, effects)?,
@@ -174,13 +116,7 @@ impl Master {
                 self.read(now, ReplyTarget::peer(sender, record, ExpectedReply::Members), effects);
             }
             MemberJoined::TYPE => self.members.joined(),
-            ErrorReply::TYPE => {
-                let error = Refusal::from_record(record)?;
-                if error.refused_type == MemberJoin::TYPE {
-                    tracing::debug!(code = %error.code, "joining is refused for now");
-                    self.members.join_refused(now, &error, effects);
-                }
-            }
+            ErrorReply::TYPE => self.on_refusal(now, &Refusal::from_record(record)?, effects),
             _ if answer.is_some_and(|(rule, _)| rule.is_change()) => {
                 self.on_change(sender, record, effects)?
             }
@@ -192,6 +128,50 @@ impl Master {
             }
         }
         Ok(())
+    }
+
+    fn on_raft(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let (message, [content]) = record.open::<RaftMessage, 1>()?;
+        if self.members.heard(&message, sender.peer) {
+            self.locate_masters(effects);
+        }
+        if message.to_member == self.setting.member.0 {
+            let (from, bytes) = (MemberId(message.from_member), content.to_vec());
+            self.consensus(now, consensus::Event::Message { from, bytes }, effects);
+        }
+        Ok(())
+    }
+
+    fn on_outcomes(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        if record.is_given_form() {
+            let refusal = Output::refused(
+                ErrorCode::NotAllowed,
+                "outcomes are taken from registered workers only: say hello as one",
+            );
+            self.refuse(sender, record, &refusal, effects);
+        } else if let Some(frame) = self.frames.take(sender, record)? {
+            self.on_frame(now, sender, record, frame, effects);
+        }
+        Ok(())
+    }
+
+    fn on_refusal(&mut self, now: Instant, error: &Refusal, effects: &mut Vec<Effect>) {
+        if error.refused_type == MemberJoin::TYPE {
+            tracing::debug!(code = %error.code, "joining is refused for now");
+            self.members.join_refused(now, error, effects);
+        }
     }
 
     /// Proposes a client's change; the reply follows when it is applied.
@@ -579,6 +559,44 @@ fn needs_format(name: &str, format: u32) -> Output {
 fn too_large(record: &Record<'_>, limit: usize) -> Output {
     let (name, length) = (record.layout().name, record.length());
     Output::refused(ErrorCode::TooLarge, format!("{name} has {length} bytes, the limit is {limit}"))
+}
+
+/// Decodes the changes that the log holds as commands of their own.
+fn client_change(record: &Record<'_>) -> Result<ClientChange, RecordError> {
+    let message_type = record.message_type();
+    Ok(match message_type {
+        JobCancel::TYPE => {
+            ClientChange::Cancel { job: record.read::<JobCancel>()?.job_uuid.into() }
+        }
+        JobChange::TYPE => {
+            let asked = record.read::<JobChange>()?;
+            let change =
+                change_of(&asked).ok_or(RecordError::Value { message_type, field: "change" })?;
+            ClientChange::Change { job: asked.job_uuid.into(), change }
+        }
+        KeyTransaction::TYPE => {
+            let (transaction, parts) = record.open::<KeyTransaction, 3>()?;
+            let change = transaction_of(parts, transaction.stored_round);
+            change.ok_or(RecordError::Part { message_type, part: "bytes" })?
+        }
+        SegmentFold::TYPE => {
+            let merged = record.read::<SegmentFold>()?;
+            ClientChange::Fold {
+                job: merged.job_uuid.into(),
+                fold: merged.fold,
+                file: merged.segment_uuid.into(),
+                segment_count: merged.segment_count,
+                worker: merged.worker_uuid.into(),
+                incarnation: Incarnation(merged.worker_incarnation),
+                stored_round: merged.stored_round,
+            }
+        }
+        _ => {
+            let forget = record.read::<NodeForget>()?;
+            let incarnation = Incarnation(forget.incarnation);
+            ClientChange::ForgetNode { node: forget.entry_uuid.into(), incarnation }
+        }
+    })
 }
 
 /// Converts a `job_change` to its command. Returns `None` for an unknown kind of change.

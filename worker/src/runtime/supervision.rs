@@ -1,0 +1,245 @@
+//! Waits for the process of a task, and stops it if it reaches a limit or is cancelled.
+
+use std::os::fd::{AsFd, OwnedFd};
+
+use proto::description::DEFAULT_GRACE;
+use proto::status::{Cause, TaskState};
+use proto::time::{Duration, Instant};
+use rustix::event::Timespec;
+use rustix::process::Pid;
+
+use super::cancel::Cancel;
+use super::context::RuntimeContext;
+use super::error::RunError;
+use super::folder::TaskFolder;
+use super::memory::{Excess, Memory};
+use super::task::{Ending, Task};
+use crate::cgroup::Cgroup;
+use crate::disk_space;
+use crate::spawn::{Answer, Running};
+
+/// The interval between checks of a task's memory and output size.
+pub(super) const SAMPLE: Duration = Duration::from_millis(100);
+
+/// The exit code of a process killed by SIGKILL.
+pub(super) const EXIT_KILLED: i32 = -9;
+
+/// The result of a process.
+pub(super) struct Ended {
+    pub(super) ending: Ending,
+    /// True if it is certain that no process of the task remains.
+    pub(super) left_no_processes: bool,
+    /// True if the disk was found full while the task ran.
+    pub(super) was_full: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Running,
+    /// The task may end by itself until `kill_at`.
+    Stopping {
+        cause: Cause,
+        kill_at: Instant,
+    },
+    /// The helper must report the end before `give_up_at`.
+    Killed {
+        cause: Cause,
+        give_up_at: Instant,
+    },
+}
+
+/// The supervision of one process.
+pub(super) struct Supervision<'a> {
+    context: &'a RuntimeContext,
+    task: &'a Task<'a>,
+    cancel: &'a Cancel,
+    running: Running,
+    phase: Phase,
+    time_limit: Option<Instant>,
+    sample_due: Instant,
+    memory: Memory<'a>,
+    /// The first process, once the helper has named it.
+    leader: Option<Pid>,
+    hit_process_limit: bool,
+    was_full: bool,
+}
+
+impl<'a> Supervision<'a> {
+    /// Starts the time limit, which does not count the preparation of inputs.
+    pub(super) fn new(
+        context: &'a RuntimeContext,
+        task: &'a Task<'a>,
+        cancel: &'a Cancel,
+        running: Running,
+        cgroup: Option<&'a Cgroup>,
+    ) -> Supervision<'a> {
+        let (now, description) = (context.clock.now(), &task.spec.description);
+        Supervision {
+            context,
+            task,
+            cancel,
+            running,
+            phase: Phase::Running,
+            time_limit: description.time_limit.map(|limit| now + limit),
+            sample_due: now + SAMPLE,
+            memory: Memory::new(description.memory_bytes, cgroup),
+            leader: None,
+            hit_process_limit: false,
+            was_full: false,
+        }
+    }
+
+    /// Waits until the process has ended. A cancellation signals `wake`.
+    pub(super) fn wait(
+        mut self,
+        folder: &mut TaskFolder,
+        wake: &OwnedFd,
+    ) -> Result<Ended, RunError> {
+        loop {
+            match self.running.wait(timespec(self.timeout()), wake.as_fd())? {
+                Some(Answer::Started { pid, .. }) => self.leader = Pid::from_raw(pid.cast_signed()),
+                // The start may have failed because the task was being killed.
+                Some(Answer::NotStarted { .. }) if self.stop_cause() == Some(Cause::Cancelled) => {
+                    return Err(RunError::Cancelled);
+                }
+                Some(Answer::NotStarted { reason, blame, .. }) => {
+                    let text = format!("the program cannot be started: {reason}");
+                    return Err(RunError::of_start(blame, text));
+                }
+                Some(Answer::Ended {
+                    exit_code,
+                    cpu_us,
+                    peak_memory_bytes,
+                    left_no_processes,
+                    ..
+                }) => {
+                    self.measure(None);
+                    let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
+                    let cpu = Duration::from_micros(cpu_us);
+                    let ending = Ending { cpu, peak_memory_bytes, ..self.ending(exit_code) };
+                    // A successful task needs no disk check.
+                    let was_full =
+                        self.was_full | (exit_code != 0 && disk_space::is_full(folder.path()));
+                    return Ok(Ended { ending, left_no_processes, was_full });
+                }
+                None => {
+                    // Reset the eventfd. It may be unset, or still set from the previous piece.
+                    let _ = rustix::io::read(wake, &mut [0; 8]);
+                    let now = self.context.clock.now();
+                    self.sample(now, folder)?;
+                    self.advance(now)?;
+                }
+            }
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        let until = match (self.phase, self.time_limit) {
+            // A cancellation before `wake` was registered did not signal it, so do not block.
+            (Phase::Running, _) if self.cancel.is_cancelled() => return Duration::ZERO,
+            (Phase::Running, Some(limit)) => limit.min(self.sample_due),
+            _ => self.sample_due,
+        };
+        until.since(self.context.clock.now())
+    }
+
+    fn stop_cause(&self) -> Option<Cause> {
+        match self.phase {
+            Phase::Running => None,
+            Phase::Stopping { cause, .. } | Phase::Killed { cause, .. } => Some(cause),
+        }
+    }
+
+    fn measure(&mut self, leader: Option<Pid>) {
+        self.memory.look(leader);
+        self.hit_process_limit |= self.running.hit_process_limit()
+            || self.memory.cgroup.is_some_and(Cgroup::hit_process_limit);
+    }
+
+    fn sample(&mut self, now: Instant, folder: &mut TaskFolder) -> Result<(), RunError> {
+        if now < self.sample_due {
+            return Ok(());
+        }
+        self.sample_due = now + SAMPLE;
+        if let Err(error) = folder.thin_streams() {
+            tracing::warn!(%error, "cannot limit a task's output");
+        }
+        self.measure(self.leader);
+        self.was_full |= disk_space::is_full(folder.path());
+        if self.running.resume_helper() {
+            Ok(())
+        } else {
+            self.kill_helper("is stopped again and again")
+        }
+    }
+
+    /// Moves on to the next phase if that is due.
+    fn advance(&mut self, now: Instant) -> Result<(), RunError> {
+        let excess = match (self.memory.excess, self.hit_process_limit) {
+            (Excess::None, false) => None,
+            (Excess::None, true) => Some(Cause::ProcessLimit),
+            _ => Some(Cause::MemoryLimit),
+        };
+        let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
+        let grace = if excess.is_some() { Duration::ZERO } else { grace };
+        let (cause, kill_at) = match self.phase {
+            Phase::Running => {
+                let cancelled = self.cancel.is_cancelled().then_some(Cause::Cancelled);
+                let late = self.time_limit.filter(|limit| *limit <= now).map(|_| Cause::TimeLimit);
+                let Some(cause) = cancelled.or(late).or(excess) else { return Ok(()) };
+                if grace != Duration::ZERO {
+                    self.running.terminate();
+                }
+                (cause, now + grace)
+            }
+            Phase::Stopping { cause, kill_at } => (cause, kill_at),
+            // The task may have stopped the helper, or the helper waits for a process that does not
+            // exit.
+            Phase::Killed { give_up_at, .. } if give_up_at <= now => {
+                return self.kill_helper("does not end its task");
+            }
+            Phase::Killed { .. } => return Ok(()),
+        };
+        // A stopping worker shortens a grace period that has already begun.
+        let kill_at = kill_at.min(now + self.cancel.grace(grace));
+        self.phase = Phase::Stopping { cause, kill_at };
+        if kill_at <= now {
+            self.running.kill();
+            self.memory.cgroup.into_iter().for_each(Cgroup::kill);
+            self.phase = Phase::Killed { cause, give_up_at: now + self.context.spawner.timeout() };
+        }
+        Ok(())
+    }
+
+    fn kill_helper(&mut self, fault: &str) -> Result<(), RunError> {
+        tracing::warn!(job = %self.task.spec.job, task = %self.task.index,
+            "a spawn helper {fault}: it is killed");
+        self.running.kill_helper();
+        Err(RunError::HelperDied)
+    }
+
+    fn ending(&self, exit_code: i32) -> Ending {
+        let failed = |exit_code, cause| Ending::of(TaskState::Failed, exit_code, cause);
+        match self.stop_cause() {
+            Some(Cause::Cancelled) => Ending::of(TaskState::Lost, exit_code, Cause::Cancelled),
+            // The task may have exited just before the worker's signal.
+            Some(cause @ (Cause::MemoryLimit | Cause::ProcessLimit)) if exit_code >= 0 => {
+                failed(EXIT_KILLED, cause)
+            }
+            Some(cause) => failed(exit_code, cause),
+            // The task fails regardless of which process was killed and how the others reacted.
+            None if self.memory.excess == Excess::Enforced => {
+                failed(EXIT_KILLED, Cause::MemoryLimit)
+            }
+            None if self.hit_process_limit => failed(EXIT_KILLED, Cause::ProcessLimit),
+            None if exit_code < 0 => failed(exit_code, Cause::Signal),
+            None => Ending::exit(exit_code),
+        }
+    }
+}
+
+pub(super) fn timespec(duration: Duration) -> Timespec {
+    let (seconds, micros) = (duration.as_micros() / 1_000_000, duration.as_micros() % 1_000_000);
+    let tv_sec = seconds.try_into().unwrap_or(i64::MAX);
+    Timespec { tv_sec, tv_nsec: (micros * 1_000).try_into().unwrap_or(0) }
+}
