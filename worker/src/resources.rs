@@ -12,11 +12,12 @@ const AMD: &str = "ROCR_VISIBLE_DEVICES";
 /// Returns the resources of this machine. A `gpu` entry in the configuration turns off GPU
 /// detection. The worker never offers a GPU that it was not given.
 pub(crate) fn find(configured: &BTreeMap<String, Resource>, tenure: Tenure) -> Offer {
-    find_in((configured, tenure), Path::new("/dev"), |name| std::env::var(name).ok())
+    find_in(configured, tenure, Path::new("/dev"), |name| std::env::var(name).ok())
 }
 
 fn find_in(
-    (configured, tenure): (&BTreeMap<String, Resource>, Tenure),
+    configured: &BTreeMap<String, Resource>,
+    tenure: Tenure,
     dev: &Path,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Offer {
@@ -74,7 +75,7 @@ mod tests {
         let dev = tempfile::tempdir().unwrap();
         files.iter().for_each(|name| std::fs::write(dev.path().join(name), "").unwrap());
         let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
-        let offer = find_in((&BTreeMap::new(), Tenure::Own), dev.path(), variable);
+        let offer = find_in(&BTreeMap::new(), Tenure::Own, dev.path(), variable);
         match offer.resources.get(GPU) {
             Some(Resource::Devices(devices)) => (offer.gpu_variable, devices.join(" ")),
             _ => (offer.gpu_variable, String::new()),
@@ -94,7 +95,7 @@ mod tests {
         ] {
             let configured = configured.into_iter().map(|it| (GPU.to_owned(), it)).collect();
             let variable = |_: &str| given.map(str::to_owned);
-            let offer = find_in((&configured, Tenure::Allocation), dev.path(), variable);
+            let offer = find_in(&configured, Tenure::Allocation, dev.path(), variable);
             assert_eq!((offer.resources.get(GPU), offer.hides_gpus), (offered.as_ref(), true));
         }
     }

@@ -426,7 +426,7 @@ impl Balancer {
         let request = self.next_request();
         let (tasks, workers) = (&self.tasks, &self.workers);
         let next = |limit| tasks.questions(limit).or_else(|| workers.questions(limit));
-        if may_dispatch && let Some(question) = self.lost.ask(now, (group, epoch), request, next) {
+        if may_dispatch && let Some(question) = self.lost.ask(now, group, epoch, request, next) {
             self.masters.send(question, effects);
         }
     }

@@ -51,7 +51,8 @@ impl Balancer {
     pub(super) fn record_end(
         &mut self,
         now: Instant,
-        (worker, id): (NodeId, JobId),
+        worker: NodeId,
+        id: JobId,
         end: RunEnd,
         count: u64,
     ) {

@@ -134,7 +134,7 @@ impl Balancer {
     ) {
         let worker = sender.node;
         let owner = sender.permit.map(|permit| permit.owner).unwrap_or_default();
-        match self.workers.take_heartbeat(now, worker, (peer, owner), heartbeat) {
+        match self.workers.take_heartbeat(now, worker, peer, owner, heartbeat) {
             HeartbeatOrigin::Refused => return,
             HeartbeatOrigin::Known => {}
             // No message from the previous connection can arrive after this heartbeat.
@@ -213,7 +213,7 @@ impl Balancer {
                     stage,
                     locality: Locality::Any,
                 };
-                let rest = self.tasks.adopt(job, &piece, (held, TaskState::from_wire(run.state)));
+                let rest = self.tasks.adopt(job, &piece, held, TaskState::from_wire(run.state));
                 superseded.extend(rest.superseded);
                 others.extend(rest.twins.iter().map(|tasks| run_of(job, tasks, attempt)));
             }
@@ -287,7 +287,7 @@ impl Balancer {
             is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
             // An attempt that was killed, or that a stop interrupted, says nothing about its worker.
             if freed > 0 && (end == RunEnd::Done || !self.workers.is_leaving(worker)) {
-                self.record_end(now, (worker, id), end, freed);
+                self.record_end(now, worker, id, end, freed);
             }
         }
         // All runs in one record belong to the same job.

@@ -78,7 +78,8 @@ impl OutcomeQuery {
     pub(super) fn ask(
         &mut self,
         now: Instant,
-        (group, epoch): (u64, Epoch),
+        group: u64,
+        epoch: Epoch,
         request: RequestId,
         next: impl FnOnce(usize) -> Option<(NodeId, Vec<TaskRun>)>,
     ) -> Option<Vec<u8>> {

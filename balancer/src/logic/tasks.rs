@@ -269,7 +269,8 @@ impl Tasks {
         &mut self,
         id: JobId,
         range: &Range<u64>,
-        (held, state): (DispatchedRun, Option<TaskState>),
+        held: DispatchedRun,
+        state: Option<TaskState>,
     ) -> Unadopted {
         let Some(mut dispatching) = self.dispatching(id) else {
             return Unadopted { superseded: vec![range.clone()], twins: Vec::new() };

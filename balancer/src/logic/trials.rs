@@ -164,7 +164,7 @@ mod tests {
     const SICK: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);
 
-    fn failing(sick_failures: u64, (done, failed): (u64, u64), running: &[NodeId]) -> bool {
+    fn failing(sick_failures: u64, done: u64, failed: u64, running: &[NodeId]) -> bool {
         let mut trials = Trials::default();
         trials.record(Instant(0), OTHER, RunEnd::Failed, failed);
         if done > 0 {
@@ -176,13 +176,13 @@ mod tests {
 
     #[test]
     fn a_streak_is_blamed_on_the_worker_only_if_others_do_better() {
-        assert!(failing(5, (3, 0), &[]));
-        assert!(!failing(4, (3, 0), &[]), "too short");
-        assert!(failing(5, (0, 0), &[OTHER]), "the other worker has not failed so far");
-        assert!(!failing(5, (0, 0), &[SICK]), "no other worker has tried");
-        assert!(!failing(50, (0, 50), &[OTHER]), "the job fails everywhere");
-        assert!(!failing(6, (50, 50), &[]), "half of the job's tasks fail anyway");
-        assert!(failing(10, (50, 50), &[]));
+        assert!(failing(5, 3, 0, &[]));
+        assert!(!failing(4, 3, 0, &[]), "too short");
+        assert!(failing(5, 0, 0, &[OTHER]), "the other worker has not failed so far");
+        assert!(!failing(5, 0, 0, &[SICK]), "no other worker has tried");
+        assert!(!failing(50, 0, 50, &[OTHER]), "the job fails everywhere");
+        assert!(!failing(6, 50, 50, &[]), "half of the job's tasks fail anyway");
+        assert!(failing(10, 50, 50, &[]));
     }
 
     #[test]

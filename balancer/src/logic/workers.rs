@@ -239,7 +239,8 @@ impl Workers {
         &mut self,
         now: Instant,
         node: NodeId,
-        (peer, owner): (Inbound, OwnerId),
+        peer: Inbound,
+        owner: OwnerId,
         heartbeat: &WorkerHeartbeat,
     ) -> HeartbeatOrigin {
         let incarnation = Incarnation(heartbeat.worker_incarnation);
@@ -581,7 +582,7 @@ mod tests {
             ..WorkerHeartbeat::default()
         };
         let heard =
-            workers.take_heartbeat(Instant(1), WORKER, (inbound(), OwnerId::NONE), &heartbeat);
+            workers.take_heartbeat(Instant(1), WORKER, inbound(), OwnerId::NONE, &heartbeat);
         assert_eq!(heard, HeartbeatOrigin::NewConnection);
         workers.view(WORKER, Epoch(1), &Tasks::default()).unwrap()
     }

@@ -38,7 +38,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
     let tree = small(cluster.client(), &place, &mut random, printer)?;
     let large = InputSource::File { file, length: LARGE_BYTES, is_executable: false };
     let small = InputSource::Tree { tree: tree.file, length: tree.length };
-    mounted::run(cluster, &place, (large, small), &mut random, printer)
+    mounted::run(cluster, &place, large, small, &mut random, printer)
 }
 
 fn make_folder(path: &Path) -> Result<(), Failure> {

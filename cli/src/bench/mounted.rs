@@ -102,7 +102,8 @@ impl Holding<'_> {
 pub(super) fn run(
     cluster: &BenchCluster,
     place: &Path,
-    (large, small): (InputSource, InputSource),
+    large: InputSource,
+    small: InputSource,
     random: &mut fastrand::Rng,
     printer: Printer,
 ) -> Result<(), Failure> {

@@ -41,7 +41,7 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
     let lifetime = flags.lifetime.unwrap_or(if tier.is_some() { HOUR } else { DAY });
     let is_single = tier.is_none_or(|tier| tier == Role::Master);
     let uses = flags.uses.unwrap_or(if is_single { 1 } else { u64::MAX });
-    let key = add_invitation(&client, role, &flags.name, (uses, lifetime))?;
+    let key = add_invitation(&client, role, &flags.name, uses, lifetime)?;
     let voters = super::masters::members(&client)?.into_iter().filter(|it| it.is_voter);
     let masters = voters.map(|it| it.summary.address).collect();
     if client.credentials().is_none() {
@@ -64,7 +64,8 @@ pub(super) fn add_invitation(
     client: &Client,
     role: KeyRole,
     name: &str,
-    (use_count, lifetime): (u64, Duration),
+    use_count: u64,
+    lifetime: Duration,
 ) -> Result<KeyPair, Failure> {
     let key = KeyPair::generate().context(|| "draw a key".into())?;
     let invite = AccessInvite {

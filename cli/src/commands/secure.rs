@@ -49,7 +49,7 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
         let secure = ClusterSecure { is_first: (at == 0).into(), ..ClusterSecure::default() };
         client.ask(&secure, &[bytes_of(permits)]).or_fail()?;
     }
-    let key = add_invitation(&client, KeyRole::Admin, "", (1, DAY))?;
+    let key = add_invitation(&client, KeyRole::Admin, "", 1, DAY)?;
     let masters = nodes.iter().zip(&keys).filter(|(node, _)| node.role == Role::Master);
     let masters: Vec<String> = masters.map(|(node, key)| with_key(&node.address, *key)).collect();
     all_answer(&roster, client.offered_keys(nodes, &masters.join(",")).or_fail()?)?;

@@ -216,7 +216,7 @@ impl Registers {
             operation: answer.operation,
         };
         let answers = (answer.register_address, RingVersion(answer.ring_version));
-        if let Some(operation) = self.answered(now, view, (node, key), answers) {
+        if let Some(operation) = self.answered(now, view, node, key, answers) {
             operation.take_value(node, TaggedValue { tag, value: value.to_vec() });
             self.advance(now, key.operation);
         }
@@ -231,7 +231,7 @@ impl Registers {
         answer: &RegisterWritten,
     ) {
         let answers = (answer.register_address, RingVersion(answer.ring_version));
-        if let Some(operation) = self.answered(now, view, (node, key), answers) {
+        if let Some(operation) = self.answered(now, view, node, key, answers) {
             operation.take_written(node);
             self.advance(now, key.operation);
         }
@@ -243,7 +243,8 @@ impl Registers {
         &mut self,
         now: Instant,
         view: &mut RingView,
-        (node, key): (NodeId, AskKey),
+        node: NodeId,
+        key: AskKey,
         (address, version): (u64, RingVersion),
     ) -> Option<&mut Operation> {
         let operation = self.of(key)?;

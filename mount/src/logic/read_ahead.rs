@@ -60,7 +60,7 @@ impl<K: Ord + Clone> ReadAhead<K> {
             self.order.remove(&before);
         }
         self.order.insert(used, thing.clone());
-        let ahead = note(readers, piece, count, (self.first, self.largest), used);
+        let ahead = note(readers, piece, count, self.first, self.largest, used);
         while self.readers.len() > self.things
             && let Some((_, oldest)) = self.order.pop_first()
         {
@@ -86,7 +86,8 @@ fn note(
     readers: &mut Vec<Reader>,
     piece: u32,
     count: u32,
-    (first, largest): (u32, u32),
+    first: u32,
+    largest: u32,
     used: u64,
 ) -> Range<u32> {
     let behind = piece.saturating_add(1).min(count);

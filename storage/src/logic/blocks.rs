@@ -171,10 +171,10 @@ impl Storage {
                 return self.piece_done(now, ticket, assembly, result, effects);
             }
             Some(&Pending::Hand { node, block }) => {
-                return self.transfer_read_done(now, ticket, (node, block), &result, effects);
+                return self.transfer_read_done(now, ticket, node, block, &result, effects);
             }
             Some(&Pending::MarkPage { block }) => {
-                return self.page_read(now, (ticket, block), result.is_ok(), effects);
+                return self.page_read(now, ticket, block, result.is_ok(), effects);
             }
             Some(&Pending::Get { requester, version, block, terms }) => {
                 (requester, version, block, terms)
@@ -272,7 +272,7 @@ impl Storage {
         let (requester, version, stamp) = match self.works.end(ticket) {
             Some(Pending::Query { requester, version, stamp }) => (requester, version, stamp),
             Some(Pending::Offer { requester, version, blocks }) => {
-                return self.offer_touched(now, (requester, version), &blocks, present, effects);
+                return self.offer_touched(now, requester, version, &blocks, present, effects);
             }
             _ => panic!("the disk touched blocks that nobody asked for"),
         };

@@ -63,6 +63,12 @@ pub(super) struct FetchFailed {
     pub(super) error: FetchError,
 }
 
+/// The way to other nodes: the links to them, and the ring version that requests carry.
+pub(super) struct Via<'a> {
+    pub(super) peers: &'a mut Peers,
+    pub(super) version: RingVersion,
+}
+
 /// The fetches in progress.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
@@ -78,18 +84,18 @@ impl Fetches {
         ticket: Ticket,
         block: BlockId,
         sources: Sources,
-        (peers, version): (&mut Peers, RingVersion),
+        via: &mut Via<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let fetch = Fetch { ticket, block, rest: sources, link: Link(0), deadline: now };
-        self.ask_next(now, fetch, (peers, version), effects)
+        self.ask_next(now, fetch, via, effects)
     }
 
     fn ask_next(
         &mut self,
         now: Instant,
         mut fetch: Fetch,
-        (peers, version): (&mut Peers, RingVersion),
+        via: &mut Via<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let Some((_, address)) = fetch.rest.next() else {
@@ -99,12 +105,12 @@ impl Fetches {
             };
             return Some(FetchFailed { ticket: fetch.ticket, error });
         };
-        let link = peers.link(now, &address, effects);
+        let link = via.peers.link(now, &address, effects);
         self.next_request += 1;
         let request_id = RequestId(self.next_request);
         let get = BlockGet {
             block_uuid: fetch.block.to_wire(),
-            ring_version: version.0,
+            ring_version: via.version.0,
             ..BlockGet::default()
         };
         let mut get = record::encode(&get, &[]);
@@ -136,12 +142,12 @@ impl Fetches {
         now: Instant,
         request_id: RequestId,
         is_absent: bool,
-        (peers, version): (&mut Peers, RingVersion),
+        via: &mut Via<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let mut fetch = self.in_flight.remove(&request_id)?;
         fetch.rest.has_unresponsive |= !is_absent;
-        self.ask_next(now, fetch, (peers, version), effects)
+        self.ask_next(now, fetch, via, effects)
     }
 
     /// Handles a lost link by sending its requests to other nodes.
@@ -149,28 +155,28 @@ impl Fetches {
         &mut self,
         now: Instant,
         link: Link,
-        (peers, version): (&mut Peers, RingVersion),
+        via: &mut Via<'_>,
         effects: &mut Vec<Effect>,
     ) -> Vec<FetchFailed> {
-        peers.close(link, effects);
+        via.peers.close(link, effects);
         let open = self.in_flight.iter().filter(|(_, fetch)| fetch.link == link);
         let open: Vec<RequestId> = open.map(|(request_id, _)| *request_id).collect();
         let refused = open.into_iter();
-        refused.filter_map(|id| self.refused(now, id, false, (peers, version), effects)).collect()
+        refused.filter_map(|id| self.refused(now, id, false, via, effects)).collect()
     }
 
     /// Gives up on nodes whose timeout has expired.
     pub(super) fn tick(
         &mut self,
         now: Instant,
-        (peers, version): (&mut Peers, RingVersion),
+        via: &mut Via<'_>,
         effects: &mut Vec<Effect>,
     ) -> Vec<FetchFailed> {
         let late = self.in_flight.values().filter(|fetch| fetch.deadline <= now);
         let mut late: Vec<Link> = late.map(|fetch| fetch.link).collect();
         late.dedup();
         let late = late.into_iter();
-        late.flat_map(|link| self.lost(now, link, (peers, version), effects)).collect()
+        late.flat_map(|link| self.lost(now, link, via, effects)).collect()
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

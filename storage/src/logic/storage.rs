@@ -29,7 +29,7 @@ use super::admission::{Admission, StorageLimits};
 use super::assembly::Assembly;
 use super::backlog::Backlog;
 use super::effects::{BlockInfo, DiskUsage, Effect, Event};
-use super::fetches::Fetches;
+use super::fetches::{Fetches, Via};
 use super::membership::{FolderState, Membership, Registration};
 use super::offers::Expectations;
 use super::pending_effects::{Pending, PendingEffects};
@@ -144,7 +144,7 @@ impl Storage {
     /// Does the work that is due. Runs after every event.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let version = self.membership.version();
-        let failed = self.fetches.tick(now, (&mut self.peers, version), effects);
+        let failed = self.fetches.tick(now, &mut Via { peers: &mut self.peers, version }, effects);
         self.fetched(now, failed, effects);
         self.membership.tick(now, effects);
         let rounds = self.membership.rounds();
@@ -333,7 +333,8 @@ impl Storage {
     fn link_lost(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
         if Peers::owns(link) {
             let version = self.membership.version();
-            let failed = self.fetches.lost(now, link, (&mut self.peers, version), effects);
+            let failed =
+                self.fetches.lost(now, link, &mut Via { peers: &mut self.peers, version }, effects);
             self.fetched(now, failed, effects);
             self.with_reconcile(now, effects, |it, context| it.link_lost(context, link));
         }
@@ -459,7 +460,8 @@ impl Storage {
         &mut self,
         now: Instant,
         ticket: Ticket,
-        (node, block): (NodeId, BlockId),
+        node: NodeId,
+        block: BlockId,
         result: &Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {

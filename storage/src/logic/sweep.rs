@@ -199,7 +199,8 @@ impl Sweep {
     pub(super) fn unused_found(
         &mut self,
         now: Instant,
-        (page, ticket): (Ticket, Ticket),
+        page: Ticket,
+        ticket: Ticket,
         found: Option<UnusedBlocks>,
         works: &mut PendingEffects,
         effects: &mut Vec<Effect>,

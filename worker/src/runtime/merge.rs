@@ -50,7 +50,8 @@ impl MergeRuntime {
     /// Builds the request that reports a merge to the masters.
     fn request(
         &self,
-        (job, fold): (JobId, u64),
+        job: JobId,
+        fold: u64,
         segment: FileId,
         segment_count: u64,
         stored_round: u64,
@@ -87,7 +88,7 @@ impl MergeRuntime {
             let (segment, _, begun) = client.begin_put_file(Path::new(&path))?;
             (segment, wait(begun, cancel)?.stamp)
         };
-        let request = self.request((job, fold), segment, segment_count, stored_round);
+        let request = self.request(job, fold, segment, segment_count, stored_round);
         let answer = wait(self.client.begin(request), cancel)?;
         let Answer::Folded { is_listed, .. } = answer else {
             return Err(ClientError::OtherAnswer.into());
@@ -101,7 +102,7 @@ impl MergeRuntime {
     /// The task's outcome would also do that, but it may be queued behind a status frame that waits
     /// for this very merge to make room.
     fn report_failed_merge(&self, job: JobId, fold: u64, cancel: &Cancel) {
-        let request = self.request((job, fold), FileId(0), 0, 0);
+        let request = self.request(job, fold, FileId(0), 0, 0);
         if let Err(error) = wait(self.client.begin(request), cancel) {
             let error = node::log::chain(&error);
             tracing::debug!(%job, fold, %error, "cannot report a failed merge");

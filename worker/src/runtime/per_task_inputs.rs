@@ -26,7 +26,8 @@ impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
     pub(super) fn find(
         view: &JobInputs,
-        (origin, places): (TaskIndex, &PlaceholderValues),
+        origin: TaskIndex,
+        places: &PlaceholderValues,
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<PerTaskInputs, InputError> {

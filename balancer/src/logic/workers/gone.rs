@@ -57,7 +57,7 @@ mod tests {
 
     fn hear(workers: &mut Workers, now: Instant, worker: u128, group: u64) {
         let heartbeat = WorkerHeartbeat { group, worker_incarnation: 4, ..Default::default() };
-        workers.take_heartbeat(now, NodeId(worker), (inbound(), Default::default()), &heartbeat);
+        workers.take_heartbeat(now, NodeId(worker), inbound(), Default::default(), &heartbeat);
     }
 
     /// Times out all unresponsive workers and returns those in the next report.

@@ -61,7 +61,8 @@ impl Probes {
     pub(crate) fn reach(
         &mut self,
         now: Instant,
-        (node, address): (NodeId, &str),
+        node: NodeId,
+        address: &str,
         effects: &mut Vec<Effect>,
     ) -> (Reach, Instant) {
         let target = (node, address.to_owned());

@@ -32,7 +32,8 @@ impl Cluster {
     /// back.
     pub(crate) fn refuse_outdated(
         &self,
-        (node, incarnation): (NodeId, Incarnation),
+        node: NodeId,
+        incarnation: Incarnation,
         by: &Introduction,
     ) -> Result<(), Output> {
         let Some(known) = self.nodes.nodes.get(&node) else { return Ok(()) };
@@ -53,8 +54,7 @@ impl Cluster {
         index: LogIndex,
     ) -> Output {
         let (node, weight) = (registration.node, registration.weight);
-        if let Err(refusal) = self.refuse_outdated((node, registration.incarnation), &introduction)
-        {
+        if let Err(refusal) = self.refuse_outdated(node, registration.incarnation, &introduction) {
             return refusal;
         }
         let output = self.register(registration, index);

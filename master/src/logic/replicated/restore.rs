@@ -23,7 +23,8 @@ impl Cluster {
     /// master of a closed cluster. Returns the log index at which the new log begins.
     pub fn revive(
         &mut self,
-        (index, log_time_us): (LogIndex, u64),
+        index: LogIndex,
+        log_time_us: u64,
         age_s: u64,
         master: Option<(PublicKey, NodeId)>,
     ) -> LogIndex {

@@ -27,7 +27,8 @@ const AWAITED: usize = 16;
 #[must_use]
 pub fn explain(
     cluster: &Cluster,
-    (id, job): (JobId, &Job),
+    id: JobId,
+    job: &Job,
     task: Option<u64>,
     around: &QueryContext<'_>,
 ) -> Vec<u8> {

@@ -61,7 +61,7 @@ pub(crate) fn answer(
             let query = record.read::<ExplainQuery>()?;
             let id = query.job_uuid.into();
             let task = Some(query.task_index).filter(|task| *task != u64::MAX);
-            vec![explain::explain(cluster, (id, job(cluster, id)?), task, around)]
+            vec![explain::explain(cluster, id, job(cluster, id)?, task, around)]
         }
         AwaitedQuery::TYPE => {
             let (query, [jobs]) = record.open::<AwaitedQuery, 1>()?;

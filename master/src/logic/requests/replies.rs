@@ -122,7 +122,7 @@ impl Master {
                 send(peer, request, encode(&forgotten, &[]), effects);
             }
             (_, Output::RingChanged { version, index }) => {
-                Master::reply_ring_changed(peer, request, (version, index), effects);
+                Master::reply_ring_changed(peer, request, version, index, effects);
             }
             (_, Output::RegistersActivated { index }) => {
                 Master::reply_activated(peer, request, index, effects);

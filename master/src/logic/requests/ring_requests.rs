@@ -184,7 +184,8 @@ impl Master {
     pub(crate) fn reply_ring_changed(
         peer: Peer,
         request: RequestId,
-        (version, index): (RingVersion, LogIndex),
+        version: RingVersion,
+        index: LogIndex,
         effects: &mut Vec<Effect>,
     ) {
         let changed =

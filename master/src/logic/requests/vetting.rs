@@ -57,7 +57,7 @@ impl Master {
             return true;
         }
         let checked =
-            self.cluster().refuse_outdated((sender.node, sender.incarnation), &introduction);
+            self.cluster().refuse_outdated(sender.node, sender.incarnation, &introduction);
         self.introductions.insert(sender.peer, introduction);
         let refuse = |refusal| self.send_refusal(sender.peer, RequestId(0), 0, &refusal, effects);
         checked.map_err(refuse).is_ok()
@@ -72,7 +72,7 @@ impl Master {
         write_count: u64,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Output> {
-        self.cluster().refuse_outdated((new.node, new.incarnation), by)?;
+        self.cluster().refuse_outdated(new.node, new.incarnation, by)?;
         self.refuse_namesake(new, by, effects)?;
         if new.role != Role::Storage {
             return Ok(());
@@ -111,7 +111,7 @@ impl Master {
         if !is_copy || *address == new.address {
             return Ok(());
         }
-        match self.probes.reach(self.now, (new.node, address), effects).0 {
+        match self.probes.reach(self.now, new.node, address, effects).0 {
             Reach::Unknown => Err(being_probed()),
             Reach::Unreachable => Ok(()),
             Reach::Reached => {
@@ -151,7 +151,7 @@ impl Master {
         by: &Introduction,
         effects: &mut Vec<Effect>,
     ) -> Option<Hindrance> {
-        let (reach, since) = self.probes.reach(self.now, (node, address), effects);
+        let (reach, since) = self.probes.reach(self.now, node, address, effects);
         let standing = self.cluster().rings.standing(node);
         match reach {
             Reach::Unreachable => Some(Hindrance::Unreachable(without_key(address).to_owned())),

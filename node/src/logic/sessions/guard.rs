@@ -30,7 +30,8 @@ const LOG_PERIOD: Duration = Duration::from_secs(10);
 /// Returns the reason why a key may not say this `hello`, if there is one.
 pub(super) fn hello_fault(
     permit: &Permit,
-    (tier, node): (Role, NodeId),
+    tier: Role,
+    node: NodeId,
     address: &str,
 ) -> Option<String> {
     let Permit { key, role, .. } = *permit;
@@ -97,7 +98,8 @@ impl Sessions {
     pub(super) fn check_server(
         &mut self,
         link: Link,
-        (tier, node): (Role, NodeId),
+        tier: Role,
+        node: NodeId,
         masters: String,
     ) -> Result<(Option<Permit>, String), String> {
         let Some(guard) = &mut self.guard else { return Ok((None, masters)) };

@@ -237,7 +237,7 @@ impl Sessions {
             self.counters.old_generation += 1;
             return Ok(());
         }
-        if let Some(fault) = permit.and_then(|it| hello_fault(&it, (role, node), &address)) {
+        if let Some(fault) = permit.and_then(|it| hello_fault(&it, role, node, &address)) {
             self.refuse_key(now, origin, record, fault, deliver);
             return Ok(());
         }
@@ -251,7 +251,7 @@ impl Sessions {
         }
         if let Some(holder) = holder {
             let peer = self.inbound_at(origin, deliver);
-            if !self.has_given_way(now, holder, (introduction.start, peer)) {
+            if !self.has_given_way(now, holder, introduction.start, peer) {
                 return Ok(());
             }
         }

@@ -226,7 +226,7 @@ impl Sessions {
         let cluster = reply.cluster_uuid.into();
         let mismatch = mismatch(&self.identity, role, reply.protocol_version, cluster);
         let (permit, masters) =
-            match self.check_server(link, (role, record.node()), read_text(masters)) {
+            match self.check_server(link, role, record.node(), read_text(masters)) {
                 Ok(checked) => checked,
                 Err(text) => {
                     self.log_refusal(now, &record.node(), &text);

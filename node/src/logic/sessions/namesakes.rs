@@ -60,7 +60,8 @@ impl Sessions {
         &mut self,
         now: Instant,
         holder: Inbound,
-        (claimant, peer): (u128, Inbound),
+        claimant: u128,
+        peer: Inbound,
     ) -> bool {
         let Some(state) = self.inbound.get_mut(&holder) else { return true };
         let is_open = |it: &Challenge| it.claimant == claimant && now < it.since + CHALLENGE_LIFE;

@@ -12,7 +12,7 @@ use proto::time::Instant;
 use super::Storage;
 use crate::disk::ReadError;
 use crate::logic::assembly::{Assembly, Piece};
-use crate::logic::fetches::{FetchError, FetchFailed, Sources};
+use crate::logic::fetches::{FetchError, FetchFailed, Sources, Via};
 use crate::logic::pending_effects::Pending;
 use crate::logic::requester::Requester;
 use crate::logic::{BlockInfo, ContentType, Effect, FileAnswer, Form, Ticket};
@@ -92,7 +92,7 @@ impl Storage {
                     ticket,
                     block,
                     sources,
-                    (&mut self.peers, version),
+                    &mut Via { peers: &mut self.peers, version },
                     effects,
                 );
                 return self.fetched(now, fetched, effects);
@@ -247,7 +247,7 @@ impl Storage {
         };
         let rest = self.fetches.arrived(request_id);
         if let Some(&Pending::Repair { block }) = self.works.get(ticket) {
-            return self.store_replacement(ticket, block, rest, (kind, content), effects);
+            return self.store_replacement(ticket, block, rest, kind, content, effects);
         }
         if let Some(Pending::MarkPage { .. }) = self.works.get(ticket) {
             return effects.push(Effect::Keep { ticket, block, kind, content: content.to_vec() });
@@ -271,8 +271,13 @@ impl Storage {
     ) {
         let version = self.membership.version();
         let is_absent = code == ErrorCode::NotFound;
-        let fetched =
-            self.fetches.refused(now, request_id, is_absent, (&mut self.peers, version), effects);
+        let fetched = self.fetches.refused(
+            now,
+            request_id,
+            is_absent,
+            &mut Via { peers: &mut self.peers, version },
+            effects,
+        );
         self.fetched(now, fetched, effects);
     }
 }

@@ -67,7 +67,8 @@ impl Storage {
     pub(in crate::logic) fn offer_touched(
         &mut self,
         now: Instant,
-        (requester, version): (Requester, RingVersion),
+        requester: Requester,
+        version: RingVersion,
         blocks: &[Offered],
         present: &[bool],
         effects: &mut Vec<Effect>,

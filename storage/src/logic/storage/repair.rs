@@ -7,7 +7,7 @@ use proto::time::{Duration, Instant};
 
 use super::Storage;
 use crate::disk::{BlockMetadata, ReadError};
-use crate::logic::fetches::{FetchError, Sources};
+use crate::logic::fetches::{FetchError, Sources, Via};
 use crate::logic::pending_effects::Pending;
 use crate::logic::repair::{DAMAGED, Damage};
 use crate::logic::writes::{Put, PutError, Stored};
@@ -80,8 +80,14 @@ impl Storage {
     ) {
         let ticket = self.works.begin(Pending::Repair { block });
         let version = self.membership.version();
-        let failed =
-            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
+        let failed = self.fetches.begin(
+            now,
+            ticket,
+            block,
+            sources,
+            &mut Via { peers: &mut self.peers, version },
+            effects,
+        );
         if let Some(failed) = failed {
             self.works.end(ticket);
             self.repair_failed(now, block, failed.error);
@@ -94,7 +100,8 @@ impl Storage {
         ticket: Ticket,
         block: BlockId,
         rest: Sources,
-        (kind, content): (BlockKind, &[u8]),
+        kind: BlockKind,
+        content: &[u8],
         effects: &mut Vec<Effect>,
     ) {
         self.works.end(ticket);

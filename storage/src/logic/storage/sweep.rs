@@ -5,6 +5,7 @@ use proto::time::Instant;
 
 use super::Storage;
 use crate::logic::effects::UnusedBlocks;
+use crate::logic::fetches::Via;
 use crate::logic::pending_effects::Pending;
 use crate::logic::sweep::{RETRY_DELAY, Step};
 use crate::logic::{Effect, Ticket};
@@ -21,7 +22,8 @@ impl Storage {
     pub(in crate::logic) fn page_read(
         &mut self,
         now: Instant,
-        (ticket, block): (Ticket, BlockId),
+        ticket: Ticket,
+        block: BlockId,
         is_there: bool,
         effects: &mut Vec<Effect>,
     ) {
@@ -31,8 +33,14 @@ impl Storage {
         }
         let sources = self.membership.others_with(block);
         let version = self.membership.version();
-        let failed =
-            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
+        let failed = self.fetches.begin(
+            now,
+            ticket,
+            block,
+            sources,
+            &mut Via { peers: &mut self.peers, version },
+            effects,
+        );
         self.fetched(now, failed, effects);
     }
 
@@ -55,7 +63,7 @@ impl Storage {
         let Some(Pending::FindUnused { page }) = self.works.end(ticket) else {
             panic!("the edge searched what nobody asked for");
         };
-        self.sweep.unused_found(now, (page, ticket), found, &mut self.works, effects);
+        self.sweep.unused_found(now, page, ticket, found, &mut self.works, effects);
     }
 
     /// Takes the alert for operators that is raised when the node withholds a mass deletion.

@@ -21,12 +21,12 @@ use super::state::{Folder, Interpreter};
 use super::wire::{self, Garbled, Report};
 use crate::cgroup::Cgroup;
 use crate::runtime::cancel::Cancel;
-use crate::runtime::command::{SAMPLE, timespec};
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::invocation::{command_in, shared_environment};
 use crate::runtime::memory::{Excess, Memory};
+use crate::runtime::supervision::{SAMPLE, timespec};
 use crate::spawn::{Answer, ReportStart};
 
 const AGENT: &str = include_str!("agent.py");

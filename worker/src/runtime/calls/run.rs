@@ -27,10 +27,10 @@ use crate::inputs::placeholders::origin;
 use crate::logic::{CrashedTask, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
-use crate::runtime::command::{EXIT_KILLED, SAMPLE};
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
+use crate::runtime::supervision::{EXIT_KILLED, SAMPLE};
 use crate::runtime::task::{Ending, RemainingTasks, Task};
 use crate::runtime::{name_of, outputs};
 

@@ -11,8 +11,8 @@ use proto::time::Duration;
 use super::wire;
 use crate::inputs::{InputError, missing};
 use crate::runtime::cancel::Cancel;
-use crate::runtime::command::SAMPLE;
 use crate::runtime::context::RuntimeContext;
+use crate::runtime::supervision::SAMPLE;
 
 /// A reply ends with the first segment that takes it beyond this size or this time. Later calls
 /// probably need the following results, but the current call must not wait long for them.

@@ -24,7 +24,7 @@ fn why(driven: &AppliedCluster, task: Option<u64>) -> (Vec<(Reason, u64, u64, u6
         leader: Some(consensus::MemberId(1)),
         storage: None,
     };
-    let reply = explain(&driven.cluster, (JOB, job), task, &around);
+    let reply = explain(&driven.cluster, JOB, job, task, &around);
     let record = Records::of(&reply).next().unwrap().unwrap();
     let (fixed, [items, _]) = record.open::<ExplainReply, 2>().unwrap();
     let shown = |it: &Explanation| {
