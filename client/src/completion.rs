@@ -1,7 +1,7 @@
 //! A one-shot channel whose receiver can block or be awaited.
 //!
-//! The channels of the standard library can only block. This one needs no runtime: the sender wakes
-//! the future, under any executor.
+//! It needs no runtime: the sender wakes the future, under any executor. The `oneshot` crate does
+//! not fit, because it panics if a receiver that was polled later blocks, which `Pending` allows.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -3,7 +3,8 @@
 //!
 //! Unlike with `node`'s pool, any thread can submit, and no result comes back: the work replies to
 //! the kernel itself. On drop, the threads exit after their current work. They are not joined,
-//! because one of them may be the last owner.
+//! because one of them may be the last owner. No pool from a crate puts reads ahead behind the
+//! reads that a task waits for, or tells work that it waited too long.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,6 @@
 //! A set of task indices stored as ranges, used for granted and waiting tasks.
+//!
+//! `rangemap` does not keep the number of indices, which every planning step reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,6 @@
 //! A log file that rotates by size, so that a node's logs never fill its disk.
+//!
+//! `tracing-appender` rotates only by time, and `file-rotate` brings `chrono` and `flate2`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

@@ -3,6 +3,8 @@
 //! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` within a name, and `**` for
 //! any number of folders. Only a literal dot matches a leading dot. A matching folder is selected
 //! with all its contents. Patterns are validated as part of the job's description.
+//!
+//! Neither `glob` nor `globset` can say that no path below a folder matches, which spares the walk.
 
 /// A pattern for paths.
 #[derive(Clone, Debug)]
