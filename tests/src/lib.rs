@@ -11,7 +11,6 @@ mod bank;
 mod checkers;
 mod complaints;
 mod delivery;
-mod disk;
 mod event_queue;
 mod faults;
 pub mod fuzz;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Config, Disk, Identity, LogParams, Member, MemberId};
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use master::logic::replicated::cluster::Cluster;
 use master::logic::{Effect, Event, Master, MasterParams};
@@ -17,7 +18,6 @@ use proto::status::{KeyRole, Role};
 use proto::time::{Duration, Instant};
 
 use crate::access;
-use crate::disk::SimFiles;
 use crate::process::node_id;
 
 /// The folder of the log and the snapshots.
@@ -40,9 +40,9 @@ pub(crate) struct LoneMaster {
 
 impl LoneMaster {
     /// Returns a disk with a new cluster that has the keys of [`access::founded`].
-    pub(crate) fn found(shape: LogParams) -> SimFiles {
+    pub(crate) fn found(shape: LogParams) -> FakeDisk {
         let (files, identity) =
-            (SimFiles::default(), Identity { cluster: CLUSTER, member: MemberId(1), shape });
+            (FakeDisk::default(), Identity { cluster: CLUSTER, member: MemberId(1), shape });
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         Disk::bootstrap(&shared, Path::new(FOLDER), &identity, "sim://m1", &access::founded())
             .expect("an empty disk has room");
@@ -50,7 +50,7 @@ impl LoneMaster {
     }
 
     /// Starts the master and replays its log. The error is the reason to refuse the disk.
-    pub(crate) fn start(files: &SimFiles, config: Config) -> Result<LoneMaster, String> {
+    pub(crate) fn start(files: &FakeDisk, config: Config) -> Result<LoneMaster, String> {
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let (disk, recovered) =
             Disk::open(&shared, Path::new(FOLDER)).map_err(|it| it.to_string())?;

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
+use fake_disk::FakeDisk;
 use node::logic::network::Introduction;
 use proto::time::{Duration, Instant};
 
 use crate::delivery::Delivery;
-use crate::disk::SimFiles;
 use crate::faults::Death;
 use crate::process::{Folder, Job, Process, ProcessId, ProcessSpec, START_SHIFT};
 
@@ -54,7 +54,7 @@ pub(crate) struct Machine {
     /// The recipe for starting the process.
     pub(crate) spec: ProcessSpec,
     /// The disk, which outlives the process.
-    pub(crate) files: SimFiles,
+    pub(crate) files: FakeDisk,
     /// The clock of the current process.
     pub(crate) clock: LocalClock,
     /// The clock's value at virtual time zero, if a scenario sets it.
@@ -86,7 +86,7 @@ pub(crate) struct Machine {
     /// The identity in the data folder.
     pub(crate) folder: Folder,
     /// An earlier state of the disk and the folder, to which the machine will return.
-    pub(crate) snapshot: Option<(SimFiles, Folder)>,
+    pub(crate) snapshot: Option<(FakeDisk, Folder)>,
     /// True if the machine began with a copy of another one's folder.
     pub(crate) is_clone: bool,
     /// True if a clone or a rollback gives the cluster a reason to dismiss the node.
@@ -106,7 +106,7 @@ impl Machine {
         Machine {
             name: spec.name(),
             spec,
-            files: SimFiles::default(),
+            files: FakeDisk::default(),
             clock: LocalClock::default(),
             origin: None,
             life: 0,

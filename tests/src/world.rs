@@ -16,6 +16,7 @@ mod seen;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use master::logic::replicated::cluster::Cluster;
 use node::logic::sessions::Route;
@@ -37,7 +38,6 @@ use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
 use crate::complaints;
 use crate::delivery::{Delivery, FaultEnd};
-use crate::disk::SimFiles;
 use crate::event_queue::EventQueue;
 use crate::faults::{Fault, Swarm};
 use crate::injected_bugs::InjectedBug;
@@ -320,7 +320,9 @@ impl World {
             self.members.iter().for_each(|member| self.files(*member).skip_rewrites());
         }
         if matches!(mistake, InjectedBug::LyingSync | InjectedBug::LyingLog) {
-            self.members.iter().for_each(|member| self.files(*member).lie_about_syncs());
+            self.members
+                .iter()
+                .for_each(|member| self.files(*member).set_syncs(fake_disk::Syncs::Lie));
         }
     }
 
@@ -340,7 +342,7 @@ impl World {
     }
 
     /// Returns the disk of a process's machine.
-    pub(crate) fn files(&self, process: ProcessId) -> &SimFiles {
+    pub(crate) fn files(&self, process: ProcessId) -> &FakeDisk {
         &self.machines[process.0].files
     }
 

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use consensus::{Config, LogParams, StateMachine};
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use master::logic::replicated::cluster::Cluster;
 use node::clock::Clock;
@@ -27,7 +28,6 @@ use proto::time::Duration;
 use proto::wire::bytes_of;
 
 use crate::access::key_of;
-use crate::disk::SimFiles;
 use crate::lone_master::{LoneMaster, sender};
 use crate::process::node_id;
 
@@ -98,7 +98,7 @@ impl fmt::Display for Period {
 
 /// A cluster and the processes that talk to its master.
 pub(crate) struct Life {
-    pub(crate) files: SimFiles,
+    pub(crate) files: FakeDisk,
     master: LoneMaster,
     plan: Plan,
     rng: Rng,

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use node::files::Files;
 use proto::ids::{ClusterId, Incarnation, LogIndex};
 use proto::time::{Duration, Instant};
 
 use super::ledger::Ledger;
-use super::memory_files::MemoryFiles;
 use crate::disk::Disk;
 use crate::logic::identity::Identity;
 use crate::logic::ids::{MemberId, Ticket};
@@ -33,7 +33,7 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Node {
-    pub(super) files: MemoryFiles,
+    pub(super) files: FakeDisk,
     pub(super) member: Option<Member<Ledger>>,
     disk: Option<Disk>,
     jobs: Vec<Job<<Ledger as StateMachine>::Snapshot>>,
@@ -92,7 +92,7 @@ impl Cluster {
             message_count: 0,
             config,
         };
-        let files = MemoryFiles::default();
+        let files = FakeDisk::default();
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let first = Ledger::default();
         Disk::bootstrap(&shared, folder(), &identity(id(1)), "address 1", &first).unwrap();
@@ -119,7 +119,7 @@ impl Cluster {
         cluster
     }
 
-    fn insert(&mut self, member: MemberId, files: MemoryFiles) {
+    fn insert(&mut self, member: MemberId, files: FakeDisk) {
         let node = Node {
             files,
             member: None,
@@ -136,7 +136,7 @@ impl Cluster {
 
     /// Starts a new member without adding it to the cluster.
     pub(super) fn prepare(&mut self, member: MemberId) {
-        let files = MemoryFiles::default();
+        let files = FakeDisk::default();
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         Disk::join(&shared, folder(), &identity(member)).unwrap();
         self.insert(member, files);

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
+use fake_disk::FakeDisk;
 use node::files::{Files, RealFiles};
 use raft::eraftpb::Entry;
 
 use super::cluster::{folder, id, identity};
 use super::ledger::Ledger;
-use super::memory_files::MemoryFiles;
 use crate::disk::{Disk, DiskError};
 use crate::disk_thread::DiskThread;
 use crate::logic::ids::BatchId;
@@ -23,7 +23,7 @@ fn batch(number: u64, index: u64) -> Batch {
 
 #[test]
 fn a_folder_is_created_once_and_an_interrupted_attempt_can_be_repeated() {
-    let memory = MemoryFiles::default();
+    let memory = FakeDisk::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     let first = Ledger::default();
     Disk::join(&files, folder(), &identity(id(1))).unwrap();
@@ -40,14 +40,14 @@ fn a_folder_is_created_once_and_an_interrupted_attempt_can_be_repeated() {
 
 #[test]
 fn batches_given_together_share_a_sync() {
-    let memory = MemoryFiles::default();
+    let memory = FakeDisk::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
     let (mut disk, _) = Disk::open(&files, folder()).unwrap();
-    let before = memory.sync_count();
+    let before = memory.file_syncs();
     let jobs = (0..5).map(|at| Job::Persist(batch(at + 1, at + 2))).collect();
     let done = disk.perform::<Ledger>(jobs);
-    assert_eq!(memory.sync_count(), before + 1);
+    assert_eq!(memory.file_syncs(), before + 1);
     let expected: Vec<Done> = (1..6).map(|at| Done::Persisted { batch: BatchId(at) }).collect();
     assert_eq!(done, expected);
     memory.crash();
@@ -58,7 +58,7 @@ fn batches_given_together_share_a_sync() {
 
 #[test]
 fn a_log_without_its_snapshot_is_refused() {
-    let memory = MemoryFiles::default();
+    let memory = FakeDisk::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
     let (mut disk, _) = Disk::open(&files, folder()).unwrap();

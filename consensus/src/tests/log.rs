@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::{FakeDisk, Syncs};
 use proptest::prelude::*;
 use proto::ids::LogIndex;
 
-use super::memory_files::MemoryFiles;
 use crate::log::{Log, LogError};
 use crate::logic::identity::LogParams;
 
@@ -16,7 +16,7 @@ fn folder() -> &'static Path {
     Path::new("/log")
 }
 
-fn open(files: &MemoryFiles) -> Result<(Log, Vec<Vec<u8>>), LogError> {
+fn open(files: &FakeDisk) -> Result<(Log, Vec<Vec<u8>>), LogError> {
     let mut records = Vec::new();
     let log = Log::open(Arc::new(files.clone()), folder(), SHAPE, &mut |record| {
         records.push(record.to_vec());
@@ -25,8 +25,8 @@ fn open(files: &MemoryFiles) -> Result<(Log, Vec<Vec<u8>>), LogError> {
     Ok((log, records))
 }
 
-fn created() -> MemoryFiles {
-    let files = MemoryFiles::default();
+fn created() -> FakeDisk {
+    let files = FakeDisk::default();
     Log::create(&files, folder(), SHAPE).unwrap();
     files
 }
@@ -36,7 +36,7 @@ fn record(number: usize) -> Vec<u8> {
 }
 
 /// Returns a disk whose log has `count` records, and those records.
-fn filled(count: usize) -> (MemoryFiles, Vec<Vec<u8>>) {
+fn filled(count: usize) -> (FakeDisk, Vec<Vec<u8>>) {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     let records: Vec<Vec<u8>> = (0..count).map(record).collect();
@@ -50,10 +50,10 @@ fn filled(count: usize) -> (MemoryFiles, Vec<Vec<u8>>) {
 fn an_appended_record_survives_a_crash_and_costs_one_sync() {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
-    let before = files.sync_count();
+    let before = files.file_syncs();
     log.append(b"one", LogIndex(1)).unwrap();
     log.append(b"two", LogIndex(2)).unwrap();
-    assert_eq!(files.sync_count(), before + 2);
+    assert_eq!(files.file_syncs(), before + 2);
     files.crash();
     assert_eq!(open(&files).unwrap().1, vec![b"one".to_vec(), b"two".to_vec()]);
 }
@@ -83,7 +83,7 @@ fn records_read_at_startup_are_durable() {
         let (files, mut records) = filled(count);
         let (mut log, _) = open(&files).unwrap();
         log.prepare().unwrap();
-        files.fail();
+        files.set_syncs(Syncs::Fail);
         log.append(&record(count), LogIndex(1)).unwrap_err();
         files.stop_failing();
         records.push(record(count));
@@ -117,7 +117,7 @@ fn compaction_reuses_files_and_old_records_never_reappear() {
 }
 
 /// Reopens the log with the true indices of its records.
-fn replaced(files: &MemoryFiles, log: Log, last: usize) -> Log {
+fn replaced(files: &FakeDisk, log: Log, last: usize) -> Log {
     drop(log);
     let count = open(files).unwrap().1.len();
     let mut next = last + 1 - count;
@@ -175,7 +175,7 @@ fn the_error_for_a_missing_file_names_it() {
 fn a_log_is_not_used_after_a_failed_sync() {
     let (files, _) = filled(3);
     let (mut log, _) = open(&files).unwrap();
-    files.fail();
+    files.set_syncs(Syncs::Fail);
     assert!(log.append(b"lost", LogIndex(9)).is_err());
     let again = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         log.append(b"lost", LogIndex(9)).is_ok()
@@ -258,7 +258,7 @@ proptest! {
 fn a_record_whose_sync_failed_is_durable_after_the_log_is_reopened() {
     let (files, _) = filled(2);
     let (mut log, _) = open(&files).unwrap();
-    files.fail();
+    files.set_syncs(Syncs::Fail);
     log.append(b"in memory only", LogIndex(3)).unwrap_err();
     files.stop_failing();
     let (_, read) = open(&files).unwrap();
@@ -268,7 +268,7 @@ fn a_record_whose_sync_failed_is_durable_after_the_log_is_reopened() {
 }
 
 /// Returns a log whose first file holds one oversized record.
-fn with_a_long_record() -> (MemoryFiles, Log) {
+fn with_a_long_record() -> (FakeDisk, Log) {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     log.append(&[7; 2_000], LogIndex(1)).unwrap();
@@ -279,7 +279,7 @@ fn with_a_long_record() -> (MemoryFiles, Log) {
 #[test]
 fn a_crash_while_a_long_file_is_truncated_for_reuse_loses_nothing() {
     let (files, mut log) = with_a_long_record();
-    files.fail();
+    files.set_syncs(Syncs::Fail);
     log.compact(LogIndex(1)).unwrap_err();
     files.stop_failing();
     assert_eq!(open(&files).unwrap().1.last().unwrap(), b"next");

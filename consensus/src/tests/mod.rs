@@ -1,6 +1,6 @@
 //! Tests that combine several parts of the crate.
 //!
-//! `cluster` runs members on one thread, with the disks of `memory_files` and the state machine of
+//! `cluster` runs members on one thread, with the disks of `fake_disk` and the state machine of
 //! `ledger`. `replication`, `members`, `snapshots` and `room` test such clusters. `log` and `disk`
 //! test the on-disk state under crashes and damage.
 
@@ -9,7 +9,6 @@ mod disk;
 mod ledger;
 mod log;
 mod members;
-mod memory_files;
 mod replication;
 mod room;
 mod snapshots;

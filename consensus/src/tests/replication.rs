@@ -35,12 +35,12 @@ fn one_commit_of_an_idle_cluster_costs_one_sync_at_each_member() {
     let mut cluster = Cluster::of_three();
     cluster.run(Duration::from_secs(1));
     let count = |cluster: &Cluster| {
-        cluster.nodes.values().map(|node| node.files.sync_count()).collect::<Vec<_>>()
+        cluster.nodes.values().map(|node| node.files.file_syncs()).collect::<Vec<_>>()
     };
     let before = count(&cluster);
     cluster.commit(id(1), b"one");
     cluster.run(Duration::from_secs(3));
-    let after: Vec<usize> = count(&cluster).iter().zip(&before).map(|(a, b)| a - b).collect();
+    let after: Vec<u64> = count(&cluster).iter().zip(&before).map(|(a, b)| a - b).collect();
     assert_eq!(after, vec![1, 1, 1]);
 }
 
@@ -323,7 +323,7 @@ fn leadership_is_handed_over_without_a_pause() {
 #[test]
 fn a_member_whose_disk_fails_stops_and_does_not_try_again() {
     let mut cluster = Cluster::of_three();
-    cluster.nodes[&id(2)].files.fail();
+    cluster.nodes[&id(2)].files.set_syncs(fake_disk::Syncs::Fail);
     cluster.commit(id(1), b"one");
     cluster.run(Duration::from_millis(10));
     assert!(matches!(cluster.nodes[&id(2)].halted, Some(HaltReason::Disk(_))));

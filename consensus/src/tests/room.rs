@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, mpsc};
 
+use fake_disk::FakeDisk;
 use node::files::Files;
 use proto::ids::LogIndex;
 use proto::time::Duration;
@@ -9,7 +10,6 @@ use raft::eraftpb::Entry;
 
 use super::cluster::{Cluster, Outcome, folder, id, identity};
 use super::ledger::Ledger;
-use super::memory_files::MemoryFiles;
 use crate::disk::Disk;
 use crate::disk_thread::DiskThread;
 use crate::logic::ids::{BatchId, MemberId, Term};
@@ -34,10 +34,10 @@ fn no_room(cluster: &mut Cluster, member: MemberId, room: LogSpace) {
 
 #[test]
 fn a_batch_waits_for_disk_space_and_then_becomes_durable() {
-    let memory = MemoryFiles::default();
+    let memory = FakeDisk::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
-    memory.leave_free(Some(MIB));
+    memory.leave_free(Some(MIB as u64));
     let (disk, _) = Disk::open(&files, folder()).unwrap();
     let (tell, told) = mpsc::channel();
     let thread = DiskThread::start::<Ledger>(disk, move |done| tell.send(done).unwrap()).unwrap();
@@ -60,21 +60,21 @@ fn a_batch_waits_for_disk_space_and_then_becomes_durable() {
 
 #[test]
 fn a_snapshot_uses_the_reserve_on_a_full_disk() {
-    let memory = MemoryFiles::default();
+    let memory = FakeDisk::default();
     let snapshots = Snapshots::new(Arc::new(memory.clone()), folder().join("snapshots"));
     let snapshot = |index| SnapshotId { index: LogIndex(index), term: Term(1) };
     snapshots.write(snapshot(1), &vec![1; 3 * MIB]).unwrap();
-    memory.leave_free(Some(MIB));
+    memory.leave_free(Some(MIB as u64));
     snapshots.write(snapshot(2), &vec![2; 3 * MIB]).unwrap();
     memory.crash();
     assert_eq!(snapshots.read(snapshot(2)).unwrap(), vec![2; 3 * MIB]);
     // The reserve is used up, and only a later successful snapshot restores it.
-    memory.leave_free(Some(MIB));
+    memory.leave_free(Some(MIB as u64));
     assert!(snapshots.write(snapshot(3), &vec![3; 3 * MIB]).is_err());
     assert_eq!(snapshots.list().unwrap(), [snapshot(2), snapshot(1)]);
     memory.leave_free(None);
     snapshots.write(snapshot(4), &vec![4; 3 * MIB]).unwrap();
-    memory.leave_free(Some(MIB));
+    memory.leave_free(Some(MIB as u64));
     snapshots.write(snapshot(5), &vec![5; 3 * MIB]).unwrap();
 }
 

@@ -11,7 +11,7 @@ use super::lru::Lru;
 const DISK_UNIT: u64 = 4_096;
 
 /// A block's ID and kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlockName {
     /// The block's ID.
     pub block: BlockId,

@@ -64,7 +64,7 @@ fn a_moved_delete_does_not_cancel_a_later_put() {
             delete_all(&mut disk, &dead);
             files.fail_after(operations);
             disk.upkeep();
-            files.lose_power(&mut Rng::with_seed(seed));
+            files.lose_power_out_of_order(&mut Rng::with_seed(seed));
             for _ in 0..2 {
                 let mut disk = open(&files, LONG);
                 for put in kept.iter().chain([&victim]) {
@@ -95,7 +95,7 @@ fn a_block_duplicated_by_a_crash_stays_deleted() {
             delete_all(&mut disk, &dead);
             files.fail_after(operations);
             disk.upkeep();
-            files.lose_power(&mut Rng::with_seed(seed));
+            files.lose_power_out_of_order(&mut Rng::with_seed(seed));
             let mut disk = open(&files, LONG);
             delete_all(&mut disk, std::slice::from_ref(&victim));
             let filling: Vec<Put> = (30..60).map(|seed| block_of(seed, 900)).collect();
@@ -120,7 +120,7 @@ fn a_full_disk_can_delete_compact_and_fill_up_again() {
     let limits = DiskLimits { reserve_bytes: 4096, ..LONG };
     let files = new_files();
     let mut disk = open(&files, limits);
-    files.limit_room(Some(100_000));
+    files.set_quota(Some(100_000));
     let mut rng = Rng::with_seed(7);
     let mut held: Vec<Put> = Vec::new();
     let mut next = 0;
@@ -171,7 +171,7 @@ fn recovery_distinguishes_removed_volumes_from_lost_ones() {
         while disk.upkeep() {}
     }
     drop(disk);
-    let names = files.names();
+    let names = files.paths();
     let count =
         |end: &str| names.iter().filter(|name| name.to_string_lossy().ends_with(end)).count();
     assert!(count(".volume") < 80, "{} of hundreds", count(".volume"));
@@ -183,7 +183,7 @@ fn recovery_distinguishes_removed_volumes_from_lost_ones() {
     store_all(&mut disk, &puts);
     drop(disk);
     let sealed: Vec<PathBuf> =
-        files.names().into_iter().filter(|name| is_sealed(&files, name)).collect();
+        files.paths().into_iter().filter(|name| is_sealed(&files, name)).collect();
     for name in sealed {
         let files = files.copy();
         files.remove(&name).unwrap();
@@ -191,16 +191,16 @@ fn recovery_distinguishes_removed_volumes_from_lost_ones() {
     }
     // An empty volume with a table has lost its content.
     let tables =
-        files.names().into_iter().find(|name| name.extension().is_some_and(|e| e == "table"));
+        files.paths().into_iter().find(|name| name.extension().is_some_and(|e| e == "table"));
     let victim = tables.unwrap().with_extension("volume");
     files.open(&victim, node::files::Open::Existing).unwrap().set_len(0).unwrap();
     assert_eq!(open(&files, LIMITS).recovery().damaged_count, 1);
 }
 
 /// Returns true if `name` is a volume with a table, and so not the last volume.
-fn is_sealed(files: &crate::files::FakeFiles, name: &Path) -> bool {
+fn is_sealed(files: &fake_disk::FakeDisk, name: &Path) -> bool {
     let table = name.with_extension("table");
-    name.extension().is_some_and(|e| e == "volume") && files.names().contains(&table)
+    name.extension().is_some_and(|e| e == "volume") && files.paths().contains(&table)
 }
 
 /// Flips a bit in every 13th byte of every file. Wrong data is never served, and a deleted block
@@ -223,7 +223,7 @@ fn a_flipped_bit_among_touches_and_deletes_is_detected() {
     store_all(&mut disk, &[block_of(20, 50), block_of(21, 50)]);
     drop(disk);
     let mut back = 0;
-    for name in files.names() {
+    for name in files.paths() {
         for offset in (0..files.length(&name)).step_by(13) {
             let files = files.copy();
             files.flip_bit(&name, offset, (offset % 8) as u8);
@@ -423,23 +423,23 @@ fn the_idle_disk_thread_compacts_and_deletes_damaged_blocks() {
         thread.submit(Job::Put(put.clone()));
     }
     outcomes(&thread, &woken, 40);
-    let full = files.used();
+    let full = files.used_bytes();
     let blocks: Vec<BlockId> = puts.iter().skip(1).map(|put| put.block).collect();
     thread.submit(Job::Delete { ticket: Ticket(99), blocks, below: u64::MAX });
     outcomes(&thread, &woken, 1);
     for _ in 0..3000 {
-        if files.used() < full / 3 {
+        if files.used_bytes() < full / 3 {
             break;
         }
         // Compaction sends no wake-up, so poll.
         let _ = woken.recv_timeout(std::time::Duration::from_millis(10));
     }
-    assert!(files.used() < full / 3, "{} of {full}", files.used());
+    assert!(files.used_bytes() < full / 3, "{} of {full}", files.used_bytes());
     let needle = &puts[0].content;
-    for name in files.names() {
+    for name in files.paths() {
         let bytes = node::files::read_all(&files, &name).unwrap();
         if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
-            files.flip_bit(&name, at, 3);
+            files.flip_bit(&name, at as u64, 3);
         }
     }
     assert_eq!(reader.read(puts[0].block), Err(ReadError::Damaged));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
+use fake_disk::{FakeDisk, Syncs};
 use fastrand::Rng;
 use proptest::prelude::*;
 use proto::digest::Digest;
@@ -13,8 +14,6 @@ use proto::status::BlockKind;
 use storage::disk::{BlockMetadata, Disk, DiskLimits, ReadError};
 use storage::logic::Ticket;
 use storage::logic::writes::{Put, PutError, Stored, Touch};
-
-use crate::files::{Fails, FakeFiles};
 
 pub(crate) const LIMITS: DiskLimits = DiskLimits {
     inline_bytes: 1000,
@@ -31,13 +30,13 @@ fn folder() -> PathBuf {
     PathBuf::from("/data")
 }
 
-pub(crate) fn open(files: &FakeFiles, limits: DiskLimits) -> Disk {
+pub(crate) fn open(files: &FakeDisk, limits: DiskLimits) -> Disk {
     Disk::open(Arc::new(files.clone()), &folder(), limits).unwrap()
 }
 
-pub(crate) fn new_files() -> FakeFiles {
+pub(crate) fn new_files() -> FakeDisk {
     use node::files::Files;
-    let files = FakeFiles::default();
+    let files = FakeDisk::default();
     files.create_dir_all(&folder()).unwrap();
     files.sync_dir(Path::new("/")).unwrap();
     files
@@ -195,7 +194,7 @@ impl Known {
 /// A block store and its expected state. Acknowledged blocks must be present, deleted ones absent,
 /// stamps must never fall, and all content must be correct.
 struct Model {
-    files: FakeFiles,
+    files: FakeDisk,
     disk: Disk,
     known: BTreeMap<BlockId, Known>,
     has_rotted: bool,
@@ -306,9 +305,10 @@ impl Model {
         }
     }
 
-    fn lose_power(&mut self, seed: u64) {
-        self.files.lose_power(&mut Rng::with_seed(seed));
+    fn lose_power(&mut self, seed: u64) -> fake_disk::LostData {
+        let lost = self.files.lose_power_out_of_order(&mut Rng::with_seed(seed));
         self.restart();
+        lost
     }
 
     fn step(&mut self, step: &Step) {
@@ -320,7 +320,7 @@ impl Model {
             Step::Op(Op::Delete(numbers)) => assert!(self.delete(numbers).is_ok()),
             Step::Op(op) => self.op(op),
             Step::Restart => self.restart(),
-            Step::PowerLoss { seed } => self.lose_power(*seed),
+            Step::PowerLoss { seed } => _ = self.lose_power(*seed),
             Step::UntilPowerLoss { ops, operations, seed } => {
                 self.files.fail_after(*operations);
                 ops.iter().for_each(|op| self.op(op));
@@ -333,21 +333,21 @@ impl Model {
                 self.restart();
             }
             Step::WithRoom { ops, room } => {
-                self.files.limit_room(Some(*room));
+                self.files.set_quota(Some(*room as u64));
                 for op in ops {
                     self.op(op);
                     self.check();
                 }
-                self.files.limit_room(None);
+                self.files.set_quota(None);
             }
             Step::Rot { file, offset, bit } => {
-                let names = self.files.names();
+                let names = self.files.paths();
                 let Some(name) = names.get(file % names.len().max(1)) else {
                     return;
                 };
                 let length = self.files.length(name);
                 if length > 0 {
-                    self.files.flip_bit(name, offset % length, *bit);
+                    self.files.flip_bit(name, *offset as u64 % length, *bit);
                     self.has_rotted = true;
                 }
             }
@@ -468,10 +468,10 @@ fn acknowledged_blocks_survive_a_power_loss_at_any_point() {
                 }
             }
         }
-        model.lose_power(operations);
+        let losses = model.lose_power(operations);
         model.check();
-        torn += model.files.losses().torn;
-        lost += model.files.losses().lost;
+        torn += losses.torn;
+        lost += losses.writes;
         let results = model.put(&[10, 15, 21, 30, 31, 32]);
         assert!(results.iter().all(Result::is_ok), "it goes on after the restart");
         model.check();
@@ -602,7 +602,7 @@ fn a_full_disk_refuses_puts_stays_readable_and_recovers() {
     let files = new_files();
     let mut disk = open(&files, limits);
     assert!(store(&mut disk, &[1, 2, 3]).iter().all(Result::is_ok));
-    files.limit_room(Some(0));
+    files.set_quota(Some(0));
     // Small puts still succeed for a while, because their space is preallocated.
     let mut numbers = 4..;
     let (mut refused, mut refused_small) = (Vec::new(), 0);
@@ -620,7 +620,7 @@ fn a_full_disk_refuses_puts_stays_readable_and_recovers() {
     }
     assert!(refused.len() > 100, "large ones from the first on");
     assert_eq!(disk.reader().read(put(1).block).unwrap().content, content(1));
-    files.limit_room(None);
+    files.set_quota(None);
     assert!(store(&mut disk, &refused).iter().all(Result::is_ok));
     drop(disk);
     let disk = open(&files, limits);
@@ -638,9 +638,9 @@ fn after_a_failed_sync_nothing_is_stored_until_the_next_start() {
         let files = new_files();
         let mut disk = open(&files, LIMITS);
         assert!(store(&mut disk, &[50])[0].is_ok());
-        files.fail_syncs(Fails::All);
+        files.set_syncs(Syncs::Fail);
         assert_eq!(store(&mut disk, &[victim]), [Err(PutError::Failed)]);
-        files.fail_syncs(Fails::None);
+        files.set_syncs(Syncs::Work);
         // The next sync would succeed, but would prove nothing about the failed one's data.
         assert_eq!(store(&mut disk, &[victim, 51]), [Err(PutError::Failed); 2]);
         assert!(!disk.reader().contains(put(victim).block));
@@ -660,10 +660,10 @@ fn running_out_of_space_during_a_sync_is_not_a_disk_failure() {
         let files = new_files();
         let mut disk = open(&files, LIMITS);
         assert!(store(&mut disk, &[50])[0].is_ok());
-        files.refuse_room_late(Fails::All);
+        files.set_syncs(Syncs::FindNoSpace);
         assert_eq!(store(&mut disk, &[victim]), [Err(PutError::DiskFull)]);
         assert!(!disk.reader().contains(put(victim).block));
-        files.refuse_room_late(Fails::None);
+        files.set_syncs(Syncs::Work);
         assert!(store(&mut disk, &[51, victim]).iter().all(Result::is_ok));
         drop(disk);
         let disk = open(&files, LIMITS);
@@ -686,7 +686,7 @@ fn one_flipped_bit_costs_one_block_at_most() {
     }
     drop(disk);
     let mut damaged = 0;
-    for name in files.names() {
+    for name in files.paths() {
         for offset in (0..files.length(&name).min(8000)).step_by(13) {
             let files = files.copy();
             files.flip_bit(&name, offset, (offset % 8) as u8);
@@ -718,10 +718,10 @@ fn a_damaged_block_is_counted_and_can_be_stored_again() {
     assert!(store(&mut disk, &numbers).iter().all(Result::is_ok));
     let victim = numbers[0];
     let needle = content(victim);
-    for name in files.names() {
+    for name in files.paths() {
         let bytes = node::files::read_all(&files, &name).unwrap();
         if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
-            files.flip_bit(&name, at + needle.len() / 2, 3);
+            files.flip_bit(&name, (at + needle.len() / 2) as u64, 3);
         }
     }
     assert_eq!(disk.reader().read(put(victim).block), Err(ReadError::Damaged));
@@ -753,7 +753,7 @@ fn volumes_without_valid_tables_are_scanned() {
     assert_eq!(disk.recovery().scanned_count, 1, "only the last one");
     drop(disk);
     let tables =
-        files.names().into_iter().filter(|name| name.extension().is_some_and(|e| e == "table"));
+        files.paths().into_iter().filter(|name| name.extension().is_some_and(|e| e == "table"));
     for (at, table) in tables.enumerate() {
         if at % 2 == 0 {
             files.remove(&table).unwrap();
@@ -774,11 +774,11 @@ fn a_block_whose_sync_failed_is_durable_once_recovery_finds_it() {
     let small = (0..60).find(|&number| content(number).len() <= 1000).unwrap();
     let files = new_files();
     let mut disk = open(&files, LIMITS);
-    files.fail_syncs(Fails::All);
+    files.set_syncs(Syncs::Fail);
     assert_eq!(store(&mut disk, &[small]), [Err(PutError::Failed)]);
-    files.fail_syncs(Fails::None);
+    files.set_syncs(Syncs::Work);
     assert!(store(&mut open(&files, LIMITS), &[small])[0].unwrap().was_present);
-    files.lose_power(&mut Rng::with_seed(1));
+    files.lose_power_out_of_order(&mut Rng::with_seed(1));
     assert_eq!(
         open(&files, LIMITS).reader().read(put(small).block).unwrap().content,
         content(small)

@@ -5,7 +5,6 @@
 
 mod compaction;
 mod disk;
-mod files;
 mod node;
 mod registers;
 mod ring;

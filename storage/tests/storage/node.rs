@@ -178,12 +178,12 @@ fn a_full_disk_is_reported_and_stays_readable() {
     let mut world = World::new(1);
     let content = bytes(5000, 1);
     let block = world.put(0, BlockKind::Content, &content);
-    world.nodes[0].files.limit_room(Some(0));
+    world.nodes[0].files.set_quota(Some(0));
     let answer = world.ask(0, put_record(BlockKind::Content, &bytes(300_000, 2), 3).1);
     assert_eq!(answer.code(), ErrorCode::DiskFull);
     let answer = world.ask(0, get_record(block, 3, 0, 0));
     assert_eq!(answer.record().open::<BlockContent, 1>().unwrap().1[0], content);
-    world.nodes[0].files.limit_room(None);
+    world.nodes[0].files.set_quota(None);
     world.put(0, BlockKind::Content, &bytes(300_000, 2));
 }
 
@@ -236,7 +236,7 @@ fn a_dead_and_a_damaged_replica_are_skipped() {
     let file = world.put_file(&content);
     world.nodes[dead].is_dead = true;
     let name = format!("{:032x}", damaged.0);
-    let path = world.nodes[victim].files.names().into_iter().find(|path| path.ends_with(&name));
+    let path = world.nodes[victim].files.paths().into_iter().find(|path| path.ends_with(&name));
     world.nodes[victim].files.flip_bit(&path.unwrap(), 12_345, 2);
     set_request_id_and_send(&mut world, asked, file);
     assert!(world.nodes[asked].answers.is_empty(), "the dead node has not answered yet");

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use fake_disk::{FakeDisk, Syncs};
 use fastrand::Rng;
 use node::files::Files;
 use proto::ids::RingVersion;
@@ -14,8 +15,6 @@ use storage::logic::register_changes::{Change, ChangeError, Job, JobDone, Recove
 use storage::registers::store::{Store, StoreLimits};
 use storage::registers::thread::RegisterThread;
 
-use crate::files::{Fails, FakeFiles};
-
 const LIMITS: StoreLimits = StoreLimits {
     registers: 40,
     value_bytes: 40 * 300,
@@ -24,14 +23,14 @@ const LIMITS: StoreLimits = StoreLimits {
     step_bytes: 400,
 };
 
-fn new_files() -> FakeFiles {
-    let files = FakeFiles::default();
+fn new_files() -> FakeDisk {
+    let files = FakeDisk::default();
     files.create_dir_all(Path::new("/data")).unwrap();
     files.sync_dir(Path::new("/")).unwrap();
     files
 }
 
-fn open(files: &FakeFiles) -> (Store, Recovered) {
+fn open(files: &FakeDisk) -> (Store, Recovered) {
     Store::open(Arc::new(files.clone()), Path::new("/data"), LIMITS).unwrap()
 }
 
@@ -63,9 +62,9 @@ fn store(store: &mut Store, changes: &[Change]) -> Vec<Result<(), ChangeError>> 
     done.into_iter().map(|done| done.result).collect()
 }
 
-fn log_path(files: &FakeFiles) -> PathBuf {
+fn log_path(files: &FakeDisk) -> PathBuf {
     let is_log = |name: &PathBuf| name.extension().is_some_and(|extension| extension == "log");
-    files.names().into_iter().rfind(is_log).unwrap()
+    files.paths().into_iter().rfind(is_log).unwrap()
 }
 
 /// The possible states of each register and shard. A certain state is a set of one.
@@ -179,15 +178,15 @@ fn acknowledged_changes_survive_a_crash_at_any_operation() {
                 files.stop_failing();
                 drop(disk);
                 if rng.bool() {
-                    files.lose_power(&mut rng);
+                    let losses = files.lose_power_out_of_order(&mut rng);
+                    torn += losses.torn;
+                    lost += losses.writes;
                 }
                 let opened = open(&files);
                 model.check(&opened.1);
                 disk = opened.0;
             }
         }
-        torn += files.losses().torn;
-        lost += files.losses().lost;
     }
     assert!(torn > 20 && lost > 100, "{torn} torn and {lost} lost writes");
     assert!(rewritten.len() > 3, "the log was rewritten in the same histories: {rewritten:?}");
@@ -225,7 +224,7 @@ fn a_crash_during_a_rewrite_leaves_a_complete_log() {
         let is_through = files.list(Path::new("/data")).is_ok();
         files.stop_failing();
         drop(disk);
-        files.lose_power(&mut Rng::with_seed(operations));
+        files.lose_power_out_of_order(&mut Rng::with_seed(operations));
         model.check(&open(&files).1);
         points = operations;
         if is_through {
@@ -249,7 +248,7 @@ fn the_log_stays_within_a_multiple_of_its_live_size() {
     assert!(longest < 10_000, "{longest}");
     let found = open(&files).1.registers;
     assert_eq!(found, (0..5).map(|it| register(it, tag(1995 + it))).collect::<Vec<_>>());
-    assert_eq!(files.names().iter().filter(|name| name.starts_with("/data/registers/")).count(), 1);
+    assert_eq!(files.paths().iter().filter(|name| name.starts_with("/data/registers/")).count(), 1);
 }
 
 #[test]
@@ -269,9 +268,9 @@ fn after_a_failed_sync_nothing_is_stored_until_the_next_start() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Ok(())]);
-    files.fail_syncs(Fails::All);
+    files.set_syncs(Syncs::Fail);
     assert_eq!(store(&mut disk, &[keep(1, 2)]), [Err(ChangeError::Failed)]);
-    files.fail_syncs(Fails::None);
+    files.set_syncs(Syncs::Work);
     assert_eq!(store(&mut disk, &[keep(1, 3)]), [Err(ChangeError::Failed)]);
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 4)]), [Ok(())]);
@@ -282,11 +281,11 @@ fn a_full_disk_refuses_changes_and_keeps_existing_registers() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Ok(())]);
-    files.limit_room(Some(700));
+    files.set_quota(Some(700));
     let results: Vec<_> = (2..40).map(|it| store(&mut disk, &[keep(it, 1)])[0]).collect();
     let stored = 1 + results.iter().filter(|result| result.is_ok()).count();
     assert_eq!(results.last(), Some(&Err(ChangeError::DiskFull)));
-    files.limit_room(None);
+    files.set_quota(None);
     assert_eq!(store(&mut disk, &[keep(1, 2)]), [Ok(())]);
     drop(disk);
     let found = open(&files).1;
@@ -364,11 +363,11 @@ fn a_value_whose_sync_failed_is_durable_once_recovery_finds_it() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Ok(())]);
-    files.fail_syncs(Fails::All);
+    files.set_syncs(Syncs::Fail);
     assert_eq!(store(&mut disk, &[keep(2, 1)]), [Err(ChangeError::Failed)]);
-    files.fail_syncs(Fails::None);
+    files.set_syncs(Syncs::Work);
     assert_eq!(open(&files).1.registers.len(), 2);
-    files.lose_power(&mut Rng::with_seed(1));
+    files.lose_power_out_of_order(&mut Rng::with_seed(1));
     assert_eq!(open(&files).1.registers.len(), 2);
 }
 
@@ -376,10 +375,10 @@ fn a_value_whose_sync_failed_is_durable_once_recovery_finds_it() {
 fn writes_resume_after_a_sync_that_found_the_disk_full() {
     let files = new_files();
     let (mut disk, _) = open(&files);
-    files.refuse_room_late(Fails::All);
+    files.set_syncs(Syncs::FindNoSpace);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Err(ChangeError::DiskFull)]);
-    files.refuse_room_late(Fails::None);
+    files.set_syncs(Syncs::Work);
     assert_eq!(store(&mut disk, &[keep(2, 1)]), [Ok(())]);
-    files.lose_power(&mut Rng::with_seed(1));
+    files.lose_power_out_of_order(&mut Rng::with_seed(1));
     assert_eq!(open(&files).1.registers, [register(2, tag(1))]);
 }

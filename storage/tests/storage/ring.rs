@@ -15,7 +15,6 @@ use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 use storage::logic::{MaintenanceRates, StorageLimits};
 
-use crate::files::Fails;
 use crate::world::{CLIENT, Node, World, bytes, put_record};
 
 const SMALL: usize = 2_000;
@@ -233,13 +232,13 @@ fn an_owner_with_a_full_disk_does_not_delay_moves_to_other_owners() {
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(4, members(0..2), limits);
     let blocks = fill(&mut world, 4000, 10);
-    world.nodes[3].files.limit_room(Some(0));
+    world.nodes[3].files.set_quota(Some(0));
     world.announce(&members(0..4));
     world.pass(Duration::from_secs(60));
     assert_eq!(world.nodes[3].block_count(), 0);
     let mut owned = blocks.iter().filter(|&&block| world.owners(block).contains(&2));
     assert!(owned.all(|&block| world.nodes[2].has(block)), "node 2 has its share");
-    world.nodes[3].files.limit_room(None);
+    world.nodes[3].files.set_quota(None);
     world.drain();
     world.pass(Duration::from_secs(3));
     assert_in_place(&world, &blocks);
@@ -252,8 +251,8 @@ fn an_unreadable_block_counts_as_absent_and_is_fetched_again() {
     let block = world.put_replicas(BlockKind::Content, &content);
     let victim = world.owners(block)[0];
     let name = format!("{:032x}", block.0);
-    let path = world.nodes[victim].files.names().into_iter().find(|path| path.ends_with(&name));
-    world.nodes[victim].files.fail_reads(&path.unwrap(), Fails::All);
+    let path = world.nodes[victim].files.paths().into_iter().find(|path| path.ends_with(&name));
+    world.nodes[victim].files.fail_reads(&path.unwrap());
     // All other nodes are down, so the block cannot be repaired yet.
     (0..3).filter(|&at| at != victim).for_each(|at| world.nodes[at].is_dead = true);
     let get = BlockGet { block_uuid: block.to_wire(), ..BlockGet::default() };
@@ -286,7 +285,7 @@ fn a_third_owner_repairs_a_block_that_a_read_finds_damaged() {
     }
     let name = format!("{:032x}", block.0);
     let files = &world.nodes[owners[2]].files;
-    let path = files.names().into_iter().find(|path| path.ends_with(&name)).unwrap();
+    let path = files.paths().into_iter().find(|path| path.ends_with(&name)).unwrap();
     files.flip_bit(&path, 77, 3);
     let whole = BlockGet { block_uuid: block.to_wire(), ..BlockGet::default() };
     let answer = world.ask(owners[2], encode(&whole, &[]));
@@ -417,7 +416,7 @@ fn a_scrub_finds_and_repairs_a_damaged_block() {
     fill(&mut world, 10, SMALL);
     let victim = world.owners(block)[0];
     let name = format!("{:032x}", block.0);
-    let path = world.nodes[victim].files.names().into_iter().find(|path| path.ends_with(&name));
+    let path = world.nodes[victim].files.paths().into_iter().find(|path| path.ends_with(&name));
     world.nodes[victim].files.flip_bit(&path.unwrap(), 12_345, 2);
     world.scrub_round = 1;
     world.pass(Duration::from_secs(5));
@@ -438,7 +437,7 @@ fn the_background_scrub_reaches_every_block_within_its_period() {
         (0..8).map(|seed| world.put_replicas(BlockKind::Content, &bytes(300_000, seed))).collect();
     for block in &blocks {
         let name = format!("{:032x}", block.0);
-        let mut names = world.nodes[0].files.names().into_iter();
+        let mut names = world.nodes[0].files.paths().into_iter();
         let path = names.find(|path| path.ends_with(&name));
         world.nodes[0].files.flip_bit(&path.unwrap(), 99, 1);
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use node::files::Files;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
@@ -32,8 +33,6 @@ use storage::edge::{EffectRoute, Finished, Performer, ReadBuffers, disk_event};
 use storage::logic::writes::Put;
 use storage::logic::{Event, Registration, Storage, StorageLimits};
 
-use crate::files::FakeFiles;
-
 pub(crate) const CLIENT: Link = Link(500);
 
 /// The first link number for a node's inbound connections.
@@ -47,7 +46,7 @@ const PARTITIONS: u64 = 1 << 16;
 
 pub(crate) struct Node {
     pub(crate) id: NodeId,
-    pub(crate) files: FakeFiles,
+    pub(crate) files: FakeDisk,
     pub(crate) logic: Storage,
     pub(crate) disk: Disk,
     pub(crate) kept: ReadBuffers,
@@ -70,7 +69,7 @@ impl Node {
 
     /// Creates a node with an empty data folder.
     pub(crate) fn with_store(number: usize, limits: StorageLimits, store: StoreId) -> Node {
-        let files = FakeFiles::default();
+        let files = FakeDisk::default();
         files.create_dir_all(Path::new("/data")).unwrap();
         files.sync_dir(Path::new("/")).unwrap();
         let disk_limits = DiskLimits { prepared_bytes: 1000, ..DiskLimits::default() };

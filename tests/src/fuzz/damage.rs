@@ -2,19 +2,18 @@
 
 use std::path::PathBuf;
 
+use fake_disk::FakeDisk;
 use node::files::{Files, Open, read_all};
-
-use crate::disk::SimFiles;
 
 /// The files of a data folder, each with its content.
 #[derive(Clone)]
 pub(super) struct Image(pub(super) Vec<(PathBuf, Vec<u8>)>);
 
 impl Image {
-    pub(super) fn of(files: &SimFiles) -> Image {
+    pub(super) fn of(files: &FakeDisk) -> Image {
         let with_content =
             |path: PathBuf| (path.clone(), read_all(files, &path).expect("a listed file"));
-        Image(files.files().into_iter().map(with_content).collect())
+        Image(files.paths().into_iter().map(with_content).collect())
     }
 
     /// Returns a copy with the changes of `input`. A change has a file number, a kind, two bytes
@@ -44,8 +43,8 @@ impl Image {
     }
 
     /// Returns a disk with these files.
-    pub(super) fn disk(&self) -> SimFiles {
-        let disk = SimFiles::default();
+    pub(super) fn disk(&self) -> FakeDisk {
+        let disk = FakeDisk::default();
         for (path, content) in &self.0 {
             path.parent()
                 .map(|folder| disk.create_dir_all(folder))

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use consensus::{Config, Disk, Log, LogParams, Member};
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use master::logic::replicated::cluster::Cluster;
 use node::files::Files;
@@ -11,7 +12,6 @@ use proto::ids::LogIndex;
 use proto::time::Instant;
 
 use super::damage::{self, Image};
-use crate::disk::SimFiles;
 use crate::lone_master::{FOLDER, LoneMaster};
 use crate::years::{Life, Plan};
 
@@ -25,11 +25,11 @@ static VALID: LazyLock<Image> = LazyLock::new(|| {
     Image::of(&life.files)
 });
 
-fn starts(disk: &SimFiles) -> bool {
+fn starts(disk: &FakeDisk) -> bool {
     LoneMaster::start(disk, Config::default()).is_ok()
 }
 
-fn open_log(disk: &SimFiles, mut each: impl FnMut(&[u8])) -> Log {
+fn open_log(disk: &FakeDisk, mut each: impl FnMut(&[u8])) -> Log {
     let mut each = |record: &[u8]| {
         each(record);
         Ok(LogIndex(0))

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use fake_disk::FakeDisk;
 use proto::digest::Digest;
 use proto::ids::RingVersion;
 use proto::register::{Part, Tag};
@@ -14,7 +15,6 @@ use storage::logic::writes::Put;
 use storage::registers::store::{Store, StoreLimits};
 
 use super::damage::Image;
-use crate::disk::SimFiles;
 
 const FOLDER: &str = "/storage";
 
@@ -27,7 +27,7 @@ fn put(number: u8) -> Put {
 }
 
 /// Opens volumes with limits that give sealed volumes, and blocks in their own files.
-fn open_volumes(files: &SimFiles) -> Option<Disk> {
+fn open_volumes(files: &FakeDisk) -> Option<Disk> {
     let limits = DiskLimits {
         inline_bytes: 350,
         prepared_bytes: 256,
@@ -40,7 +40,7 @@ fn open_volumes(files: &SimFiles) -> Option<Disk> {
 }
 
 static VOLUMES: LazyLock<Image> = LazyLock::new(|| {
-    let files = SimFiles::default();
+    let files = FakeDisk::default();
     let mut disk = open_volumes(&files).expect("an empty disk opens");
     (0..BLOCKS).for_each(|number| assert!(disk.store(vec![put(number)])[0].result.is_ok()));
     Image::of(&files)
@@ -60,7 +60,7 @@ pub(super) fn run_volume(input: &[u8]) -> bool {
     (0..BLOCKS).map(put).filter(is_readable).count() == usize::from(BLOCKS)
 }
 
-fn open_registers(files: &SimFiles) -> Option<(Store, Recovered)> {
+fn open_registers(files: &FakeDisk) -> Option<(Store, Recovered)> {
     let limits = StoreLimits { prepared_bytes: 256, ..StoreLimits::default() };
     Store::open(Arc::new(files.clone()), Path::new(FOLDER), limits).ok()
 }
@@ -75,7 +75,7 @@ fn register(address: u64) -> Register {
 }
 
 static REGISTERS: LazyLock<Image> = LazyLock::new(|| {
-    let files = SimFiles::default();
+    let files = FakeDisk::default();
     let (mut store, _) = open_registers(&files).expect("an empty disk opens");
     let (part, version) = (Part(1), RingVersion(2));
     let writes = (0..4).map(|first| Change::Keep(vec![register(first), register(first + 4)]));

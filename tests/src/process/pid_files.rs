@@ -4,10 +4,9 @@
 use std::path::Path;
 
 use ::worker::logic::CrashedTask;
+use fake_disk::FakeDisk;
 use node::files::{File, Files, Open, read_all};
 use proto::ids::{JobId, TaskIndex};
-
-use crate::disk::SimFiles;
 
 /// The folder of the file on a worker's machine.
 const FOLDER: &str = "/data";
@@ -37,7 +36,7 @@ fn decode(mark: &[u8; LENGTH]) -> CrashedTask {
 
 impl PidFiles {
     /// Opens the file. Also returns the tasks that ran when the last process ended.
-    pub(super) fn open(files: &SimFiles) -> (PidFiles, Vec<CrashedTask>) {
+    pub(super) fn open(files: &FakeDisk) -> (PidFiles, Vec<CrashedTask>) {
         let path = Path::new(FOLDER).join("marks");
         let trouble = "a worker's disk is always well";
         files.create_dir_all(Path::new(FOLDER)).expect(trouble);

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use fake_disk::FakeDisk;
 use node::logic::network::{Identity, Introduction, NetworkLimits};
 use proto::ids::{ClusterId, FileId, Incarnation, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use storage::logic::StorageLimits;
 
-use crate::disk::SimFiles;
 use crate::injected_bugs::InjectedBug;
 use crate::plans::{FileSpec, JobPlan, Plan, PlannedRingChange, Tuning};
 
@@ -183,7 +183,7 @@ pub(crate) struct Start<'a> {
     /// The time on the process's own clock.
     pub(crate) now: Instant,
     /// The machine's disk.
-    pub(crate) files: &'a SimFiles,
+    pub(crate) files: &'a FakeDisk,
     /// The number of starts, including this one.
     pub(crate) life: u64,
     /// The seed of the process's random number generator.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::FakeDisk;
 use fastrand::Rng;
 use node::files::Files;
 use node::logic::network::{NetworkEffect, NetworkEvent};
@@ -32,7 +33,6 @@ use super::member::explain;
 use super::spec::{Start, cluster_of, masters};
 use super::storage_jobs::{StorageDone, StorageJob};
 use super::tier::Tier;
-use crate::disk::SimFiles;
 use crate::injected_bugs::InjectedBug;
 use crate::report::{Counter, Report};
 
@@ -53,7 +53,7 @@ pub(crate) struct StorageProcess {
     pub(super) registers: Store,
     performer: Performer,
     kept: ReadBuffers,
-    files: SimFiles,
+    files: FakeDisk,
     limits: StorageLimits,
     /// An injected bug: puts are acknowledged before they are done.
     is_early: bool,

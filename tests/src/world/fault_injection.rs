@@ -164,10 +164,10 @@ impl World {
             }
             Fault::BitRot { process, file, offset } => {
                 let files = &self.machines[process.0].files;
-                let names = files.files();
+                let names = files.paths();
                 let path = names.iter().find(|path| path.to_string_lossy().contains(file));
                 let path = path.expect("the scenario names a file that is there");
-                files.flip_bit(path, offset, 3).expect("the file was listed");
+                files.flip_bit(path, offset, 3);
                 return Ok(());
             }
             Fault::Rot { process, folder } => {
@@ -181,7 +181,7 @@ impl World {
                 self.report.add(Counter::FullDisks, 1);
                 let machine = &mut self.machines[process.0];
                 machine.is_full = true;
-                machine.files.limit_room(Some(room));
+                machine.files.set_quota(Some(room));
                 (FaultEnd::DiskRoom(process), lasts)
             }
         };
@@ -229,7 +229,7 @@ impl World {
             FaultEnd::DiskRoom(process) => {
                 let machine = &mut self.machines[process.0];
                 machine.is_full = false;
-                machine.files.limit_room(None);
+                machine.files.set_quota(None);
             }
         }
         Ok(())
@@ -268,7 +268,7 @@ impl World {
         {
             if death == Death::FailedSync {
                 self.report.add(Counter::FailedSyncs, 1);
-                machine.files.fail_sync();
+                machine.files.set_syncs(fake_disk::Syncs::FailAndStop);
             } else {
                 let most = if chance(&mut self.disk_rng, 600) { 2 } else { OPERATIONS_OF_A_JOB };
                 machine.files.fail_after(self.disk_rng.u64(0..most));

@@ -16,10 +16,11 @@ use source::{Source, functions, has_word, imports, public_items, root, tree};
 const EDGES: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("node", &["proto"]),
-    ("consensus", &["proto", "node"]),
+    ("fake-disk", &["node"]),
+    ("consensus", &["proto", "node", "fake-disk"]),
     ("master", &["proto", "node", "consensus"]),
     ("balancer", &["proto", "node"]),
-    ("storage", &["proto", "node"]),
+    ("storage", &["proto", "node", "fake-disk"]),
     ("client", &["proto", "node"]),
     ("remuda", &["proto", "node", "client"]),
     ("mount", &["proto", "node", "client"]),
@@ -32,6 +33,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const EVERY_TIER: &[&str] = &[
     "proto",
     "node",
+    "fake-disk",
     "consensus",
     "master",
     "balancer",
