@@ -205,9 +205,9 @@ impl ServiceHandle {
 
 impl Drop for ServiceHandle {
     fn drop(&mut self) {
-        let told = self.tell(Command::Stop);
+        let reported = self.tell(Command::Stop);
         if let Some(thread) = self.thread.take()
-            && (thread.join().is_err() || told.is_err())
+            && (thread.join().is_err() || reported.is_err())
         {
             tracing::error!("the client's thread ended by a panic");
         }

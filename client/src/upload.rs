@@ -313,11 +313,11 @@ impl Client {
         mut script: Vec<u8>,
     ) -> Result<Submission, ClientError> {
         let fit = fit(&description, options, script.len())?;
-        let stored_round = if fit == Fit::AllTravels { 0 } else { self.sweep_round()? };
+        let stored_round = if fit == Fit::AllInline { 0 } else { self.sweep_round()? };
         // Calls keep their inline program, which is short enough to fit next to any description.
         if let Runtime::Command { program: program @ Program::Inline, .. } =
             &mut description.runtime
-            && fit != Fit::AllTravels
+            && fit != Fit::AllInline
         {
             *program = Program::File(self.put_bytes(std::mem::take(&mut script))?);
         }
@@ -390,7 +390,7 @@ fn of_pointer(pointer: Pointer) -> InputSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fit {
     /// Both the script and the description.
-    AllTravels,
+    AllInline,
     /// Only the description. The script is stored as a file.
     ScriptIsStored,
     /// Neither.
@@ -422,7 +422,7 @@ fn fit(
     if size_of::<JobSubmit>() + script_bytes + inputs + length > limits::JOB_RECORD_BYTES {
         return Ok(Fit::ScriptIsStored);
     }
-    Ok(Fit::AllTravels)
+    Ok(Fit::AllInline)
 }
 
 /// The maximum size in bytes of a resolved name: an encoded UUID and length.
@@ -439,7 +439,7 @@ mod tests {
     #[test]
     fn short_scripts_and_descriptions_are_sent_inline() {
         let short = command(Vec::new());
-        assert_eq!(fit(&short, &Options::default(), 1000), Ok(Fit::AllTravels));
+        assert_eq!(fit(&short, &Options::default(), 1000), Ok(Fit::AllInline));
         assert_eq!(
             fit(&short, &Options::default(), limits::JOB_RECORD_BYTES),
             Ok(Fit::ScriptIsStored)
@@ -462,7 +462,7 @@ mod tests {
             description.inputs.push(Input::whole(format!("input-{at}"), source));
         }
         let mut longest = limits::JOB_RECORD_BYTES;
-        while fit(&description, &Options::default(), longest) != Ok(Fit::AllTravels) {
+        while fit(&description, &Options::default(), longest) != Ok(Fit::AllInline) {
             longest -= 1;
         }
         let sent = |length: usize| {
@@ -485,7 +485,7 @@ mod tests {
             description
         };
         let count = (1..500)
-            .find(|count| fit(&with("n", *count), &Options::default(), 0) != Ok(Fit::AllTravels));
+            .find(|count| fit(&with("n", *count), &Options::default(), 0) != Ok(Fit::AllInline));
         let mut last = with("n", count.unwrap() - 1);
         for input in &mut last.inputs {
             let (tree, length) = (FileId(u128::MAX), limits::FILE_BYTES);

@@ -333,7 +333,7 @@ fn reconcile_log(snapshot: (u64, u64), replay: Replay) -> Result<ReconciledLog, 
 pub(crate) enum WriteResult {
     Well,
     /// Some batches must wait for disk space. Holds the error text.
-    NoRoom(String),
+    NoSpace(String),
     Badly,
 }
 
@@ -370,7 +370,7 @@ impl LogDisk {
         done.extend(batches.drain(..durable).map(|batch| Done::Persisted { batch: batch.id }));
         match result {
             Ok(()) => WriteResult::Well,
-            Err(error @ LogError::NoRoom { .. }) => WriteResult::NoRoom(explain(&error)),
+            Err(error @ LogError::NoSpace { .. }) => WriteResult::NoSpace(explain(&error)),
             Err(error) => {
                 done.push(Done::Failed { error: explain(&error) });
                 WriteResult::Badly
@@ -381,7 +381,7 @@ impl LogDisk {
     /// Like `perform`, but treats a full disk as a failure. Returns true on success.
     fn perform_at_once(&mut self, batches: &mut Vec<Batch>, done: &mut Vec<Done>) -> bool {
         let went = self.perform(batches, done);
-        if let WriteResult::NoRoom(error) = &went {
+        if let WriteResult::NoSpace(error) = &went {
             done.push(Done::Failed { error: error.clone() });
         }
         went == WriteResult::Well

@@ -18,7 +18,7 @@ use crate::logic::state_machine::StateMachine;
 
 /// The interval between checks for free space on a full disk. An estimate: recovery is quick, and
 /// each check costs only one query.
-const ROOM_RETRY: Duration = Duration::from_millis(500);
+const SPACE_RETRY: Duration = Duration::from_millis(500);
 
 struct Queue<P> {
     jobs: Mutex<(VecDeque<Job<P>>, bool)>,
@@ -55,7 +55,7 @@ impl<P> Queue<P> {
             if idle == Idle::Wait {
                 jobs = self.changed.wait(jobs).unwrap_or_else(PoisonError::into_inner);
             } else {
-                let waited = self.changed.wait_timeout(jobs, ROOM_RETRY);
+                let waited = self.changed.wait_timeout(jobs, SPACE_RETRY);
                 let (after, result) = waited.unwrap_or_else(PoisonError::into_inner);
                 jobs = after;
                 if result.timed_out() && !jobs.1 {
@@ -71,7 +71,7 @@ impl<P> Queue<P> {
 enum Idle {
     Wait,
     /// Wait at most until the next check for free space.
-    WaitForRoom,
+    WaitForSpace,
     Return,
 }
 
@@ -139,7 +139,7 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
     let mut batches = Vec::new();
     let mut done = Vec::new();
     let mut idle = Idle::Wait;
-    let mut room = LogSpace::Enough;
+    let mut space = LogSpace::Enough;
     while let Some(jobs) = queue.take(idle) {
         let nothing = jobs.is_empty();
         let mut went = WriteResult::Well;
@@ -164,19 +164,19 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
         done.drain(..).for_each(tell);
         let found = match went {
             WriteResult::Badly => return,
-            WriteResult::NoRoom(text) => Err((LogSpace::Gone, text)),
-            WriteResult::Well => prepare(&mut disk, nothing, room),
+            WriteResult::NoSpace(text) => Err((LogSpace::Gone, text)),
+            WriteResult::Well => prepare(&mut disk, nothing, space),
         };
         idle = match &found {
-            Err(_) => Idle::WaitForRoom,
+            Err(_) => Idle::WaitForSpace,
             Ok(Prepared::Later) => Idle::Wait,
             Ok(Prepared::Yes) if disk.log.wants_preparing() => Idle::Return,
             Ok(Prepared::Yes) => Idle::Wait,
         };
         let (now, text) = found.err().unwrap_or_default();
-        if now != room {
-            room = now;
-            tell(Done::Room { room, text });
+        if now != space {
+            space = now;
+            tell(Done::DiskSpace { space, text });
         }
     }
 }
@@ -193,15 +193,15 @@ enum Prepared {
 fn prepare(
     disk: &mut LogDisk,
     is_idle: bool,
-    room: LogSpace,
+    space: LogSpace,
 ) -> Result<Prepared, (LogSpace, String)> {
-    let is_due = is_idle || room != LogSpace::Enough || disk.log.needs_preparing();
+    let is_due = is_idle || space != LogSpace::Enough || disk.log.needs_preparing();
     if !is_due || !disk.log.wants_preparing() {
         return Ok(Prepared::Yes);
     }
     match disk.log.prepare() {
         Ok(()) => Ok(Prepared::Yes),
-        Err(error @ LogError::NoRoom { .. }) => Err((LogSpace::Short, explain(&error))),
+        Err(error @ LogError::NoSpace { .. }) => Err((LogSpace::Short, explain(&error))),
         Err(error) => {
             tracing::warn!(error = explain(&error), "cannot make a log file ready");
             Ok(Prepared::Later)

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytemuck::{Pod, Zeroable};
-use node::files::{File, Files, Open, is_full as is_no_room, rewrite_and_sync};
+use node::files::{File, Files, Open, is_full as is_no_space, rewrite_and_sync};
 use proto::ids::LogIndex;
 
 use crate::logic::identity::LogParams;
@@ -33,7 +33,7 @@ const ZEROS: usize = 1 << 20;
 
 /// The free space that must remain after a new log file is created, for snapshots and for the small
 /// files that a process needs to start.
-const ROOM_LEFT: u64 = 1 << 20;
+const SPACE_LEFT: u64 = 1 << 20;
 
 /// The maximum number of old files that are kept for reuse, in addition to the current file.
 const SPARE_FILES: usize = 2;
@@ -77,7 +77,7 @@ pub enum LogError {
     },
     /// The disk has no space for another file. The log is unchanged.
     #[error("no room in {}: {source}", folder.display())]
-    NoRoom {
+    NoSpace {
         /// The log's folder.
         folder: PathBuf,
         /// The underlying error.
@@ -284,7 +284,7 @@ impl Log {
     /// This costs one write and one sync, unless the current file is full and no other is ready.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`], after which the same record can be retried. After any other I/O error
+    /// [`LogError::NoSpace`], after which the same record can be retried. After any other I/O error
     /// the log must not be used again.
     ///
     /// # Panics
@@ -300,7 +300,7 @@ impl Log {
         match appended {
             Ok(true) => Ok(()),
             // The partial record is invalid, and the next append overwrites it.
-            Ok(false) => Err(self.no_room(io::ErrorKind::StorageFull.into())),
+            Ok(false) => Err(self.no_space(io::ErrorKind::StorageFull.into())),
             Err(source) => {
                 self.failed = true;
                 Err(self.error("append", source))
@@ -324,7 +324,7 @@ impl Log {
         self.buffer.extend_from_slice(content);
         self.buffer.resize(size as usize, 0);
         match self.current.write_all_at(&self.buffer, self.offset) {
-            Err(error) if is_no_room(&error) => return Ok(false),
+            Err(error) if is_no_space(&error) => return Ok(false),
             written => written?,
         }
         self.current.sync_data()?;
@@ -354,13 +354,13 @@ impl Log {
     /// Prepares the next file. Meant to be called when the disk is idle.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`] or an I/O error. The log stays usable.
+    /// [`LogError::NoSpace`] or an I/O error. The log stays usable.
     pub fn prepare(&mut self) -> Result<(), LogError> {
         if self.ready.is_empty() {
             let number = self.number + 1;
             let made = make_file(self.files.as_ref(), &self.folder, self.shape, number);
-            made.map_err(|source| match is_no_room(&source) {
-                true => self.no_room(source),
+            made.map_err(|source| match is_no_space(&source) {
+                true => self.no_space(source),
                 false => self.error("prepare a file", source),
             })?;
             self.ready.push_back(number);
@@ -435,8 +435,8 @@ impl Log {
         self.older.len() + 1
     }
 
-    fn no_room(&self, source: io::Error) -> LogError {
-        LogError::NoRoom { folder: self.folder.clone(), source }
+    fn no_space(&self, source: io::Error) -> LogError {
+        LogError::NoSpace { folder: self.folder.clone(), source }
     }
 
     fn error(&self, operation: &'static str, source: io::Error) -> LogError {
@@ -461,7 +461,7 @@ fn list_log_files(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
 /// Durably creates a zero-filled log file. If the file does not fit on the disk, no space stays
 /// allocated.
 fn make_file(files: &dyn Files, folder: &Path, shape: LogParams, number: u32) -> io::Result<()> {
-    let (free, needed) = (files.free_bytes(folder)?, u64::from(shape.file_bytes) + ROOM_LEFT);
+    let (free, needed) = (files.free_bytes(folder)?, u64::from(shape.file_bytes) + SPACE_LEFT);
     if free < needed {
         let text = format!("{free} bytes are free, {needed} are needed for a file of the log");
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));

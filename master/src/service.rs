@@ -78,7 +78,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
         waker.wake();
     })
     .map_err(system("start a thread"))?;
-    Service { stop, daemon, logic, disk, done, room: LogSpace::Enough }.run()
+    Service { stop, daemon, logic, disk, done, space: LogSpace::Enough }.run()
 }
 
 struct Service {
@@ -88,7 +88,7 @@ struct Service {
     /// The completed disk operations that the loop has not handled yet.
     done: Arc<Mutex<VecDeque<Done>>>,
     /// The last published state of the disk space for the log.
-    room: LogSpace,
+    space: LogSpace,
     // Must be dropped last, so that the folder stays locked until the threads that write to it have
     // ended.
     daemon: Daemon,
@@ -153,16 +153,16 @@ impl Service {
             member.term(),
             member.applied_index(),
             self.logic.cluster().jobs.len(),
-            member.room() == LogSpace::Enough,
+            member.space() == LogSpace::Enough,
             self.logic.cluster().is_deletion_paused(),
             member.members().get(&member.identity().member).is_some_and(|it| it.voter),
             sick.join(","),
         );
-        let room = member.room();
-        let is_full = room != LogSpace::Enough;
+        let space = member.space();
+        let is_full = space != LogSpace::Enough;
         let fault = is_full.then(|| "the disk of this master is full: free space on it".to_owned());
         self.daemon.publish(&status, fault.into_iter().collect());
-        if std::mem::replace(&mut self.room, room) != room && !is_full {
+        if std::mem::replace(&mut self.space, space) != space && !is_full {
             self.daemon.publisher.alert(AlertLevel::Change, "the disk has room for the log again");
         }
     }

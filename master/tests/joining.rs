@@ -121,20 +121,20 @@ impl Client {
     }
 
     /// Waits until the peer announces `count` masters, and returns their addresses.
-    fn told(&mut self, count: usize) -> Vec<String> {
+    fn reported(&mut self, count: usize) -> Vec<String> {
         let started = self.clock.now();
         loop {
             let now = self.clock.now();
             assert!(now < started + TIMEOUT, "{count} masters were not named");
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             self.network.poll(Some(now + Duration::from_secs(1)), &mut |event| match event {
                 NetworkEvent::Connected { masters, .. } | NetworkEvent::Masters { masters, .. } => {
-                    told = masters.split(',').map(str::to_owned).collect();
+                    reported = masters.split(',').map(str::to_owned).collect();
                 }
                 _ => {}
             });
-            if told.len() == count {
-                return told;
+            if reported.len() == count {
+                return reported;
             }
         }
     }
@@ -164,7 +164,7 @@ fn two_masters_join_the_first_and_a_job_survives_the_loss_of_one() {
     assert!(master::init(&first).is_err(), "a folder is made a member's once");
     let mut running = vec![Running::start(first)];
     let mut early = Client::new(&addresses[0], 900);
-    assert_eq!(early.told(1), addresses[..1]);
+    assert_eq!(early.reported(1), addresses[..1]);
     for at in [1, 2] {
         let folder = folder.path().join((at + 1).to_string());
         running.push(Running::start(config(&folder, &addresses[at], &addresses[..1])));
@@ -175,11 +175,11 @@ fn two_masters_join_the_first_and_a_job_survives_the_loss_of_one() {
         assert!(client.clock.now() < started + TIMEOUT, "not all masters have joined");
     }
 
-    let mut told = early.told(3);
-    told.sort();
+    let mut reported = early.reported(3);
+    reported.sort();
     let mut expected = addresses.clone();
     expected.sort();
-    assert_eq!(told, expected, "earlier connections learn it too");
+    assert_eq!(reported, expected, "earlier connections learn it too");
 
     let job = JobId(4711);
     let description = JobDescription::new(Runtime::Noop(Noop::default()));

@@ -618,21 +618,21 @@ fn a_worker_is_refused_as_busy_until_segments_are_merged() {
     }
     // The first merge covers the first two segments. Its result is accepted only on behalf of a
     // worker.
-    let fold = SegmentFold {
+    let merge = SegmentFold {
         job_uuid: job.to_wire(),
         fold: 1,
         segment_uuid: WireUuid::new(99),
         segment_count: 2,
         ..SegmentFold::default()
     };
-    driven.say(CLIENT, encode(&fold, &[]));
+    driven.say(CLIENT, encode(&merge, &[]));
     driven.heard(CLIENT, |_, error: ErrorReply| {
         assert_eq!({ error.code }, ErrorCode::NotAllowed.to_wire());
     });
     let worker = NodeId(700).to_wire();
-    let fold = SegmentFold { worker_uuid: worker, worker_incarnation: 1, ..fold };
-    driven.say(CLIENT, encode(&fold, &[]));
-    driven.heard(CLIENT, |_, folded: SegmentFolded| assert_eq!(folded.is_listed, 1));
+    let merge = SegmentFold { worker_uuid: worker, worker_incarnation: 1, ..merge };
+    driven.say(CLIENT, encode(&merge, &[]));
+    driven.heard(CLIENT, |_, merged: SegmentFolded| assert_eq!(merged.is_listed, 1));
     report(&mut driven, 5);
     driven.heard(WORKER, |_, reply: WorkerStatusReply| assert_eq!({ reply.frame }, 5));
 }
@@ -647,22 +647,22 @@ fn an_unresponsive_or_forgotten_worker_counts_again_when_it_registers() {
     let slots = |driven: &TestMaster| driven.master.cluster().nodes.groups[&1].slot_count;
     assert_eq!(slots(&driven), 2);
     let worker_uuid = who(WORKER).0.to_wire();
-    let silent = |epoch| {
+    let unresponsive = |epoch| {
         let worker = SilentWorker { worker_uuid, incarnation: 1 };
-        let silent = WorkersSilent { group: 1, epoch, ..WorkersSilent::default() };
-        encode(&silent, &[bytes_of(&[worker])])
+        let unresponsive = WorkersSilent { group: 1, epoch, ..WorkersSilent::default() };
+        encode(&unresponsive, &[bytes_of(&[worker])])
     };
-    driven.say(CLIENT, silent(1));
+    driven.say(CLIENT, unresponsive(1));
     driven.heard(CLIENT, |_, error: ErrorReply| {
         assert_eq!({ error.code }, ErrorCode::NotAllowed.to_wire());
     });
-    driven.say(BALANCER, silent(2));
+    driven.say(BALANCER, unresponsive(2));
     assert_eq!(slots(&driven), 2, "of another epoch");
-    driven.say(BALANCER, silent(1));
+    driven.say(BALANCER, unresponsive(1));
     assert_eq!(slots(&driven), 0);
     driven.register([WORKER]);
     assert_eq!(slots(&driven), 2);
-    driven.say(BALANCER, silent(1));
+    driven.say(BALANCER, unresponsive(1));
     assert_eq!(slots(&driven), 2, "it said otherwise just now");
     let forget = NodeForget { entry_uuid: worker_uuid, incarnation: 1, ..NodeForget::default() };
     driven.say(CLIENT, encode(&forget, &[]));

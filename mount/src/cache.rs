@@ -186,8 +186,8 @@ impl Cache {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let blocks: Vec<(BlockName, u64)> =
             blocks.iter().map(|(name, content)| (*name, content.len() as u64)).collect();
-        let told = blocks.len() * size_of::<Entry>() + size_of::<Tail>();
-        let length = blocks.iter().map(|(_, length)| length).sum::<u64>() + told as u64;
+        let reported = blocks.len() * size_of::<Entry>() + size_of::<Tail>();
+        let length = blocks.iter().map(|(_, length)| length).sum::<u64>() + reported as u64;
         BlockFile { number, blocks, length }
     }
 

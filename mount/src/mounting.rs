@@ -117,8 +117,8 @@ pub(crate) fn mounted_at(at: &Path) -> Option<Mounted> {
 
 /// Returns true if `path` is a FUSE mount whose process is gone.
 fn is_dead(path: &Path) -> bool {
-    let told = fs::metadata(path).err().and_then(|error| error.raw_os_error());
-    matches!(told, Some(libc::ENOTCONN | libc::ECONNABORTED))
+    let reported = fs::metadata(path).err().and_then(|error| error.raw_os_error());
+    matches!(reported, Some(libc::ENOTCONN | libc::ECONNABORTED))
 }
 
 /// Checks that `at` is an empty folder without a mount, and returns its canonical path. Dead Remuda

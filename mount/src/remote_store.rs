@@ -80,7 +80,7 @@ impl RemoteStore for Client {
         // An empty range fetches only the block that describes the file.
         let mut pieces = self.stream(file, 0..0);
         while pieces.next_piece()?.is_some() {}
-        let unknown = || RemoteError::Failed("its length was not told".to_owned());
+        let unknown = || RemoteError::Failed("its length is unknown".to_owned());
         pieces.length().ok_or_else(unknown)
     }
 

@@ -42,7 +42,7 @@ struct Queue {
 
 struct Shared {
     queue: Mutex<Queue>,
-    came: Condvar,
+    has_work: Condvar,
     clock: Clock,
 }
 
@@ -76,7 +76,7 @@ impl Shared {
             if let Some(work) = queue.ahead.pop_front() {
                 return Some(work);
             }
-            queue = self.came.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = self.has_work.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
@@ -94,7 +94,7 @@ impl ThreadPool {
         let queue = Queue { work: VecDeque::new(), ahead: VecDeque::new(), is_closed: false };
         let shared = Arc::new(Shared {
             queue: Mutex::new(queue),
-            came: Condvar::new(),
+            has_work: Condvar::new(),
             clock: Clock::start(),
         });
         let ahead_capacity = threads.max(1) * AHEAD;
@@ -117,7 +117,7 @@ impl ThreadPool {
         }
         queue.work.push_back((now, Box::new(work)));
         drop(queue);
-        self.shared.came.notify_one();
+        self.shared.has_work.notify_one();
         true
     }
 
@@ -144,7 +144,7 @@ impl ThreadPool {
         }
         queue.ahead.push_back((now, Box::new(work)));
         drop(queue);
-        self.shared.came.notify_one();
+        self.shared.has_work.notify_one();
         true
     }
 }
@@ -156,7 +156,7 @@ impl Drop for ThreadPool {
             queue.is_closed = true;
             (std::mem::take(&mut queue.work), std::mem::take(&mut queue.ahead))
         };
-        self.shared.came.notify_all();
+        self.shared.has_work.notify_all();
         // Drop the closures outside the lock, because dropping them replies to the kernel.
         drop(dropped);
     }

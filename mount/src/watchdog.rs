@@ -82,9 +82,9 @@ fn begin(folders: &[PathBuf]) -> io::Result<Child> {
 
 /// Sends heartbeats to a watchdog until it exits or the guard is dropped.
 fn beat(mut child: Child, ended: &Receiver<()>) {
-    if let Some(mut ear) = child.stdin.take() {
+    if let Some(mut pipe) = child.stdin.take() {
         while ended.recv_timeout(BEAT) == Err(RecvTimeoutError::Timeout) {
-            if ear.write_all(&[0]).is_err() {
+            if pipe.write_all(&[0]).is_err() {
                 break;
             }
         }
@@ -99,19 +99,19 @@ fn beat(mut child: Child, ended: &Receiver<()>) {
 pub fn watchdog_main() -> ExitCode {
     let folders: Vec<PathBuf> = std::env::args_os().skip(2).map(PathBuf::from).collect();
     let input = io::stdin();
-    let mut silent = 0;
+    let mut unresponsive = 0;
     loop {
         let mut polled = [PollFd::new(&input, PollFlags::IN)];
         match poll(&mut polled, Some(&POLL_TIMEOUT)) {
             Ok(0) => {
-                silent += 1;
-                if silent == MISSED_HEARTBEATS {
+                unresponsive += 1;
+                if unresponsive == MISSED_HEARTBEATS {
                     folders.iter().for_each(|at| mounting::break_off(at));
                 }
             }
             Ok(_) => match rustix::io::read(&input, &mut [0; 64]) {
                 Ok(0) => return ExitCode::SUCCESS,
-                Ok(_) => silent = 0,
+                Ok(_) => unresponsive = 0,
                 Err(Errno::INTR) => {}
                 Err(_) => return ExitCode::FAILURE,
             },

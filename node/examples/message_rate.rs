@@ -110,11 +110,11 @@ impl Client {
     }
 
     fn wait_for_record(&mut self) {
-        let mut came = false;
-        while !came {
-            let came = &mut came;
+        let mut received = false;
+        while !received {
+            let received = &mut received;
             self.network.poll(None, &mut |event| {
-                *came |= matches!(event, NetworkEvent::Record { .. });
+                *received |= matches!(event, NetworkEvent::Record { .. });
             });
         }
     }
@@ -245,8 +245,8 @@ fn thousands(measure: impl Fn() -> (f64, f64)) -> (f64, f64) {
 }
 
 fn main() {
-    let told = std::env::args().nth(1).and_then(|it| it.parse().ok());
-    let bytes = told.unwrap_or(128u64) << 20;
+    let reported = std::env::args().nth(1).and_then(|it| it.parse().ok());
+    let bytes = reported.unwrap_or(128u64) << 20;
     println!("median of {RUNS} runs of {} MiB each, thousands of records per second", bytes >> 20);
     for length in [64usize, 512] {
         let count = bytes / length as u64;

@@ -231,9 +231,9 @@ impl Files for RealFiles {
     }
 
     fn free_bytes(&self, folder: &Path) -> io::Result<u64> {
-        let told = rustix::fs::statvfs(folder)
-            .map_err(|error| named("ask for the room of", folder, &error.into()))?;
-        Ok(told.f_bavail.saturating_mul(told.f_frsize))
+        let reported = rustix::fs::statvfs(folder)
+            .map_err(|error| named("ask for the free space of", folder, &error.into()))?;
+        Ok(reported.f_bavail.saturating_mul(reported.f_frsize))
     }
 }
 

@@ -20,8 +20,8 @@ pub fn id(name: &str) -> MachineId {
     if !name.is_empty() {
         return MachineId(Digest::of(BlockKind::Content, name.as_bytes()).block_id().0);
     }
-    let told = std::fs::read_to_string(BOOT_ID).ok();
-    told.and_then(|told| told.trim().parse().ok()).unwrap_or_default()
+    let reported = std::fs::read_to_string(BOOT_ID).ok();
+    reported.and_then(|reported| reported.trim().parse().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub struct Pool<T> {
 
 struct Shared<T> {
     queues: Mutex<Queues<T>>,
-    work_came: Condvar,
+    has_work: Condvar,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Pool<T> {
                 idle: 0,
                 closed: false,
             }),
-            work_came: Condvar::new(),
+            has_work: Condvar::new(),
             wake: Box::new(wake),
         });
         let mut pool = Pool { shared, threads: Vec::new(), capacity, outstanding: 0 };
@@ -137,7 +137,7 @@ impl<T: Send + 'static> Pool<T> {
         queues.idle = queues.idle.saturating_sub(1);
         drop(queues);
         if is_waited_for {
-            self.shared.work_came.notify_one();
+            self.shared.has_work.notify_one();
         }
     }
 
@@ -185,7 +185,7 @@ impl<T> Shared<T> {
                 return Some(work);
             }
             queues.idle += 1;
-            queues = self.work_came.wait(queues).unwrap_or_else(PoisonError::into_inner);
+            queues = self.has_work.wait(queues).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
@@ -197,7 +197,7 @@ impl<T> Drop for Pool<T> {
             queues.closed = true;
             std::mem::take(&mut queues.work)
         };
-        self.shared.work_came.notify_all();
+        self.shared.has_work.notify_all();
         // Drop the closures outside the lock, because their captures may have destructors.
         drop(thrown_away);
         for thread in self.threads.drain(..) {

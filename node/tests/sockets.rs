@@ -137,8 +137,10 @@ const CHILD: &str = "REMUDA_TEST_SOCKETS";
 #[test]
 #[ignore = "is the process that the tests below start"]
 fn process_that_serves() {
-    let Ok(told) = std::env::var(CHILD) else { return };
-    let [address, incarnation, task] = told.split(' ').collect::<Vec<_>>()[..] else { panic!() };
+    let Ok(reported) = std::env::var(CHILD) else { return };
+    let [address, incarnation, task] = reported.split(' ').collect::<Vec<_>>()[..] else {
+        panic!()
+    };
     let incarnation: u64 = incarnation.parse().unwrap();
     let mut network = server(address, incarnation);
     println!("bound {}", network.bound_address().unwrap());

@@ -2,7 +2,7 @@
 //!
 //! [`messages`] declares the wire structs from the field types in [`wire`] and the enumerations in
 //! [`status`]. [`catalogue`] numbers them and [`record`] frames them; start reading with those two.
-//! [`description`], [`manifest`], [`tree`], [`segment`], [`mark`] and [`name`] define stored
+//! [`description`], [`manifest`], [`tree`], [`segment`], [`live_set`] and [`name`] define stored
 //! formats. [`digest`] gives blocks their UUIDs, and [`ring`] and [`register`] place data on
 //! storage nodes. [`access`] says which key may send which message.
 //!
@@ -16,9 +16,9 @@ pub mod digest;
 pub mod ids;
 pub mod layout;
 pub mod limits;
+pub mod live_set;
 mod macros;
 pub mod manifest;
-pub mod mark;
 pub mod messages;
 pub mod name;
 pub mod record;

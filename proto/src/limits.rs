@@ -105,12 +105,12 @@ pub const OUTPUTS_PER_TASK: usize = 4096;
 pub const SEGMENT_BYTES: usize = BLOCK_BYTES;
 
 /// The largest segment that a merge produces.
-pub const FOLDED_SEGMENT_BYTES: u64 = 1 << 30;
+pub const MERGED_SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The target size of a section in a merged segment. A reader fetches one section to get one task,
 /// and the writer keeps one section in memory. A task's outputs are never split, so a section may
 /// exceed this size by [`PACKED_TASK_BYTES`].
-pub const FOLDED_SECTION_BYTES: usize = 1 << 20;
+pub const MERGED_SECTION_BYTES: usize = 1 << 20;
 
 /// The longest index of a segment. The index of a thousand full sections is estimated at under 100
 /// KiB.
@@ -138,7 +138,7 @@ pub const REPLICAS: usize = 5;
 pub const BLOCKS_PER_QUERY: usize = 1 << 16;
 
 /// The maximum number of pages in a live set, enough for about 2 x 10^9 blocks.
-pub const MARK_PAGES: usize = 4096;
+pub const LIVE_SET_PAGES: usize = 4096;
 
 /// The maximum number of roots in one `root_list`.
 pub const ROOTS_PER_LIST: usize = 1 << 16;
@@ -170,7 +170,7 @@ const _: () = assert!(DESCRIPTION_BYTES + 16 * INPUTS_PER_JOB < JOB_RECORD_BYTES
 // A task's share of a segment must hold its output names in addition to a packed output.
 const _: () = assert!(PACKED_OUTPUT_BYTES < PACKED_TASK_BYTES);
 const _: () = assert!(2 * PACKED_TASK_BYTES < SEGMENT_BYTES);
-const _: () = assert!(FOLDED_SECTION_BYTES + 2 * PACKED_TASK_BYTES <= SEGMENT_BYTES);
-const _: () = assert!(FOLDED_SEGMENT_BYTES <= FILE_BYTES);
+const _: () = assert!(MERGED_SECTION_BYTES + 2 * PACKED_TASK_BYTES <= SEGMENT_BYTES);
+const _: () = assert!(MERGED_SEGMENT_BYTES <= FILE_BYTES);
 const _: () = assert!(JOB_RECORD_BYTES < PACKED_FRAME_BYTES);
 const _: () = assert!(WHOLE_FILE_BYTES.is_multiple_of(BLOCK_BYTES));

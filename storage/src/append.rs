@@ -22,7 +22,7 @@ const FORGOTTEN_PER_WRITE: usize = 4096;
 
 impl Disk {
     /// Starts a new volume if the last one is full. Before a put, also refills the reserve.
-    pub(crate) fn make_room(&mut self, purpose: Purpose) -> Result<(), PutError> {
+    pub(crate) fn make_space(&mut self, purpose: Purpose) -> Result<(), PutError> {
         if self.has_failed {
             return Err(PutError::Failed);
         }
@@ -40,7 +40,9 @@ impl Disk {
                     return Err(PutError::Failed);
                 }
                 if !is_done {
-                    tracing::warn!("the last volume grows beyond its size for want of room");
+                    tracing::warn!(
+                        "the last volume grows beyond its size because the disk is full"
+                    );
                 }
                 Ok(())
             }

@@ -263,7 +263,7 @@ impl Disk {
         if moved.blocks.is_empty() && moved.touches.is_empty() && moved.deletes.is_empty() {
             return Ok(());
         }
-        self.make_room(Purpose::Compact)?;
+        self.make_space(Purpose::Compact)?;
         let mut batch = self.batch();
         for (block, entry, content) in &moved.blocks {
             batch.block(&Draft {

@@ -236,7 +236,7 @@ impl Disk {
         }
         let mut rest = &waiting[..];
         while !rest.is_empty() {
-            if let Err(error) = self.make_room(Purpose::Put) {
+            if let Err(error) = self.make_space(Purpose::Put) {
                 let failed = |put: &Put| PutDone { ticket: put.ticket, result: Err(error) };
                 done.extend(rest.iter().map(failed));
                 break;
@@ -319,18 +319,18 @@ impl Disk {
 
     /// Returns how many of `puts` share the next sync of the volume; at least one.
     fn group_size(&self, puts: &[Put]) -> usize {
-        let room = usize::try_from(self.limits.volume_bytes.saturating_sub(self.tail.end))
+        let space = usize::try_from(self.limits.volume_bytes.saturating_sub(self.tail.end))
             .unwrap_or(usize::MAX);
-        let mut room = room.min(GROUP_BYTES);
+        let mut space = space.min(GROUP_BYTES);
         let mut records = self.limits.volume_records.saturating_sub(self.tail.records.len());
         let mut files = self.limits.volume_files.saturating_sub(self.tail.file_count);
         let mut count = 0;
         for put in puts {
             let is_own = self.is_own(put);
-            if count > 0 && (room == 0 || records == 0 || (is_own && files == 0)) {
+            if count > 0 && (space == 0 || records == 0 || (is_own && files == 0)) {
                 break;
             }
-            room = room.saturating_sub(if is_own { 64 } else { put.content.len() + 64 });
+            space = space.saturating_sub(if is_own { 64 } else { put.content.len() + 64 });
             records = records.saturating_sub(1);
             files = files.saturating_sub(usize::from(is_own));
             count += 1;

@@ -111,11 +111,11 @@ impl Group {
         }
     }
 
-    /// Performs all jobs. Calls `told` after each kind, because the next kind may take long.
-    fn perform(self, disk: &mut Disk, told: &mut dyn FnMut(Vec<DiskDone>)) {
+    /// Performs all jobs. Calls `reported` after each kind, because the next kind may take long.
+    fn perform(self, disk: &mut Disk, reported: &mut dyn FnMut(Vec<DiskDone>)) {
         for puts in [self.small, self.large] {
             if !puts.is_empty() {
-                told(disk.store(puts).into_iter().map(DiskDone::Put).collect());
+                reported(disk.store(puts).into_iter().map(DiskDone::Put).collect());
             }
         }
         if !self.touches.is_empty() {
@@ -125,7 +125,7 @@ impl Group {
                 let present = present.by_ref().take(items.len()).collect();
                 DiskDone::Touched { ticket, present }
             });
-            told(touched.collect());
+            reported(touched.collect());
         }
         // Deletes run separately, so that each reports its own count.
         let deletes = self.deletes.into_iter();
@@ -135,22 +135,22 @@ impl Group {
         });
         let deleted: Vec<DiskDone> = deleted.collect();
         if !deleted.is_empty() {
-            told(deleted);
+            reported(deleted);
         }
     }
 }
 
-/// Performs jobs, preserving their order for each block. Calls `told` several times with results,
+/// Performs jobs, preserving their order for each block. Calls `reported` several times with results,
 /// which may be in a different order than the jobs.
-pub fn perform(disk: &mut Disk, jobs: Vec<Job>, told: &mut dyn FnMut(Vec<DiskDone>)) {
+pub fn perform(disk: &mut Disk, jobs: Vec<Job>, reported: &mut dyn FnMut(Vec<DiskDone>)) {
     let mut group = Group::default();
     for job in jobs {
         if !group.fits(&job) {
-            std::mem::take(&mut group).perform(disk, told);
+            std::mem::take(&mut group).perform(disk, reported);
         }
         group.add(job);
     }
-    group.perform(disk, told);
+    group.perform(disk, reported);
 }
 
 /// A message to the disk thread.
@@ -226,16 +226,16 @@ fn run(
             waiting.try_recv().ok()
         } else {
             match waiting.recv() {
-                Ok(told) => Some(told),
+                Ok(reported) => Some(reported),
                 Err(_) => return,
             }
         };
         let is_idle = first.is_none();
-        let told = first.into_iter().chain(waiting.try_iter()).take(GROUP_COUNT);
+        let reported = first.into_iter().chain(waiting.try_iter()).take(GROUP_COUNT);
         let mut jobs = Vec::new();
         let mut is_stopping = false;
-        for told in told {
-            match told {
+        for reported in reported {
+            match reported {
                 DiskCommand::Job(job) => jobs.push(job),
                 DiskCommand::Damaged => groups_since_upkeep = GROUPS_PER_UPKEEP,
                 DiskCommand::Stop => is_stopping = true,

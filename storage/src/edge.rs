@@ -11,12 +11,12 @@ use std::sync::Arc;
 use node::logic::network::{NetworkEffect, Peer};
 use proto::digest::verify;
 use proto::ids::{BlockId, ClusterId, RingVersion};
+use proto::live_set::LiveSetPage;
 use proto::manifest::Manifest;
-use proto::mark::MarkPage;
 use proto::messages::file::{BlockContent, BlockPlace, BlockPut, FileResponse};
 use proto::record::{self, Envelope};
 use proto::status::BlockKind;
-use proto::{limits, mark};
+use proto::{limits, live_set};
 
 use crate::disk::{Block, BlockMetadata, ReadError, Reader, Verifier};
 use crate::disk_thread::{DiskDone, Job};
@@ -156,7 +156,7 @@ pub enum Done {
 #[derive(Clone)]
 pub struct Performer {
     reader: Reader,
-    room: DiskSpaceFn,
+    space: DiskSpaceFn,
 }
 
 impl std::fmt::Debug for Performer {
@@ -166,10 +166,10 @@ impl std::fmt::Debug for Performer {
 }
 
 impl Performer {
-    /// Creates a performer that reads blocks with `reader` and measures disk space with `room`.
+    /// Creates a performer that reads blocks with `reader` and measures disk space with `space`.
     #[must_use]
-    pub fn new(reader: Reader, room: DiskSpaceFn) -> Performer {
-        Performer { reader, room }
+    pub fn new(reader: Reader, space: DiskSpaceFn) -> Performer {
+        Performer { reader, space }
     }
 
     /// Performs one piece of work, blocking on disk I/O.
@@ -206,7 +206,7 @@ impl Performer {
                 Done::UnusedFound { ticket, page, content, found }
             }
             Work::Measure { ticket } => {
-                let (total_bytes, free_bytes) = (self.room)();
+                let (total_bytes, free_bytes) = (self.space)();
                 let counters = self.reader.counters();
                 Done::Measured { ticket, space: DiskUsage { total_bytes, free_bytes, counters } }
             }
@@ -226,18 +226,18 @@ impl Performer {
         below: u64,
         limit: usize,
     ) -> Option<UnusedBlocks> {
-        let page = MarkPage::read(page)?;
+        let page = LiveSetPage::read(page)?;
         let begin = BlockId(u128::from(page.first()) << 64);
         let mut after = after.or_else(|| begin.0.checked_sub(1).map(BlockId));
         let mut blocks = Vec::new();
         let held_count = self.reader.counters().block_count;
         loop {
             let held = self.reader.list(after, SEARCH_BATCH);
-            let of_page = held.iter().take_while(|it| mark::prefix(it.block) <= page.last());
+            let of_page = held.iter().take_while(|it| live_set::prefix(it.block) <= page.last());
             let mut count = 0;
             for it in of_page {
                 (after, count) = (Some(it.block), count + 1);
-                if it.stamp < below && !page.has(mark::prefix(it.block)) {
+                if it.stamp < below && !page.has(live_set::prefix(it.block)) {
                     blocks.push(it.block);
                 }
                 if blocks.len() >= limit {

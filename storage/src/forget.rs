@@ -61,7 +61,7 @@ impl Disk {
     }
 
     fn write_touches(&mut self, touches: &[Touch]) -> Result<(), PutError> {
-        self.make_room(Purpose::Put)?;
+        self.make_space(Purpose::Put)?;
         let mut batch = self.batch();
         for touch in touches {
             batch.touch(touch.block, touch.stamp, touch.replica_count);
@@ -109,7 +109,7 @@ impl Disk {
         if here.is_empty() {
             return Ok(0);
         }
-        self.make_room(Purpose::Delete)?;
+        self.make_space(Purpose::Delete)?;
         let mut batch = self.batch();
         for (block, entry) in &here {
             batch.delete(*block, entry.volume);
@@ -126,7 +126,7 @@ impl Disk {
     /// Writes delete records for the blocks that reads found damaged.
     pub(crate) fn forget_damaged(&mut self) -> Result<(), PutError> {
         while self.has_damaged() {
-            self.make_room(Purpose::Delete)?;
+            self.make_space(Purpose::Delete)?;
             let batch = self.batch();
             self.append(batch, Purpose::Delete)?;
         }

@@ -67,7 +67,7 @@ impl Reserve {
         if self.bytes <= kept || self.file.set_len(kept).is_err() {
             return false;
         }
-        tracing::warn!(?purpose, "the disk is full; room that was kept for it is used");
+        tracing::warn!(?purpose, "the disk is full; using the reserve");
         self.bytes = kept;
         true
     }

@@ -50,10 +50,10 @@ pub enum StorageError {
 }
 
 /// Returns the total and free bytes of the file system that holds `path`.
-fn room(path: &Path) -> io::Result<(u64, u64)> {
-    let told = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
-    Ok((bytes(told.f_blocks), bytes(told.f_bavail)))
+fn space(path: &Path) -> io::Result<(u64, u64)> {
+    let reported = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(reported.f_frsize);
+    Ok((bytes(reported.f_blocks), bytes(reported.f_bavail)))
 }
 
 /// Runs a storage node until `stop` is requested.
@@ -79,7 +79,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         cut_bytes = recovered.cut_bytes,
         "the registers are recovered"
     );
-    let (total_bytes, _) = room(&path).map_err(system("ask the file system for its room"))?;
+    let (total_bytes, _) =
+        space(&path).map_err(system("ask the file system for its free space"))?;
     let daemon = Daemon::listen(&settings, Role::Storage, folder, &stop)?;
     let folder = &daemon.folder;
     let registration = Registration {
@@ -106,8 +107,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         logic.distrust_stamps();
     }
     let measure = move || {
-        room(&path).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the file system does not tell its room");
+        space(&path).unwrap_or_else(|error| {
+            tracing::warn!(%error, "the file system does not report its free space");
             (0, 0)
         })
     };

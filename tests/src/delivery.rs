@@ -14,7 +14,7 @@ pub(crate) enum Delivery {
     /// A frame arrived while the process was paused.
     Arrived(Arrival),
     /// A socket became writable while the process was paused.
-    Room(SocketWritable),
+    Space(SocketWritable),
     /// A process's disk thread executes its next batch.
     Work { process: ProcessId, life: u64 },
     /// A process's disk thread has finished a batch.
@@ -58,5 +58,5 @@ pub(crate) enum FaultEnd {
     /// A disk returns to its normal latency.
     DiskSpeed(ProcessId),
     /// A disk has free space again.
-    DiskRoom(ProcessId),
+    DiskSpace(ProcessId),
 }

@@ -151,8 +151,8 @@ pub(crate) enum Fault {
     BitRot { process: ProcessId, file: &'static str, offset: u64 },
     /// A random bit flips in a file under `folder`.
     Rot { process: ProcessId, folder: &'static str },
-    /// A disk has only `room` bytes free.
-    FullDisk { process: ProcessId, room: u64, lasts: Duration },
+    /// A disk has only `space` bytes free.
+    FullDisk { process: ProcessId, space: u64, lasts: Duration },
 }
 
 /// The options of a run: its possible faults and its conditions without faults.
@@ -415,7 +415,9 @@ impl Swarm {
                         crash(&process, Death::Gone)
                     }
                     Kind::EmptyDisk => crash(&process, Death::DiskLoss),
-                    Kind::FullDisk => Fault::FullDisk { process, room: rng.u64(0..200_000), lasts },
+                    Kind::FullDisk => {
+                        Fault::FullDisk { process, space: rng.u64(0..200_000), lasts }
+                    }
                     _ => Fault::Rot { process, folder: "/data/storage" },
                 }
             }

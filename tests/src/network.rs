@@ -41,7 +41,7 @@ const BYTES_PER_MICROSECOND: u64 = 125;
 #[derive(Debug, Default)]
 pub(crate) struct StepOutput {
     pub(crate) arrival: Option<Arrival>,
-    pub(crate) room: Option<SocketWritable>,
+    pub(crate) space: Option<SocketWritable>,
 }
 
 /// Why a frame was not sent.
@@ -309,8 +309,8 @@ impl Network {
     ) -> StepOutput {
         match step {
             Step::Connect(id) => {
-                let room = self.connect(agenda, report, id);
-                return StepOutput { room, ..StepOutput::default() };
+                let space = self.connect(agenda, report, id);
+                return StepOutput { space, ..StepOutput::default() };
             }
             Step::Arrive { socket, way, flow } => {
                 return self.arrive(report, socket, way, flow).unwrap_or_default();
@@ -413,13 +413,13 @@ impl Network {
             Way::Forth => (listener_side, opener_side),
             Way::Back => (opener_side, listener_side),
         };
-        let room = is_awaited.then_some(SocketWritable { to: from, socket: sender_side });
+        let space = is_awaited.then_some(SocketWritable { to: from, socket: sender_side });
         // The dead side receives nothing.
         if dying.is_some_and(|dead| dead != way) {
             report.add(Counter::FramesLost, 1);
-            return Some(StepOutput { room, arrival: None });
+            return Some(StepOutput { space, arrival: None });
         }
-        Some(StepOutput { room, arrival: Some(Arrival { to, source, frame }) })
+        Some(StepOutput { space, arrival: Some(Arrival { to, source, frame }) })
     }
 
     /// Ends a connection. Frames in flight are lost, and the opener reconnects later.
@@ -663,7 +663,7 @@ mod tests {
                     Delivery::Network(step) => {
                         let step = self.network.step(&mut self.agenda, &mut self.report, step);
                         arrived.extend(step.arrival.into_iter().flat_map(|it| it.frame));
-                        if step.room.is_some() {
+                        if step.space.is_some() {
                             for frame in std::mem::take(&mut self.refused) {
                                 self.send(1, frame..frame + 1);
                             }

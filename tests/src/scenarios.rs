@@ -25,7 +25,7 @@ fn second(second: u64) -> Instant {
     Instant(second * 1_000_000)
 }
 
-fn told(seed: u64, faults: impl Fn(&[ProcessId]) -> Vec<(Instant, Fault)>) -> Outcome {
+fn reported(seed: u64, faults: impl Fn(&[ProcessId]) -> Vec<(Instant, Fault)>) -> Outcome {
     let mut world = World::with(seed, Swarm::calm(), Print::Nothing);
     for (at, fault) in faults(&world.members()) {
         world.enter(at, fault);
@@ -36,7 +36,7 @@ fn told(seed: u64, faults: impl Fn(&[ProcessId]) -> Vec<(Instant, Fault)>) -> Ou
 /// Runs the bank without faults.
 #[must_use]
 pub fn calm(seed: u64) -> Outcome {
-    told(seed, |_| Vec::new())
+    reported(seed, |_| Vec::new())
 }
 
 /// Drops the `nth` record of a type in a small cluster of all tiers.
@@ -74,7 +74,7 @@ fn stored(
 #[must_use]
 pub fn all_disks_are_full(seed: u64) -> Outcome {
     let lasts = Duration::from_secs(20);
-    let full = |&process: &ProcessId| (10, Fault::FullDisk { process, room: 0, lasts });
+    let full = |&process: &ProcessId| (10, Fault::FullDisk { process, space: 0, lasts });
     stored(seed, 2, |nodes| nodes.iter().map(full).collect())
 }
 
@@ -114,7 +114,7 @@ pub fn a_storage_disk_rots(seed: u64) -> Outcome {
 /// Each member therefore either led, or followed a leader that then stayed down.
 #[must_use]
 pub fn each_member_dies_in_turn(seed: u64) -> Outcome {
-    told(seed, |members| {
+    reported(seed, |members| {
         let deaths = members.iter().zip([10, 25, 40]);
         let crash = |(&process, at): (&ProcessId, u64)| {
             let down = Duration::from_secs(14);
@@ -127,7 +127,7 @@ pub fn each_member_dies_in_turn(seed: u64) -> Outcome {
 /// Destroys the disk of the member that bootstrapped the cluster, which is then replaced.
 #[must_use]
 pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
-    told(seed, |members| {
+    reported(seed, |members| {
         let (death, down) = (Death::DiskLoss, Duration::from_secs(2));
         vec![(second(20), Fault::Crash { process: members[0], death, down })]
     })
@@ -136,7 +136,7 @@ pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
 /// Flips a bit in a member's log while it is down. The member must refuse to start.
 #[must_use]
 pub fn a_bit_of_the_log_flips(seed: u64) -> Outcome {
-    told(seed, |members| {
+    reported(seed, |members| {
         let (process, down) = (members[1], Duration::from_secs(2));
         vec![
             (second(20), Fault::Crash { process, death: Death::Killed, down }),

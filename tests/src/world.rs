@@ -400,14 +400,14 @@ impl World {
         match delivery {
             Delivery::Network(step) => {
                 let brought = self.network.step(&mut self.agenda, &mut self.report, step);
-                if let Some(room) = brought.room {
-                    self.make_room(room);
+                if let Some(space) = brought.space {
+                    self.make_space(space);
                 }
                 brought.arrival.map_or(Ok(()), |arrival| self.arrive(arrival))
             }
             Delivery::Arrived(arrival) => self.arrive(arrival),
-            Delivery::Room(room) => {
-                self.make_room(room);
+            Delivery::Space(space) => {
+                self.make_space(space);
                 Ok(())
             }
             Delivery::Wake { process, life } => self.wake(process, life),
@@ -457,7 +457,7 @@ impl World {
                     .or_insert_with(|| record.to_vec());
             }
         }
-        let frame = self.told(to, &source, frame);
+        let frame = self.reported(to, &source, frame);
         if frame.is_empty() {
             return Ok(());
         }
@@ -584,13 +584,13 @@ impl World {
         });
     }
 
-    fn make_room(&mut self, room: SocketWritable) {
-        let process = room.to;
+    fn make_space(&mut self, space: SocketWritable) {
+        let process = space.to;
         let machine = &mut self.machines[process.0];
         if machine.pause.is_some() {
-            machine.held.push_back(Delivery::Room(room));
+            machine.held.push_back(Delivery::Space(space));
         } else if let Some(running) = &mut machine.process {
-            running.with_edges(|edge| edge.unblock(&room.socket));
+            running.with_edges(|edge| edge.unblock(&space.socket));
             self.send_frames(process);
         }
     }

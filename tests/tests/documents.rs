@@ -176,7 +176,7 @@ fn defaults() -> Vec<(&'static str, String)> {
         ),
         (
             "garbage collection interval while there may be garbage (`setting/sweep_period_s`)",
-            format!("{} hour", master::logic::replicated::sweeps::PERIOD_S / 3_600),
+            format!("{} hour", master::logic::replicated::collections::PERIOD_S / 3_600),
         ),
         (
             "replica check of all blocks of a storage node (`pass_period_s`)",

@@ -128,14 +128,14 @@ fn cgroup_memory() -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn found(variables: &str, told: &str) -> (Option<u64>, Option<u32>, Option<u64>) {
+    fn found(variables: &str, reported: &str) -> (Option<u64>, Option<u32>, Option<u64>) {
         let variable = |name: &str| {
             variables
                 .split(' ')
                 .find_map(|it| Some(it.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
         };
         let answer =
-            if variables.contains("SLURM") { format!("7 {told}") } else { told.to_owned() };
+            if variables.contains("SLURM") { format!("7 {reported}") } else { reported.to_owned() };
         let now = Duration::from_secs(1_000);
         let it = Allocation::of(&variable, (now, None), &|_| Some(answer.clone()));
         (it.left.map(|left| left.0 / 1_000_000), it.cpu_count, it.memory_bytes.map(|it| it >> 20))

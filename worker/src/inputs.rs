@@ -447,7 +447,7 @@ impl Shared {
     }
 
     /// Evicts the inputs of the job that has been idle longest. Returns false if no job is idle.
-    fn make_room(&self) -> bool {
+    fn make_space(&self) -> bool {
         let idle = self.state().unmount_idle();
         idle.is_some_and(|(id, job)| {
             self.remove(id, &job);
@@ -544,9 +544,9 @@ impl FetchGuard {
         tracing::debug!(%job, "the job's inputs are being fetched");
         let reserve = |bytes| shared.reserve(job, number, bytes);
         let is_wanted = || shared.is_wanted(job, number);
-        let make_room = || shared.make_room();
+        let make_space = || shared.make_space();
         let show = shared.mounted.as_ref();
-        let show = show.map(|mounted| |inputs| mounted.show(job, number, inputs, &make_room));
+        let show = show.map(|mounted| |inputs| mounted.show(job, number, inputs, &make_space));
         let fetch = Fetch {
             client: &shared.client,
             folder,

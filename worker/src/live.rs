@@ -55,14 +55,14 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
         if !is_wanted {
             continue;
         }
-        let told = told(&task.progress);
-        let text = told.as_ref().map_or("", |told| told.text.as_str());
+        let reported = reported(&task.progress);
+        let text = reported.as_ref().map_or("", |reported| reported.text.as_str());
         activities.push(TaskActivity {
             job_uuid: task.job.to_wire(),
             task_index: task.task.0,
             attempt: task.attempt,
             start_unix_us: task.start_unix_us,
-            progress: told.as_ref().map_or(NO_PROGRESS, |told| told.thousandths),
+            progress: reported.as_ref().map_or(NO_PROGRESS, |reported| reported.thousandths),
             // Progress texts are far shorter than `u16::MAX`. A longer one would garble itself and
             // all later texts.
             text_length: u16::try_from(text.len()).unwrap_or(0),
@@ -74,7 +74,7 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
 }
 
 /// Reads a task's progress. Returns `None` if it is missing or malformed.
-fn told(path: &Path) -> Option<Progress> {
+fn reported(path: &Path) -> Option<Progress> {
     let bytes = read(path, 0, progress::FILE_BYTES).ok()?;
     String::from_utf8_lossy(&bytes).parse().ok()
 }

@@ -107,7 +107,7 @@ fn thousandths(part: &str) -> Option<u16> {
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> Option<(u16, String)> {
+    fn reported(line: &str) -> Option<(u16, String)> {
         line.parse::<Progress>().ok().map(|it| (it.thousandths, it.text))
     }
 
@@ -125,18 +125,18 @@ mod tests {
             ("99.99%", 999, ""),
             ("7/7 done\r", 1_000, "done"),
         ] {
-            assert_eq!(told(line), Some((thousandths, text.to_owned())), "{line:?}");
+            assert_eq!(reported(line), Some((thousandths, text.to_owned())), "{line:?}");
         }
         let wrong = ["", "40", "1.5", "101%", "-1%", "3/0", "0/0", "8/7", "nan", "inf%", "%", "/"];
         for line in wrong.iter().chain(&["1/nan", "half", "1/2/3"]) {
-            assert_eq!(told(line), None, "{line:?}");
+            assert_eq!(reported(line), None, "{line:?}");
         }
     }
 
     #[test]
     fn the_text_loses_control_characters_and_is_truncated() {
-        let told = Progress::new("1/2", "\x1b[2Ja\tb\nc").unwrap();
-        assert_eq!(told.text, "[2Ja b c");
+        let reported = Progress::new("1/2", "\x1b[2Ja\tb\nc").unwrap();
+        assert_eq!(reported.text, "[2Ja b c");
         let long = Progress::new("1/2", &"€".repeat(100)).unwrap();
         assert_eq!(long.text, "€".repeat(PROGRESS_TEXT_BYTES / 3));
         assert!(long.to_string().len() < FILE_BYTES);

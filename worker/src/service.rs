@@ -173,7 +173,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         crash_reports: Some(crash_reports),
         slot_count,
         status_due,
-        is_short_of_room: false,
+        is_short_of_space: false,
         leaves_at,
         idle_timeout: node::units::duration(&worker.idle_timeout).ok(),
         last_busy: (status_due, 0),
@@ -278,7 +278,7 @@ struct Service {
     /// The time of the next status publication and disk check.
     status_due: Instant,
     /// True if the disk was too full at the last check.
-    is_short_of_room: bool,
+    is_short_of_space: bool,
     /// The time at which the worker stops by itself.
     leaves_at: Option<Instant>,
     idle_timeout: Option<Duration>,
@@ -391,11 +391,11 @@ impl Service {
             return;
         }
         self.status_due = now + STATUS_INTERVAL;
-        let is_full = disk_space::is_short(self.daemon.folder.path(), self.is_short_of_room);
+        let is_full = disk_space::is_short(self.daemon.folder.path(), self.is_short_of_space);
         let is_short = is_full || self.daemon.folder.write_error().is_some();
-        if is_short != self.is_short_of_room {
-            self.is_short_of_room = is_short;
-            self.logic.handle(now, Event::Room { is_short }, effects);
+        if is_short != self.is_short_of_space {
+            self.is_short_of_space = is_short;
+            self.logic.handle(now, Event::Space { is_short }, effects);
         }
         self.interpreters.end_idle(now);
         let full = "the disk of the data folder is full: no tasks are begun until there is room";

@@ -112,11 +112,11 @@ fn storage(segments: mpsc::Sender<Vec<u8>>) -> Script {
 /// Returns a master script that registers the worker, serves the ring and acknowledges status
 /// frames.
 fn master(balancer: String, storage: String, outcomes: mpsc::Sender<WorkerStatus>) -> Script {
-    let mut came = BTreeMap::<u64, BTreeSet<u32>>::new();
+    let mut received = BTreeMap::<u64, BTreeSet<u32>>::new();
     let mut acknowledge = move |frame: u64, position: u32, count: u32, record: &Record<'_>| {
-        let came = came.entry(frame).or_default();
-        came.insert(position);
-        if came.len() < count as usize {
+        let received = received.entry(frame).or_default();
+        received.insert(position);
+        if received.len() < count as usize {
             return Vec::new();
         }
         let reply =
@@ -166,8 +166,8 @@ fn master(balancer: String, storage: String, outcomes: mpsc::Sender<WorkerStatus
 }
 
 /// Returns a balancer script that dispatches all tasks at the first heartbeat. It sends the counts
-/// of finished and settled tasks to `told`.
-fn balancer(noop: Noop, task_count: u64, told: mpsc::Sender<(u8, u64)>) -> Script {
+/// of finished and settled tasks to `reported`.
+fn balancer(noop: Noop, task_count: u64, reported: mpsc::Sender<(u8, u64)>) -> Script {
     let mut has_dispatched = false;
     Box::new(move |record| match record.message_type() {
         WorkerHeartbeat::TYPE => {
@@ -207,7 +207,7 @@ fn balancer(noop: Noop, task_count: u64, told: mpsc::Sender<(u8, u64)>) -> Scrip
                 assert!(runs.iter().all(|run| run.state == Verdict::Final.to_wire()));
             }
             let count = runs.iter().map(|run| run.task_count).sum();
-            told.send((record.message_type(), count)).unwrap();
+            reported.send((record.message_type(), count)).unwrap();
             Vec::new()
         }
         _ => Vec::new(),
@@ -220,9 +220,9 @@ fn every_task_is_executed_reported_settled_and_accounted_for() {
     let noop = Noop { seed: 11, failed_per_million: 1_000, ..Noop::default() };
     let (segments_to, segments) = mpsc::channel();
     let (outcomes_to, outcomes) = mpsc::channel();
-    let (told_to, told) = mpsc::channel();
+    let (reported_to, reported) = mpsc::channel();
     let storage = Scripted::start(STORAGE, Role::Storage, storage(segments_to));
-    let balancer = Scripted::start(NodeId(2), Role::Balancer, balancer(noop, TASKS, told_to));
+    let balancer = Scripted::start(NodeId(2), Role::Balancer, balancer(noop, TASKS, reported_to));
     let script = master(balancer.address.clone(), storage.address.clone(), outcomes_to);
     let master = Scripted::start(NodeId(1), Role::Master, script);
 
@@ -236,7 +236,7 @@ fn every_task_is_executed_reported_settled_and_accounted_for() {
 
     let (mut freed, mut settled) = (0, 0);
     while settled < TASKS {
-        match told.recv().unwrap() {
+        match reported.recv().unwrap() {
             (TaskFree::TYPE, count) => freed += count,
             (_, count) => settled += count,
         }

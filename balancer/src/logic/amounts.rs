@@ -77,12 +77,13 @@ mod tests {
 
     #[test]
     fn the_scarcest_resource_decides_how_many_tasks_fit() {
-        let (room, none) = (amounts(&[("gpu", 4), ("a100", u32::MAX.into())]), Amounts::default());
+        let (capacity, none) =
+            (amounts(&[("gpu", 4), ("a100", u32::MAX.into())]), Amounts::default());
         let needs = amounts(&[("a100", 1), ("gpu", 2), ("tpu", 0)]);
-        assert_eq!(room.lanes(&none, &needs), 2);
-        assert_eq!(room.lanes(&none.plus(&needs.times(2)), &needs), 0);
-        assert_eq!(room.lanes(&none, &none), u64::MAX);
-        assert_eq!(room.lanes(&none, &amounts(&[("tpu", 1)])), 0);
-        assert_eq!(room.lanes(&none, &amounts(&[("a100", u64::MAX)])), 0);
+        assert_eq!(capacity.lanes(&none, &needs), 2);
+        assert_eq!(capacity.lanes(&none.plus(&needs.times(2)), &needs), 0);
+        assert_eq!(capacity.lanes(&none, &none), u64::MAX);
+        assert_eq!(capacity.lanes(&none, &amounts(&[("tpu", 1)])), 0);
+        assert_eq!(capacity.lanes(&none, &amounts(&[("a100", u64::MAX)])), 0);
     }
 }

@@ -436,8 +436,8 @@ impl Balancer {
         let gone = self.workers.take_gone(now);
         let Some(role) = self.role.as_ref().filter(|_| !gone.is_empty()) else { return };
         let (group, epoch) = (role.group, role.epoch.0);
-        let silent = WorkersSilent { group, epoch, ..WorkersSilent::default() };
-        self.masters.send(encode(&silent, &[bytes_of(&gone)]), effects);
+        let unresponsive = WorkersSilent { group, epoch, ..WorkersSilent::default() };
+        self.masters.send(encode(&unresponsive, &[bytes_of(&gone)]), effects);
     }
 
     fn renewal(&self) -> Vec<u8> {

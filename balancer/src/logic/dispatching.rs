@@ -65,7 +65,8 @@ impl Balancer {
                 }
             }
         }
-        if !nodes.is_empty() && !self.tasks.is_idle() && self.views(&nodes).iter().any(has_room) {
+        if !nodes.is_empty() && !self.tasks.is_idle() && self.views(&nodes).iter().any(has_capacity)
+        {
             self.wants_recall = true;
         }
         if self.wants_recall && now >= self.recall_from {
@@ -131,10 +132,10 @@ impl Balancer {
         workers: &[WorkerView],
         only: PlanScope,
     ) -> Vec<JobView> {
-        let mut rooms: Vec<Resources> = workers.iter().map(|worker| worker.room).collect();
+        let mut rooms: Vec<Resources> = workers.iter().map(|worker| worker.capacity).collect();
         rooms.sort_unstable();
         rooms.dedup();
-        let fits = |needs: &Resources| rooms.iter().any(|room| room.holds(needs));
+        let fits = |needs: &Resources| rooms.iter().any(|capacity| capacity.holds(needs));
         let near = |job: &JobTasks| {
             let count =
                 |worker: &WorkerView| Some((worker.machine, job.near.count(worker.machine)?));
@@ -159,7 +160,7 @@ impl Balancer {
         // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
         let planned = planned.filter_map(|(id, job, barred)| {
-            let count = job.open_count().min(usage.room(job));
+            let count = job.open_count().min(usage.capacity(job));
             usage.add(job, count);
             (count > 0).then_some((id, job, count, barred))
         });
@@ -265,7 +266,7 @@ impl Balancer {
     fn recall(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let Some(role) = &self.role else { return };
         let views = self.views(&self.workers.nodes());
-        let idle: Vec<&WorkerView> = views.iter().filter(|view| has_room(view)).collect();
+        let idle: Vec<&WorkerView> = views.iter().filter(|view| has_capacity(view)).collect();
         if idle.is_empty() {
             return;
         }
@@ -278,7 +279,7 @@ impl Balancer {
             let Some(job) = self.tasks.job(*job) else { return false };
             let avoided = self.avoided(now, job);
             let takes = |view: &&WorkerView| {
-                let is_fit = view.room.holds(&job.needs)
+                let is_fit = view.capacity.holds(&job.needs)
                     && !job.refused_by.contains(&view.worker)
                     && !avoided.contains_key(&view.worker);
                 is_fit && view.serves(job.owner) && view.startable_count(&job.needs) > 0
@@ -311,7 +312,7 @@ impl Balancer {
 }
 
 /// Returns true if the worker could start a task immediately.
-fn has_room(view: &WorkerView) -> bool {
+fn has_capacity(view: &WorkerView) -> bool {
     view.idle_slots() > 0
 }
 

@@ -34,7 +34,7 @@ impl Balancer {
         own: &'a JobTasks,
     ) -> impl Iterator<Item = (Ordering, &'a JobTasks)> {
         let is_rival = move |(other, job): &(JobId, &JobTasks)| {
-            *other != id && self.workers.rooms().any(|(_, _, room)| room.holds(&job.needs))
+            *other != id && self.workers.rooms().any(|(_, _, capacity)| capacity.holds(&job.needs))
         };
         self.tasks.waiting().filter(is_rival).map(move |(other, job)| {
             let within = if job.owner == own.owner { job.priority } else { own.priority };
@@ -192,26 +192,29 @@ impl Balancer {
         next: &TaskReason,
     ) -> Vec<TaskReason> {
         let with = |reason| TaskReason { reason, ..next.clone() };
-        let key =
-            |(_, _, room): &(NodeId, WorkerState, Resources)| (room.cpu_milli, room.memory_bytes);
-        let Some((largest, _, room)) = self.workers.rooms().max_by_key(key) else {
+        let key = |(_, _, capacity): &(NodeId, WorkerState, Resources)| {
+            (capacity.cpu_milli, capacity.memory_bytes)
+        };
+        let Some((largest, _, capacity)) = self.workers.rooms().max_by_key(key) else {
             return vec![with(Reason::NoWorker)];
         };
         let mut large: Vec<(NodeId, WorkerState)> = self
             .workers
             .rooms()
-            .filter(|(_, _, room)| room.holds(&job.needs))
+            .filter(|(_, _, capacity)| capacity.holds(&job.needs))
             .map(|(node, standing, _)| (node, standing))
             .collect();
         let timeless = Resources { time: Duration::ZERO, ..job.needs };
-        if large.is_empty() && self.workers.rooms().any(|(_, _, room)| room.holds(&timeless)) {
+        if large.is_empty()
+            && self.workers.rooms().any(|(_, _, capacity)| capacity.holds(&timeless))
+        {
             return vec![TaskReason {
                 number: job.needs.time.as_millis() / 1_000,
                 ..with(Reason::NoTime)
             }];
         }
         if large.is_empty() {
-            let Resources { cpu_milli, memory_bytes, .. } = room;
+            let Resources { cpu_milli, memory_bytes, .. } = capacity;
             let text = format!("{}{}", Capacity { cpu_milli, memory_bytes }, resources_of(job));
             let too_large = with(Reason::TooLarge);
             return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];

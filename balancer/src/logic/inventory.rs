@@ -228,9 +228,9 @@ impl Balancer {
         let tasks = &self.tasks;
         let over = self.workers.set_foreign(worker, others, |job| tasks.job(job).is_some());
         if may_order {
-            let room = ORDERS.saturating_sub(orders.len());
+            let capacity = ORDERS.saturating_sub(orders.len());
             let kill = |run: &TaskRun| TaskRun { state: Order::Kill.to_wire(), ..*run };
-            orders.extend(over.iter().take(room).map(kill));
+            orders.extend(over.iter().take(capacity).map(kill));
         }
         self.counters.kill_orders += orders.len() as u64;
         (listed, orders)

@@ -65,7 +65,7 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns how many tasks of a job may be dispatched now.
-    pub(super) fn room(&self, job: &JobTasks) -> u64 {
+    pub(super) fn capacity(&self, job: &JobTasks) -> u64 {
         self.tightest(job).map_or(u64::MAX, |(_, most, used)| most.saturating_sub(used))
     }
 }

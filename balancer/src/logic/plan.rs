@@ -91,7 +91,7 @@ pub struct WorkerView {
     /// The number of slots.
     pub slot_count: u64,
     /// The total resources available to tasks.
-    pub room: Resources,
+    pub capacity: Resources,
     /// The total resources of the tasks that the worker holds.
     pub used: Resources,
     /// The number of tasks on the worker that occupy or wait for a slot.
@@ -123,12 +123,12 @@ impl WorkerView {
     /// Returns how many tasks with these needs the worker could start immediately.
     #[must_use]
     pub fn startable_count(&self, needs: &Resources) -> u64 {
-        let lanes = |room: u64, used: u64, need: u64| {
-            room.saturating_sub(used).checked_div(need).unwrap_or(u64::MAX)
+        let lanes = |capacity: u64, used: u64, need: u64| {
+            capacity.saturating_sub(used).checked_div(need).unwrap_or(u64::MAX)
         };
-        let cpu = lanes(self.room.cpu_milli, self.used.cpu_milli, self.room.cpu_of(needs));
-        let memory = lanes(self.room.memory_bytes, self.used.memory_bytes, needs.memory_bytes);
-        let resources = self.room.resources.lanes(&self.used.resources, &needs.resources);
+        let cpu = lanes(self.capacity.cpu_milli, self.used.cpu_milli, self.capacity.cpu_of(needs));
+        let memory = lanes(self.capacity.memory_bytes, self.used.memory_bytes, needs.memory_bytes);
+        let resources = self.capacity.resources.lanes(&self.used.resources, &needs.resources);
         self.idle_slots().min(cpu).min(memory).min(resources)
     }
 
@@ -271,7 +271,7 @@ fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut 
     };
     let fits = |job: &JobView| {
         let is_welcome = worker.serves(job.owner.id) && !job.refused_by.contains(&worker.worker);
-        is_welcome && worker.room.holds(&job.needs)
+        is_welcome && worker.capacity.holds(&job.needs)
     };
     jobs.iter_mut().filter(|job| fits(job)).min_by_key(|job| order(job))
 }
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     fn worker(id: u128, slot_count: u64, busy_count: u64, busy_us: f64) -> WorkerView {
-        let room = Resources::new(1000 * slot_count, 1 << 30);
+        let capacity = Resources::new(1000 * slot_count, 1 << 30);
         let used = Resources::new(1000 * busy_count, 0);
         let machine = MachineId(id);
         WorkerView {
@@ -324,7 +324,7 @@ mod tests {
             owner: OwnerId::NONE,
             machine,
             slot_count,
-            room,
+            capacity,
             used,
             busy_count,
             busy_us,

@@ -90,8 +90,8 @@ fn a_dispatch_lost_with_its_connection_is_detected_on_the_next_one() {
 #[test]
 fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     let mut scene = Scene::primary(1);
-    let silent = scene.worker(1, 1);
-    scene.heartbeat(&silent, 2, 0, &[]);
+    let unresponsive = scene.worker(1, 1);
+    scene.heartbeat(&unresponsive, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     let first = scene.dispatches().remove(0);
     assert_eq!(first.tasks, 0..2);
@@ -101,7 +101,7 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
         scene.heartbeat(&other, 2, 0, &[]);
     }
     let (request, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert_eq!(NodeId::from(question.worker_uuid), silent.node);
+    assert_eq!(NodeId::from(question.worker_uuid), unresponsive.node);
     assert_eq!(runs[0].state, TaskState::Lost.to_wire());
     // Task 0 was recorded before the worker died.
     scene.outcomes(request, &[run(JOB, 1..2, first.attempt)]);
@@ -112,8 +112,8 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     // The worker was only cut off and still runs both tasks. One is finished, and the other was
     // dispatched elsewhere.
-    scene.heartbeat(&silent, 2, 0, &[run(JOB, 0..2, first.attempt)]);
-    let orders = scene.orders(&silent);
+    scene.heartbeat(&unresponsive, 2, 0, &[run(JOB, 0..2, first.attempt)]);
+    let orders = scene.orders(&unresponsive);
     let killed: Vec<_> = orders.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(killed, [(0, 1)], "the unfinished one goes on");
 }
@@ -127,8 +127,8 @@ fn a_crowd_of_silent_workers_may_return_one_by_one_but_not_later_than_the_wait()
     for step in 0..58 {
         workers[..5].iter().take(step).for_each(|worker| scene.heartbeat(worker, 1, 0, &[]));
         scene.wait_renewing(Duration::from_millis(500));
-        let silent_count = scene.balancer.counters.silent_workers;
-        assert!(silent_count == 0 || step >= 55, "{silent_count} at step {step}");
+        let unresponsive_count = scene.balancer.counters.silent_workers;
+        assert!(unresponsive_count == 0 || step >= 55, "{unresponsive_count} at step {step}");
     }
     assert_eq!(scene.balancer.counters.silent_workers, 1);
 }

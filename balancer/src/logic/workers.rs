@@ -53,7 +53,7 @@ pub(super) enum WorkerState {
     /// The connection closed. The next heartbeat arrives on a new one.
     Disconnected,
     /// The worker sent nothing within the worker timeout.
-    Silent,
+    Unresponsive,
 }
 
 /// One worker.
@@ -75,7 +75,7 @@ pub(super) struct Worker {
     /// The only owner whose tasks a personal worker runs.
     pub(super) owner: OwnerId,
     slot_count: u32,
-    room: Resources,
+    capacity: Resources,
     /// The number of tasks that lend their slots, and their needs.
     lent: (u32, Resources),
     /// The worker's tasks from other groups, and its attempts that have a younger twin. They occupy
@@ -157,11 +157,11 @@ impl Workers {
     ) -> impl Iterator<Item = (NodeId, bool)> {
         let fits = move |worker: &Worker| {
             worker.slot_count > 0
-                && worker.room.holds(&job.needs)
+                && worker.capacity.holds(&job.needs)
                 && [OwnerId::NONE, job.owner].contains(&worker.owner)
                 && !self.is_gone(now, worker)
         };
-        let away = [WorkerState::Silent, WorkerState::Leaves];
+        let away = [WorkerState::Unresponsive, WorkerState::Leaves];
         let fitting = self.of_group().filter(move |(_, worker)| fits(worker));
         fitting.map(move |(node, worker)| (node, !away.contains(&worker.standing)))
     }
@@ -191,7 +191,7 @@ impl Workers {
     }
 
     fn reachable(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
-        self.of_group().filter(|(_, worker)| worker.standing != WorkerState::Silent)
+        self.of_group().filter(|(_, worker)| worker.standing != WorkerState::Unresponsive)
     }
 
     /// Returns true if the worker reports this balancer's group, even if it is moving away.
@@ -212,7 +212,7 @@ impl Workers {
 
     /// Returns the availability and total resources of each reachable worker.
     pub(super) fn rooms(&self) -> impl Iterator<Item = (NodeId, WorkerState, Resources)> {
-        self.reachable().map(|(node, worker)| (node, worker.standing, worker.room))
+        self.reachable().map(|(node, worker)| (node, worker.standing, worker.capacity))
     }
 
     /// Returns the number of workers that sent a message within the worker timeout.
@@ -264,8 +264,8 @@ impl Workers {
             machine: heartbeat.machine_uuid.into(),
             owner,
             slot_count: heartbeat.slot_count,
-            room: Resources {
-                resources: before.map(|it| it.room.resources).unwrap_or_default(),
+            capacity: Resources {
+                resources: before.map(|it| it.capacity.resources).unwrap_or_default(),
                 time: Duration(heartbeat.left_us),
                 ..Resources::new(heartbeat.cpu_milli, heartbeat.memory_bytes)
             },
@@ -290,15 +290,15 @@ impl Workers {
         }
         self.workers.insert(node, worker);
         self.unasked.remove(&node);
-        let silent_at = now + self.timeout;
-        self.check_at = Some(self.check_at.map_or(silent_at, |at| at.min(silent_at)));
+        let unresponsive_at = now + self.timeout;
+        self.check_at = Some(self.check_at.map_or(unresponsive_at, |at| at.min(unresponsive_at)));
         heard
     }
 
     /// Records a worker's named resources. Returns true if they changed.
     pub(super) fn set_resources(&mut self, node: NodeId, resources: Amounts) -> bool {
         let Some(worker) = self.workers.get_mut(&node) else { return false };
-        std::mem::replace(&mut worker.room.resources, resources) != resources
+        std::mem::replace(&mut worker.capacity.resources, resources) != resources
     }
 
     /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its run at a time.
@@ -310,7 +310,8 @@ impl Workers {
 
     /// Counts the running tasks of each job, as of the last heartbeats.
     pub(super) fn running_counts(&self) -> BTreeMap<JobId, u64> {
-        let heard = self.workers.values().filter(|worker| worker.standing != WorkerState::Silent);
+        let heard =
+            self.workers.values().filter(|worker| worker.standing != WorkerState::Unresponsive);
         let mut counts = BTreeMap::new();
         heard
             .flat_map(|worker| &worker.running)
@@ -412,7 +413,7 @@ impl Workers {
     fn stand(&mut self, worker: NodeId, peer: Peer, standing: WorkerState) {
         if let Some(worker) = self.workers.get_mut(&worker)
             && Peer::Inbound(worker.peer) == peer
-            && worker.standing != WorkerState::Silent
+            && worker.standing != WorkerState::Unresponsive
         {
             worker.standing = standing;
         }
@@ -474,7 +475,7 @@ impl Workers {
     pub(super) fn busiest(&self, now: Instant, tasks: &Tasks) -> Option<WorkerView> {
         let can_be_asked = |worker: &Worker| {
             let is_there =
-                !matches!(worker.standing, WorkerState::Disconnected | WorkerState::Silent);
+                !matches!(worker.standing, WorkerState::Disconnected | WorkerState::Unresponsive);
             is_there && worker.group == self.group && now >= worker.recall_until
         };
         let asked = self.workers.iter().filter(|(_, worker)| can_be_asked(worker));
@@ -507,7 +508,7 @@ impl Worker {
             worker: node,
             machine: self.machine,
             slot_count: u64::from(self.slot_count),
-            room: self.room,
+            capacity: self.capacity,
             used,
             busy_count,
             busy_us,
@@ -519,7 +520,7 @@ impl Worker {
 #[derive(Clone, Copy, Debug, Default)]
 struct GoneReports {
     due: Instant,
-    told: usize,
+    reported: usize,
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// The default parent of the cluster's folder. Unlike /tmp, it is conventionally on a disk.
-const ROOM: &str = "/var/tmp";
+const SPACE: &str = "/var/tmp";
 
 /// The `statfs` file system type of FUSE.
 const FUSE: u64 = 0x6573_5546;
@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestartPolicy {
     /// A dead process is restarted after a second.
-    ComeBack,
+    Restart,
     /// A dead process is restarted only on request.
     StayDead,
 }
@@ -74,7 +74,7 @@ pub(super) struct ClusterRunner {
 impl ClusterRunner {
     /// Opens the folder from the flags, which must be on a real disk.
     pub(super) fn open(flags: &Bench) -> Result<ClusterRunner, Failure> {
-        let folder = flags.dir.clone().unwrap_or_else(|| PathBuf::from(ROOM));
+        let folder = flags.dir.clone().unwrap_or_else(|| PathBuf::from(SPACE));
         disk::refuse_memory(&folder)?;
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
         let running = Arc::new(Mutex::new(None));
@@ -196,8 +196,9 @@ impl BenchCluster {
             .context(|| "start a mount".into())?;
         let clock = Clock::start();
         let is_there = loop {
-            let told = rustix::fs::statfs(&at).context(|| format!("look at {}", at.display()))?;
-            if told.f_type as u64 & 0xffff_ffff == FUSE {
+            let reported =
+                rustix::fs::statfs(&at).context(|| format!("look at {}", at.display()))?;
+            if reported.f_type as u64 & 0xffff_ffff == FUSE {
                 break true;
             }
             if daemon.try_wait().context(|| "wait for a mount".into())?.is_some()

@@ -23,13 +23,13 @@ enum Graph {
 }
 
 /// Runs the measurements, each on a new cluster.
-pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(runner: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
     for (graph, count, cpu, log) in [
         (Graph::Chain, 1_000, "chain_cpu_s", "chain_log_bytes"),
         (Graph::Fan, 10_000, "fan_cpu_s", "fan_log_bytes"),
     ] {
-        let plain = cost(room, shape, Graph::Independent, count)?;
-        let (seconds, bytes) = cost(room, shape, graph, count)?;
+        let plain = cost(runner, shape, Graph::Independent, count)?;
+        let (seconds, bytes) = cost(runner, shape, graph, count)?;
         let peer = "the same jobs without dependencies";
         printer.line(&Line::new("dependencies", cpu, seconds, "s").beside(plain.0, peer))?;
         printer.line(&Line::new("dependencies", log, bytes, "B").beside(plain.1, peer))?;
@@ -40,12 +40,12 @@ pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Resul
 /// Returns the CPU seconds of all masters and the log bytes of one. The first job is held until all
 /// jobs are submitted.
 fn cost(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     shape: Shape,
     graph: Graph,
     count: usize,
 ) -> Result<(f64, f64), Failure> {
-    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
+    let cluster = runner.start(shape, RestartPolicy::Restart)?;
     let client = cluster.client();
     let ticks = || -> Result<u64, Failure> {
         Ok(used(&cluster)?.iter().filter(|it| it.0.starts_with("master")).map(|it| it.1).sum())

@@ -20,8 +20,9 @@ const SYNCS: usize = 300;
 
 /// Refuses a folder in memory, because its free syncs would distort every measurement.
 pub(super) fn refuse_memory(folder: &Path) -> Result<(), Failure> {
-    let told = rustix::fs::statfs(folder).context(|| format!("look at {}", folder.display()))?;
-    if IN_MEMORY.contains(&(told.f_type as u64 & 0xffff_ffff)) {
+    let reported =
+        rustix::fs::statfs(folder).context(|| format!("look at {}", folder.display()))?;
+    if IN_MEMORY.contains(&(reported.f_type as u64 & 0xffff_ffff)) {
         let text = format!("{} is in memory (tmpfs), where a sync costs nothing", folder.display());
         return Err(Failure::usage(text).hint("name a folder on a real disk with --dir"));
     }

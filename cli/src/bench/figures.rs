@@ -34,16 +34,16 @@ pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
         eprintln!("warning: this is not a release build; measure with target/release/remuda");
     }
     let printer = Printer { json: flags.json, masters: None };
-    let room = ClusterRunner::open(flags)?;
+    let runner = ClusterRunner::open(flags)?;
     match flags.figure {
-        Figure::All => ALL.iter().try_for_each(|figure| take(*figure, &room, flags, printer)),
-        figure => take(figure, &room, flags, printer),
+        Figure::All => ALL.iter().try_for_each(|figure| take(*figure, &runner, flags, printer)),
+        figure => take(figure, &runner, flags, printer),
     }
 }
 
 fn take(
     figure: Figure,
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     flags: &Bench,
     printer: Printer,
 ) -> Result<(), Failure> {
@@ -52,18 +52,18 @@ fn take(
         output::note(work);
     }
     match figure {
-        Figure::Speedup => speedup::run(room, shape.masters, printer),
-        Figure::Dependencies => dependencies::run(room, shape, printer),
-        Figure::Keys => keys::run(room, shape, printer),
-        Figure::Scale => scale::run(room, shape, flags.tasks, printer),
-        Figure::Python => python::run(room, shape, flags.tasks, printer),
-        Figure::Script => python::run_script(room, shape.masters, printer),
-        Figure::Locality => locality::run(room, shape.masters, printer),
+        Figure::Speedup => speedup::run(runner, shape.masters, printer),
+        Figure::Dependencies => dependencies::run(runner, shape, printer),
+        Figure::Keys => keys::run(runner, shape, printer),
+        Figure::Scale => scale::run(runner, shape, flags.tasks, printer),
+        Figure::Python => python::run(runner, shape, flags.tasks, printer),
+        Figure::Script => python::run_script(runner, shape.masters, printer),
+        Figure::Locality => locality::run(runner, shape.masters, printer),
         Figure::Noop | Figure::Latency | Figure::Submit if flags.masters.is_none() => {
             REPLICATION.iter().try_for_each(|masters| {
                 let printer = Printer { masters: Some(*masters), ..printer };
                 run_on_new_cluster(
-                    room,
+                    runner,
                     Shape { masters: *masters, ..shape },
                     figure,
                     flags,
@@ -75,7 +75,7 @@ fn take(
             Err(Failure::usage("with one master there is no other to take over from it")
                 .hint("leave --masters out"))
         }
-        figure => run_on_new_cluster(room, shape, figure, flags, printer),
+        figure => run_on_new_cluster(runner, shape, figure, flags, printer),
     }
 }
 
@@ -100,17 +100,17 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
 
 /// Runs one benchmark on a new cluster.
 fn run_on_new_cluster(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     shape: Shape,
     figure: Figure,
     flags: &Bench,
     printer: Printer,
 ) -> Result<(), Failure> {
     let dead =
-        if figure == Figure::Recover { RestartPolicy::StayDead } else { RestartPolicy::ComeBack };
+        if figure == Figure::Recover { RestartPolicy::StayDead } else { RestartPolicy::Restart };
     // Measure files through sockets, as between machines.
     let machines: &[&str] = if figure == Figure::Files { &["--machines", "apart"] } else { &[] };
-    let cluster = room.start_with(shape, dead, machines)?;
+    let cluster = runner.start_with(shape, dead, machines)?;
     let sync = print_sync(&cluster, printer)?;
     match figure {
         Figure::Noop => noop::run(&cluster, flags, printer)?,

@@ -56,9 +56,9 @@ fn free_address() -> Result<String, Failure> {
 
 impl Site {
     /// Starts all nodes but the workers.
-    fn start(room: &ClusterRunner, shape: Shape, is_closed: bool) -> Result<Site, Failure> {
+    fn start(runner: &ClusterRunner, shape: Shape, is_closed: bool) -> Result<Site, Failure> {
         let first_master = free_address()?;
-        let cluster = room.start_empty(|folder| {
+        let cluster = runner.start_empty(|folder| {
             let mut init = node_command(folder, "master-0")?;
             init.args(["cluster", "init"]).args(is_closed.then_some("--closed"));
             output_of(init.env("REMUDA_NODE_LISTEN", &first_master))?;
@@ -181,13 +181,13 @@ fn median(mut times: Vec<Duration>) -> Duration {
 }
 
 /// Runs the measurements.
-pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(runner: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
     const OPEN: &str = "the same cluster without keys";
     let (mut open, mut closed, mut bare) = (Vec::new(), Vec::new(), Vec::new());
     let mut revocations = Vec::new();
     for _ in 0..TURNS {
-        open.push(Site::start(room, shape, false)?.measure(shape)?);
-        let site = Site::start(room, shape, true)?;
+        open.push(Site::start(runner, shape, false)?.measure(shape)?);
+        let site = Site::start(runner, shape, true)?;
         closed.push(site.measure(shape)?);
         revocations.push(site.revoke()?);
         drop(site);

@@ -27,13 +27,13 @@ const SCRIPT: &[u8] = b"#!/bin/sh\nexec cat \"$REMUDA_INPUTS/part\" >/dev/null\n
 const ALL_BYTES: &str = "bytes of all inputs";
 
 /// Runs the measurements, each on a new cluster with one slot per worker.
-pub(super) fn run(room: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(runner: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
     let all = mib(INPUTS * INPUT_BYTES);
     let mut on = 0.0;
     for (machines, metric) in [("together", "socket_mib_on"), ("apart", "socket_mib_off")] {
         let shape = Shape { masters, workers: NODES, slots: 1 };
         let flags = ["--storage", &NODES.to_string(), "--machines", machines];
-        let cluster = room.start_with(shape, RestartPolicy::ComeBack, &flags)?;
+        let cluster = runner.start_with(shape, RestartPolicy::Restart, &flags)?;
         let sent = mib(read_all(&cluster)?);
         cluster.end().context(|| "end the cluster".into())?;
         printer.line(&Line::new("locality", metric, sent, "MiB").beside(all, ALL_BYTES))?;

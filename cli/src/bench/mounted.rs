@@ -59,11 +59,11 @@ impl Holding<'_> {
         cluster: &'a BenchCluster,
         inputs: [(&str, InputSource); 2],
     ) -> Result<Option<Holding<'a>>, Failure> {
-        let told = cluster.folder().join("inputs-are-at");
-        let told = std::path::absolute(told).context(|| "find the folder".into())?;
+        let reported = cluster.folder().join("inputs-are-at");
+        let reported = std::path::absolute(reported).context(|| "find the folder".into())?;
         let script =
             r#"printf %s "$REMUDA_INPUTS" > "$1.part"; mv "$1.part" "$1"; exec sleep 86400"#;
-        let path = told.display().to_string();
+        let path = reported.display().to_string();
         let arguments = ["-c", script, "sh", &path].map(|it| it.as_bytes().to_vec()).to_vec();
         let program = Program::Path("sh".into());
         let mut description = JobDescription::new(Runtime::Command { program, arguments });
@@ -74,13 +74,14 @@ impl Holding<'_> {
         let submission = submission.context(|| "submit a job".into())?;
         cluster.client().submit(submission).or_fail()?;
         let clock = Clock::start();
-        while !told.exists() {
+        while !reported.exists() {
             if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed("no task sees the files for the figures"));
             }
             std::thread::park_timeout(PAUSE.to_std());
         }
-        let inputs = std::fs::read_to_string(&told).context(|| "read where inputs are".into())?;
+        let inputs =
+            std::fs::read_to_string(&reported).context(|| "read where inputs are".into())?;
         let inputs = PathBuf::from(inputs);
         let kind =
             rustix::fs::statfs(&inputs).context(|| format!("look at {}", inputs.display()))?;

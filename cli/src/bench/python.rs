@@ -22,14 +22,14 @@ const SMALL: &str = "after 10,000 calls";
 
 /// Runs `remuda bench python`. The largest map makes ten times `calls` calls.
 pub(super) fn run(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     shape: Shape,
     calls: Option<u64>,
     printer: Printer,
 ) -> Result<(), Failure> {
     let calls = calls.unwrap_or(CALLS);
     let line = |metric, value, unit| Line::new("python", metric, value, unit);
-    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
+    let cluster = runner.start(shape, RestartPolicy::Restart)?;
     print_sync(&cluster, printer)?;
     let [rate, pool_rate, chunked_pool_rate, p50, p95, max, pool_p50] = measure(
         &cluster,
@@ -42,7 +42,7 @@ pub(super) fn run(
     printer.line(&line("p50_ms", p50, "ms").beside(pool_p50, POOL).up_to(p95, max))?;
     end(cluster)?;
 
-    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
+    let cluster = runner.start(shape, RestartPolicy::Restart)?;
     let arguments =
         ["memory", &calls.saturating_mul(10).to_string(), &cluster.leader()?.to_string()];
     let [client, client_small, master, master_small] = measure(
@@ -54,7 +54,7 @@ pub(super) fn run(
     printer.line(&line("master_peak_mib", master, "MiB").beside(master_small, SMALL))?;
     end(cluster)?;
 
-    let cluster = room.start(Shape { workers: 1, slots: 4, ..shape }, RestartPolicy::ComeBack)?;
+    let cluster = runner.start(Shape { workers: 1, slots: 4, ..shape }, RestartPolicy::Restart)?;
     let [mib] = measure(&cluster, &["array"], ["mib"])?;
     printer.line(&line("array_mib", mib, "MiB").beside(1024.0, "one copy for 4 slots"))?;
     end(cluster)
@@ -62,11 +62,11 @@ pub(super) fn run(
 
 /// Runs `remuda bench script`.
 pub(super) fn run_script(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     masters: u32,
     printer: Printer,
 ) -> Result<(), Failure> {
-    speedup::compare(room, masters, printer, "script", |cluster| {
+    speedup::compare(runner, masters, printer, "script", |cluster| {
         measure(cluster, &["script", QUERY_JOB], ["seconds"]).map(|[seconds]| seconds)
     })
 }

@@ -85,13 +85,13 @@ const ROUNDS_OF_WORKERS: usize = 3;
 /// Measures job sizes up to `largest` tasks on a cluster of this shape, then each number of workers
 /// on a new cluster.
 pub(super) fn run(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     shape: Shape,
     largest: Option<u64>,
     printer: Printer,
 ) -> Result<(), Failure> {
     let largest = largest.unwrap_or(u64::MAX);
-    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
+    let cluster = runner.start(shape, RestartPolicy::Restart)?;
     print_sync(&cluster, printer)?;
     noop::warm_up(&cluster)?;
     for size in SIZES.iter().filter(|size| size.tasks <= largest) {
@@ -104,7 +104,7 @@ pub(super) fn run(
     }
     cluster.end().context(|| "end the cluster".into())?;
     for (workers, metric) in WORKERS {
-        let cluster = room.start(Shape { workers, slots: 1, ..shape }, RestartPolicy::ComeBack)?;
+        let cluster = runner.start(Shape { workers, slots: 1, ..shape }, RestartPolicy::Restart)?;
         noop::warm_up(&cluster)?;
         let tasks = TASKS_OF_WORKERS.min(largest);
         let time = median(&cluster, tasks, ROUNDS_OF_WORKERS)?;

@@ -21,8 +21,8 @@ const WARM_UP_TASKS: u64 = 50;
 const LIMIT: &str = "as many times as there are workers";
 
 /// Runs the measurements, each on a new cluster with one slot per worker.
-pub(super) fn run(room: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
-    compare(room, masters, printer, "speedup", |cluster| {
+pub(super) fn run(runner: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
+    compare(runner, masters, printer, "speedup", |cluster| {
         processes::job(cluster.client(), "/bin/sleep", &[SECONDS], WARM_UP_TASKS)?;
         Ok(processes::job(cluster.client(), "/bin/sleep", &[SECONDS], TASKS)?.as_secs_f64())
     })
@@ -30,7 +30,7 @@ pub(super) fn run(room: &ClusterRunner, masters: u32, printer: Printer) -> Resul
 
 /// Prints the speedup of `seconds` on 1 to 5 workers.
 pub(super) fn compare(
-    room: &ClusterRunner,
+    runner: &ClusterRunner,
     masters: u32,
     printer: Printer,
     bench: &'static str,
@@ -38,7 +38,7 @@ pub(super) fn compare(
 ) -> Result<(), Failure> {
     let mut alone = None;
     for (workers, metric) in (1..).zip(METRICS) {
-        let cluster = room.start(Shape { masters, workers, slots: 1 }, RestartPolicy::ComeBack)?;
+        let cluster = runner.start(Shape { masters, workers, slots: 1 }, RestartPolicy::Restart)?;
         if alone.is_none() {
             print_sync(&cluster, printer)?;
         }

@@ -80,8 +80,10 @@ fn gone<'a>(
 ) -> Result<Vec<&'a NodeSummary>, Failure> {
     if flags.silent && health.tiers.iter().any(|it| it.tier == Tier::Balancer && it.answering == 0)
     {
-        return Err(Failure::failed("no balancer answers, and only they know the silent workers")
-            .hint("start one, run this where they can be reached, or name the workers"));
+        return Err(Failure::failed(
+            "no balancer answers, and only they know the unresponsive workers",
+        )
+        .hint("start one, run this where they can be reached, or name the workers"));
     }
     let alive: BTreeSet<&Uuid> = health.tiers.iter().flat_map(|it| &it.alive).collect();
     let is_gone = |it: &&NodeSummary| !alive.contains(&it.node.to_uuid());

@@ -69,13 +69,13 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     serve::end_with_folder(&made.folder, stop.clone());
     let failure = Arc::new(Mutex::new(None));
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
-    let told = match (flags.detached, flags.parent) {
+    let reported = match (flags.detached, flags.parent) {
         (true, _) => ReadyNotice::DetachingParent,
         (false, Some(_)) => ReadyNotice::Program,
         (false, None) => ReadyNotice::Person,
     };
     std::thread::spawn(move || {
-        if let Err(failure) = announce(&waiting, told, &asked) {
+        if let Err(failure) = announce(&waiting, reported, &asked) {
             *given_up.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
             asked.request();
         }
@@ -376,7 +376,7 @@ enum ReadyNotice {
 }
 
 /// Waits until the cluster is ready and prints its addresses.
-fn announce(made: &PreparedCluster, told: ReadyNotice, stop: &Stop) -> Result<(), Failure> {
+fn announce(made: &PreparedCluster, reported: ReadyNotice, stop: &Stop) -> Result<(), Failure> {
     let Some(()) = wait_until_it_answers(made, stop)? else {
         return Ok(());
     };
@@ -384,7 +384,7 @@ fn announce(made: &PreparedCluster, told: ReadyNotice, stop: &Stop) -> Result<()
         keys::update_user_file(&made.folder, &made.plan)?;
     }
     let addresses = format!("{}\n", addresses(&made.plan, &made.folder).join(","));
-    match told {
+    match reported {
         ReadyNotice::DetachingParent => return detach::release_caller(&made.folder, &addresses),
         ReadyNotice::Person => {
             eprintln!("the cluster in {} answers; Ctrl-C ends it", made.folder.display());

@@ -258,7 +258,7 @@ mod tests {
         let items = [item(1, 400, "a\x1bb"), item(2, u16::MAX, ""), item(3, 2_000, "cd")];
         let list = |texts: &[u8]| encode(&ActivityList::default(), &[bytes_of(&items), texts]);
         let read = |bytes: &[u8]| read_activities(&Records::of(bytes).next().unwrap().unwrap());
-        let told: Vec<(u64, Option<u16>, String)> = read(&list(b"a\x1bbcd"))
+        let reported: Vec<(u64, Option<u16>, String)> = read(&list(b"a\x1bbcd"))
             .unwrap()
             .into_iter()
             .map(|it| (it.task.0, it.progress, it.text))
@@ -268,7 +268,7 @@ mod tests {
             (2, None, String::new()),
             (3, Some(1_000), "cd".into()),
         ];
-        assert_eq!(told, wanted);
+        assert_eq!(reported, wanted);
         assert!(read(&list(b"a\x1bbc")).is_err(), "a text is missing");
 
         let answer = |kind, task| {

@@ -29,7 +29,7 @@ use super::ring_view::RingView;
 pub use self::TaggedValue as Found;
 
 /// The delay before retrying a request that did not fit into the send queue.
-const ROOM_PAUSE: Duration = Duration::from_millis(5);
+const CAPACITY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The delay before retrying a replica that is unreachable.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -275,7 +275,7 @@ impl Registers {
     /// Schedules a quick retry of a request that did not fit into the send queue.
     pub fn not_sent(&mut self, now: Instant, node: NodeId, key: AskKey) {
         if let Some(operation) = self.of(key) {
-            operation.failed(node, now + ROOM_PAUSE, "");
+            operation.failed(node, now + CAPACITY_PAUSE, "");
         }
     }
 

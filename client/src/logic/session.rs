@@ -168,10 +168,10 @@ impl Session {
     /// Returns true if the window has room for the request.
     #[must_use]
     pub fn has_room(&self, request: &Request) -> bool {
-        Exchange::of(request).map_or(true, |exchange| self.has_room_for(&exchange))
+        Exchange::of(request).map_or(true, |exchange| self.has_capacity_for(&exchange))
     }
 
-    fn has_room_for(&self, exchange: &Exchange) -> bool {
+    fn has_capacity_for(&self, exchange: &Exchange) -> bool {
         // The last slot is reserved for ring queries, because transfers stall without the ring.
         let reserved = usize::from(exchange.message_type != RingQuery::TYPE);
         let window = self.window();
@@ -181,12 +181,12 @@ impl Session {
             let parked = self.pending.values().filter(|it| it.exchange.is_parked()).count();
             return is_free && parked < window / 2;
         }
-        is_free && (!exchange.rule.is_change() || self.has_room_for_change())
+        is_free && (!exchange.rule.is_change() || self.has_capacity_for_change())
     }
 
     /// Returns true if another changing request fits. The masters keep only the last window of
     /// replies, and the oldest unanswered request must stay within it.
-    fn has_room_for_change(&self) -> bool {
+    fn has_capacity_for_change(&self) -> bool {
         let oldest = self.pending.values().filter_map(|it| it.ordinal).min();
         oldest.is_none_or(|oldest| self.last_ordinal + 1 - oldest < self.window() as u64)
     }
@@ -222,7 +222,7 @@ impl Session {
         timeout: Duration,
         effects: &mut Vec<E>,
     ) -> Result<CallId, Box<Exchange>> {
-        if !self.has_room_for(&exchange) {
+        if !self.has_capacity_for(&exchange) {
             return Err(Box::new(exchange));
         }
         let ordinal = exchange.rule.is_change().then(|| {

@@ -111,7 +111,7 @@ impl<S: StateMachine> Member<S> {
 
     /// Returns the disk space available for the log.
     #[must_use]
-    pub fn room(&self) -> LogSpace {
+    pub fn space(&self) -> LogSpace {
         self.space.log
     }
 

@@ -83,7 +83,7 @@ impl Digests {
     }
 
     /// Records another member's digest on the leader.
-    pub(super) fn told(&mut self, from: MemberId, mark: StateDigest) {
+    pub(super) fn reported(&mut self, from: MemberId, mark: StateDigest) {
         if self.last.is_some_and(|last| last.index == mark.index) {
             self.others.insert(from, mark.digest);
         }
@@ -126,10 +126,10 @@ mod tests {
         let mine = StateDigest { index: 5, digest: [1; 32] };
         digests.marked(mine, Instant(20));
         assert_eq!(digests.judge(MemberId(1), &[1, 2, 3]), None);
-        digests.told(MemberId(2), StateDigest { index: 5, digest: [2; 32] });
-        digests.told(MemberId(3), StateDigest { index: 4, digest: [2; 32] });
+        digests.reported(MemberId(2), StateDigest { index: 5, digest: [2; 32] });
+        digests.reported(MemberId(3), StateDigest { index: 4, digest: [2; 32] });
         assert_eq!(digests.judge(MemberId(1), &[1, 2, 3]), None);
-        digests.told(MemberId(3), StateDigest { index: 5, digest: [2; 32] });
+        digests.reported(MemberId(3), StateDigest { index: 5, digest: [2; 32] });
         let verdict = digests.judge(MemberId(1), &[1, 2, 3]).unwrap();
         assert_eq!(verdict, StateDigest { index: 5, digest: [2; 32] });
         assert!(digests.contradicts(verdict));

@@ -198,7 +198,7 @@ pub enum Failure {
     /// The request had no effect.
     Dropped,
     /// The leader's disk is full, and it could not transfer leadership. The request had no effect.
-    NoRoom,
+    NoSpace,
     /// The command is too long. The request had no effect.
     TooLarge,
     /// The membership change is invalid: it would leave no voter, or it promotes an unknown member.
@@ -225,7 +225,7 @@ impl fmt::Display for Failure {
             Failure::NoLeader => "there is no leader at the moment",
             Failure::Busy => "too much is waiting",
             Failure::Dropped => "the leader was deposed before it was committed",
-            Failure::NoRoom => "the leader's disk is full",
+            Failure::NoSpace => "the leader's disk is full",
             Failure::TooLarge => "the command is too long",
             Failure::Refused => "this change of members cannot be made",
             Failure::Behind => "the member lags too far behind to become a voter",

@@ -70,14 +70,14 @@ impl<S: StateMachine> Member<S> {
         self.space.skipped_tick
     }
 
-    pub(super) fn on_room(&mut self, room: LogSpace, text: &str, effects: &mut Vec<EffectOf<S>>) {
-        if room == LogSpace::Enough {
+    pub(super) fn on_space(&mut self, space: LogSpace, text: &str, effects: &mut Vec<EffectOf<S>>) {
+        if space == LogSpace::Enough {
             tracing::info!(member = %self.me, "the disk has room for the log again");
         } else {
-            tracing::warn!(member = %self.me, ?room, reason = text, "the disk is full");
+            tracing::warn!(member = %self.me, ?space, reason = text, "the disk is full");
         }
-        let was = std::mem::replace(&mut self.space.log, room);
-        if room == LogSpace::Enough {
+        let was = std::mem::replace(&mut self.space.log, space);
+        if space == LogSpace::Enough {
             self.space.handed_to.clear();
         } else if let Some(latest) = self.snapshots.latest.filter(|_| was == LogSpace::Enough) {
             // Free space by discarding the log between the previous snapshot and the latest one.

@@ -94,9 +94,9 @@ pub enum Done {
         bytes: Option<Vec<u8>>,
     },
     /// The disk space available for the log has changed.
-    Room {
+    DiskSpace {
         /// The space that is available now.
-        room: LogSpace,
+        space: LogSpace,
         /// The error text, if space is lacking.
         text: String,
     },

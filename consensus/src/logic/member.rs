@@ -100,7 +100,7 @@ pub struct Member<S: StateMachine> {
     pub(super) snapshots: Snapshots,
 
     /// The leader, term and role that the driver last heard of.
-    told: (Option<MemberId>, Term, Role),
+    reported: (Option<MemberId>, Term, Role),
     /// True once the initial membership has been reported to the driver.
     has_begun: bool,
     pub(super) reported_applied: u64,
@@ -182,7 +182,7 @@ impl<S: StateMachine> Member<S> {
             durable_term: term,
             space: Space::new(now),
             snapshots: Snapshots::new(latest, now),
-            told: (None, Term(0), Role::Learner),
+            reported: (None, Term(0), Role::Learner),
             has_begun: false,
             reported_applied: applied,
             halted: false,
@@ -348,7 +348,7 @@ impl<S: StateMachine> Member<S> {
                 self.on_credit(from, transfer, received, reception, effects);
             }
             Message::Digest { index, digest } => {
-                self.digests.told(from, StateDigest { index, digest })
+                self.digests.reported(from, StateDigest { index, digest })
             }
         }
     }
@@ -431,7 +431,7 @@ impl<S: StateMachine> Member<S> {
             Done::SnapshotRead { transfer, offset, bytes } => {
                 self.on_snapshot_read(transfer, offset, bytes, effects);
             }
-            Done::Room { room, text } => self.on_room(room, &text, effects),
+            Done::DiskSpace { space, text } => self.on_space(space, &text, effects),
             Done::Failed { error } => self.halt(HaltReason::Disk(error), effects),
         }
     }
@@ -481,17 +481,17 @@ impl<S: StateMachine> Member<S> {
     /// Detects a change of leader, term or role, resets the dependent state and reports the change.
     fn observe(&mut self, effects: &mut Vec<EffectOf<S>>) {
         let seen = (self.leader(), self.term(), self.role());
-        if seen == self.told {
+        if seen == self.reported {
             return;
         }
         let (leader, term, role) = seen;
-        if (leader, term) != (self.told.0, self.told.1) {
+        if (leader, term) != (self.reported.0, self.reported.1) {
             self.reads.ask_again();
             if self.snapshots.receiving.as_ref().is_some_and(|(_, one)| one.complete.is_none()) {
                 self.snapshots.receiving = None;
             }
         }
-        self.told = seen;
+        self.reported = seen;
         if role == Role::Leader {
             self.leader_clock();
         } else {

@@ -32,7 +32,7 @@ impl Pending {
     }
 
     /// Returns true if another request of `bytes` bytes fits.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(super) fn has_space(&self, bytes: usize) -> bool {
         self.waiting.len() < self.count_max && self.bytes.saturating_add(bytes) <= self.bytes_max
     }
 
@@ -100,13 +100,13 @@ mod tests {
         let mut pending = Pending::new(3, 10);
         pending.insert(Ticket(1), 4, 5, Instant(100));
         pending.insert(Ticket(2), 5, 5, Instant(50));
-        assert!(!pending.has_room(1));
+        assert!(!pending.has_space(1));
         assert_eq!(pending.end_before(5), vec![Ticket(1)]);
         pending.hold(Ticket(2));
         assert_eq!(pending.end_before(9), vec![]);
         assert_eq!(pending.expire(Instant(49)), vec![]);
         assert_eq!(pending.expire(Instant(50)), vec![Ticket(2)]);
-        assert!(pending.has_room(10) && !pending.has_room(11));
+        assert!(pending.has_space(10) && !pending.has_space(11));
         pending.check_invariants();
     }
 }

@@ -65,12 +65,12 @@ impl Reads {
 
     /// Queues a read. Returns false if too many reads are pending.
     pub(super) fn insert(&mut self, ticket: Ticket, until: Instant) -> bool {
-        let room = self.count < self.count_max;
-        if room {
+        let space = self.count < self.count_max;
+        if space {
             self.waiting.push(Read { ticket, until });
             self.count += 1;
         }
-        room
+        space
     }
 
     /// Marks the waiting reads as urgent, so that the next round starts as soon as possible.

@@ -32,7 +32,7 @@ impl<S: StateMachine> Member<S> {
             Some(Failure::TooLarge)
         } else if self.is_blocked_by_full_disk() {
             Some(Failure::NoLeader)
-        } else if !self.pending.has_room(command.len()) {
+        } else if !self.pending.has_space(command.len()) {
             Some(Failure::Busy)
         } else if let Some(leader) = self.leader() {
             let term = self.node.raft.term;
@@ -63,7 +63,7 @@ impl<S: StateMachine> Member<S> {
     ) {
         let answer = if !change.is_well_formed() {
             Some(Answer::No(Failure::Refused))
-        } else if !self.pending.has_room(0) {
+        } else if !self.pending.has_space(0) {
             Some(Answer::No(Failure::Busy))
         } else if let Some(leader) = self.leader() {
             let term = self.node.raft.term;
@@ -103,13 +103,13 @@ impl<S: StateMachine> Member<S> {
 
     /// Proposes a command if the disk has space for it.
     fn propose_command(&mut self, origin: Origin, command: &[u8]) -> Result<(), Failure> {
-        let has_room = match self.space.log {
+        let has_space = match self.space.log {
             LogSpace::Enough => true,
             LogSpace::Short => S::is_allowed_on_full_disk(command),
             LogSpace::Gone => false,
         };
-        if !has_room {
-            return Err(Failure::NoRoom);
+        if !has_space {
+            return Err(Failure::NoSpace);
         }
         self.propose(Kind::Command, origin, command)
     }

@@ -43,7 +43,7 @@ pub(super) struct Node {
     pub(super) halted: Option<HaltReason>,
     pub(super) installed: usize,
     /// The membership as reported by the effects.
-    told: BTreeMap<MemberId, MemberInfo>,
+    reported: BTreeMap<MemberId, MemberInfo>,
 }
 
 pub(super) struct Cluster {
@@ -129,7 +129,7 @@ impl Cluster {
             disk_stands: false,
             halted: None,
             installed: 0,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
         };
         self.nodes.insert(member, node);
     }
@@ -167,7 +167,7 @@ impl Cluster {
         let rng = Rng::with_seed(member.0 * 1_000 + node.incarnation);
         let started = Member::new(config, recovered, Ledger::default(), rng, self.now).unwrap();
         node.member = Some(started);
-        node.told.clear();
+        node.reported.clear();
         node.disk = Some(disk);
         node.jobs.clear();
         self.give(member, Event::Tick);
@@ -214,7 +214,7 @@ impl Cluster {
         }
         let node = &self.nodes[&member];
         let known = node.member.as_ref().map(Member::members);
-        assert_eq!(known, Some(&node.told), "the effects name the members");
+        assert_eq!(known, Some(&node.reported), "the effects name the members");
     }
 
     fn perform(&mut self, member: MemberId, effect: EffectOf<Ledger>) {
@@ -244,7 +244,7 @@ impl Cluster {
             Effect::Failed { ticket, failure } => (ticket, Outcome::Failed(failure)),
             Effect::ReadReady { ticket, index } => (ticket, Outcome::ReadReady(index)),
             Effect::MembersChanged { members } => {
-                node.told = members;
+                node.reported = members;
                 return;
             }
             Effect::Applied { .. } | Effect::LeaderChanged { .. } => return,

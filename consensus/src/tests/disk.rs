@@ -77,12 +77,12 @@ fn disk_threads_run_jobs_in_order_on_a_real_disk() {
     let files: Arc<dyn Files> = Arc::new(RealFiles);
     Disk::bootstrap(&files, &folder, &identity(id(1)), "address", &Ledger::default()).unwrap();
     let (disk, _) = Disk::open(&files, &folder).unwrap();
-    let (tell, told) = mpsc::channel();
+    let (tell, reported) = mpsc::channel();
     let thread = DiskThread::start::<Ledger>(disk, move |done| tell.send(done).unwrap()).unwrap();
     for at in 0..100 {
         thread.give(Job::Persist(batch(at + 1, at + 2)));
     }
-    let done: Vec<Done> = told.iter().take(100).collect();
+    let done: Vec<Done> = reported.iter().take(100).collect();
     let expected: Vec<Done> = (1..101).map(|at| Done::Persisted { batch: BatchId(at) }).collect();
     assert_eq!(done, expected);
     drop(thread);

@@ -150,7 +150,7 @@ fn compaction_keeps_the_last_record_if_the_next_does_not_fit_on_disk() {
     files.leave_free(Some(0));
     let large = vec![7; 5_000];
     let refused = log.append(&large, LogIndex(1));
-    assert!(matches!(refused, Err(LogError::NoRoom { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(LogError::NoSpace { .. })), "{refused:?}");
     log.compact(LogIndex(9)).unwrap();
     files.crash();
     let (mut log, found) = open(&files).unwrap();

@@ -66,7 +66,7 @@ pub struct Master {
     /// The earliest time at which the next entry that forgets jobs may be proposed.
     pub(super) retention_due: Instant,
     /// True while a garbage collection entry is in flight.
-    pub(super) is_sweeping: bool,
+    pub(super) is_collecting: bool,
     /// The roots that are being served to the worker that builds the live set.
     pub(super) roots: Option<Roots>,
     /// The number of running tasks per job, as each balancer group last reported it.
@@ -102,7 +102,7 @@ pub(super) struct Backup {
 /// this too, so that a new leader does not count from zero.
 #[derive(Debug, Default)]
 pub(super) struct RosterWatch {
-    pub(super) silent: BTreeMap<NodeId, Instant>,
+    pub(super) unresponsive: BTreeMap<NodeId, Instant>,
     pub(super) due: Instant,
 }
 
@@ -137,7 +137,7 @@ impl Master {
             now: Instant(0),
             is_retaining: false,
             retention_due: Instant(0),
-            is_sweeping: false,
+            is_collecting: false,
             roots: None,
             running: Running::default(),
             assignments: Assignments::default(),
@@ -195,9 +195,10 @@ impl Master {
         let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
         // An overdue round is waiting for storage nodes. Their reports are events, so it needs no
         // deadline.
-        let sweep = self.next_sweep().map(|(_, due)| due).filter(|due| *due > self.now);
+        let collection = self.next_collection().map(|(_, due)| due).filter(|due| *due > self.now);
         let questions = self.questions.next_deadline();
-        let deadlines = [member, questions, members, register, leases, storage, retention, sweep];
+        let deadlines =
+            [member, questions, members, register, leases, storage, retention, collection];
         deadlines.into_iter().chain([self.lock_watch.next_deadline()]).flatten().min()
     }
 
@@ -247,17 +248,18 @@ impl Master {
 
     /// Returns the next garbage collection round to propose and its due time, or `None` if this
     /// master is not the leader.
-    fn next_sweep(&self) -> Option<(u64, Instant)> {
-        if !self.leads() || self.is_sweeping || self.cluster().is_deletion_paused() {
+    fn next_collection(&self) -> Option<(u64, Instant)> {
+        if !self.leads() || self.is_collecting || self.cluster().is_deletion_paused() {
             return None;
         }
         let cluster = self.cluster();
-        let (round, mut due_us) = cluster.sweeps.next(cluster.sweep_period_us())?;
+        let (round, mut due_us) = cluster.collections.next(cluster.collection_period_us())?;
         // Only garbage collection counts the bytes of owners.
-        if round > cluster.sweeps.round()
+        if round > cluster.collections.round()
             && cluster.access.people.values().any(|it| it.byte_limit > 0)
         {
-            due_us = due_us.min(cluster.sweeps.begun_us.saturating_add(cluster.sweep_period_us()));
+            due_us = due_us
+                .min(cluster.collections.begun_us.saturating_add(cluster.collection_period_us()));
         }
         let wait = Duration::from_micros(due_us.saturating_sub(self.log_time_us()));
         Some((round, self.now + wait))
@@ -265,19 +267,19 @@ impl Master {
 
     /// Returns true if the round may start, because all storage nodes have finished the previous
     /// one. Without storage nodes there is nothing to collect.
-    fn may_sweep(&self, round: u64) -> bool {
-        let Cluster { sweeps, rings, .. } = self.cluster();
-        let last = sweeps.round();
-        let is_over = round == last || last == 1 || self.storage.is_swept(rings, last);
+    fn may_collect(&self, round: u64) -> bool {
+        let Cluster { collections, rings, .. } = self.cluster();
+        let last = collections.round();
+        let is_over = round == last || last == 1 || self.storage.is_collected(rings, last);
         is_over && rings.newest().0 > 0
     }
 
     /// Proposes the next garbage collection entry if it is due.
-    pub(super) fn sweep(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let due = self.next_sweep().filter(|(_, due)| now >= *due);
-        if let Some((round, _)) = due.filter(|(round, _)| self.may_sweep(*round)) {
-            self.is_sweeping = true;
-            self.invoke(now, Command::Sweep { round }, None, ReplyTarget::Sweep, effects);
+    pub(super) fn collect_garbage(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let due = self.next_collection().filter(|(_, due)| now >= *due);
+        if let Some((round, _)) = due.filter(|(round, _)| self.may_collect(*round)) {
+            self.is_collecting = true;
+            self.invoke(now, Command::Collection { round }, None, ReplyTarget::Collection, effects);
         }
         self.drop_roots();
     }
@@ -520,7 +522,7 @@ impl Master {
         self.answer_watching(now, effects);
         self.upgrade(now, effects);
         self.retain(now, effects);
-        self.sweep(now, effects);
+        self.collect_garbage(now, effects);
         self.expire_locks(now, effects);
         self.tidy_roster(now, effects);
         self.probes.tidy(now, effects);

@@ -45,9 +45,9 @@ fn a_live_set_is_refused_unless_its_task_is_running() {
     let (_folder, mut driven) = started();
     driven.register([WORKER]);
     let worker_uuid = who(WORKER).0.to_wire();
-    let mark =
+    let live_set =
         SweepMark { sweep_round: 1, worker_uuid, worker_incarnation: 1, ..SweepMark::default() };
-    driven.say(CLIENT, encode(&mark, &[bytes_of(&[WireUuid::new(5)])]));
+    driven.say(CLIENT, encode(&live_set, &[bytes_of(&[WireUuid::new(5)])]));
     assert_eq!(refusal(&mut driven), Some(ErrorCode::NotAllowed));
 }
 

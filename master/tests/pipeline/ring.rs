@@ -51,9 +51,9 @@ impl TestMaster {
     }
 
     /// Sends a report from a storage node and returns the reply.
-    fn told(&mut self, link: Link, passed_version: u64) -> StorageTold {
+    fn reported(&mut self, link: Link, passed_version: u64) -> StorageTold {
         self.say(link, report(link, passed_version));
-        self.heard(link, |_, told: StorageTold| told)
+        self.heard(link, |_, reported: StorageTold| reported)
     }
 
     /// Advances virtual time by `count` seconds while the given nodes report.
@@ -66,7 +66,7 @@ impl TestMaster {
                 self.handle(Event::Tick);
             }
             for &link in reporting {
-                self.told(link, 0);
+                self.reported(link, 0);
             }
         }
     }
@@ -98,8 +98,8 @@ impl TestMaster {
 fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
-    let told = driven.told(STORAGE, 0);
-    assert_eq!(({ told.ring_version }, { told.lease_ms }), (2, 10_000));
+    let reported = driven.reported(STORAGE, 0);
+    assert_eq!(({ reported.ring_version }, { reported.lease_ms }), (2, 10_000));
     driven.say(STORAGE, encode(&RingQuery::default(), &[]));
     driven.heard(STORAGE, |_, reply: RingReply| {
         let counts = ({ reply.member_count }, { reply.older_count }, { reply.register_run_count });
@@ -114,14 +114,14 @@ fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
     let member = RingState::Member.to_wire();
     assert_eq!(shown, [(0, member, 7), (u64::MAX, member, 0)]);
 
-    driven.told(STORAGE, 2);
+    driven.reported(STORAGE, 2);
     assert_eq!(driven.ring().0, (1, 2));
-    driven.told(OTHER_STORAGE, 2);
+    driven.reported(OTHER_STORAGE, 2);
     assert_eq!(driven.ring().0, (2, 2));
     let applied = driven.master.cluster().applied;
     for passed in [2, 2, 0, 1] {
         driven.seconds(3, &[STORAGE, OTHER_STORAGE]);
-        driven.told(STORAGE, passed);
+        driven.reported(STORAGE, passed);
     }
     assert_eq!(driven.master.cluster().applied, applied, "nothing is logged while nothing moves");
 }
@@ -130,7 +130,7 @@ fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
 fn an_unresponsive_node_is_removed_and_rejoins_automatically() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
-    driven.told(OTHER_STORAGE, 0);
+    driven.reported(OTHER_STORAGE, 0);
     driven.seconds(290, &[STORAGE]);
     let (versions, nodes) = driven.ring();
     assert_eq!(versions.1, 2);
@@ -140,9 +140,9 @@ fn an_unresponsive_node_is_removed_and_rejoins_automatically() {
     let (versions, nodes) = driven.ring();
     assert_eq!((versions.1, nodes[1].0.state), (3, RingState::Removed.to_wire()));
     // The first report shows that the node is alive. The next reply has the new ring.
-    driven.told(OTHER_STORAGE, 0);
-    let told = driven.told(OTHER_STORAGE, 0);
-    assert_eq!(({ told.ring_version }, { told.lease_ms }), (4, 10_000));
+    driven.reported(OTHER_STORAGE, 0);
+    let reported = driven.reported(OTHER_STORAGE, 0);
+    assert_eq!(({ reported.ring_version }, { reported.lease_ms }), (4, 10_000));
     assert_eq!(driven.ring().1[1].0.state, RingState::Member.to_wire());
 }
 
@@ -160,21 +160,21 @@ fn users_change_the_ring_and_need_force_to_remove_a_responsive_node() {
     let (_, text) = driven.refusal(CLIENT, change(RingAction::Drain, OTHER_STORAGE, false));
     assert!(text.contains("an earlier change is under way"), "{text}");
     for link in [STORAGE, OTHER_STORAGE] {
-        driven.told(link, 2);
+        driven.reported(link, 2);
     }
     driven.say(CLIENT, change(RingAction::Drain, OTHER_STORAGE, false));
     let changed = driven.heard(CLIENT, |_, changed: RingChanged| changed);
     assert_eq!({ changed.ring_version }, 3);
-    assert_eq!({ driven.told(OTHER_STORAGE, 0).lease_ms }, 10_000, "it is still a member");
+    assert_eq!({ driven.reported(OTHER_STORAGE, 0).lease_ms }, 10_000, "it is still a member");
     for link in [STORAGE, OTHER_STORAGE] {
         driven.say(CLIENT, change(RingAction::Scrub, link, false));
         driven.heard(CLIENT, |_, _: RingChanged| ());
     }
-    assert_eq!({ driven.told(STORAGE, 0).scrub_round }, 2);
+    assert_eq!({ driven.reported(STORAGE, 0).scrub_round }, 2);
     driven.say(CLIENT, remove(true));
     assert_eq!({ driven.heard(CLIENT, |_, it: RingChanged| it).ring_version }, 4);
-    let told = driven.told(OTHER_STORAGE, 0);
-    assert_eq!(({ told.ring_version }, { told.lease_ms }), (4, 0));
+    let reported = driven.reported(OTHER_STORAGE, 0);
+    assert_eq!(({ reported.ring_version }, { reported.lease_ms }), (4, 0));
     // A node that a user removed does not rejoin.
     driven.seconds(3, &[STORAGE, OTHER_STORAGE]);
     assert_eq!(driven.ring().0.1, 4);

@@ -102,12 +102,12 @@ fn bytes((_, length): &TreeFile) -> u64 {
 /// Returns the next batch of tree files to read.
 fn next(gathering: &NodeCollector) -> Vec<TreeFile> {
     let mut sum = 0;
-    let has_room = |wanted: &TreeFile| {
+    let has_space = |wanted: &TreeFile| {
         let is_first = sum == 0;
         sum += bytes(wanted).max(1);
         is_first || sum <= TREES_BYTES
     };
-    gathering.missing().take(TREES_AT_A_TIME).take_while(has_room).collect()
+    gathering.missing().take(TREES_AT_A_TIME).take_while(has_space).collect()
 }
 
 type TreeRead = (FileId, Result<Arc<Tree>, Refusal>);

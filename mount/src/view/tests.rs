@@ -57,21 +57,21 @@ const CONTENT: &[u8] = b"content";
 const OUT: FileId = FileId(1);
 
 fn view(folder: &std::path::Path) -> (Arc<View>, FileId) {
-    view_with_room(folder, 100)
+    view_with_space(folder, 100)
 }
 
-/// Creates a view that can queue `room` lookups.
-fn view_with_room(folder: &std::path::Path, room: usize) -> (Arc<View>, FileId) {
+/// Creates a view that can queue `space` lookups.
+fn view_with_space(folder: &std::path::Path, space: usize) -> (Arc<View>, FileId) {
     let here = Digest::of(BlockKind::Content, CONTENT).block_id();
     let name = |file: FileId| BlockName::content(BlockId(file.0));
     let file = FileId(here.0);
     let shelf = FakeStore { here: (name(file), Bytes::from_static(CONTENT)), out: name(OUT) };
     let origin: Arc<dyn crate::remote_store::RemoteStore> = Arc::new(shelf);
     let (cache, _, found) = Cache::open(folder).unwrap();
-    let workers = |name, room| ThreadPool::start(name, 2, room).unwrap();
+    let workers = |name, space| ThreadPool::start(name, 2, space).unwrap();
     let fetch = workers("test-fetch", 100);
     let blocks = Blocks::new(cache, found, 1 << 20, Arc::clone(&origin), fetch);
-    let files = Files::new(Arc::new(blocks), origin, workers("test-lookup", room));
+    let files = Files::new(Arc::new(blocks), origin, workers("test-lookup", space));
     (Arc::new(View::new(Arc::new(files), (0, 0))), file)
 }
 
@@ -120,7 +120,7 @@ fn an_unavailable_input_counts_as_a_failure_of_its_job() {
 #[test]
 fn a_read_refused_by_a_full_queue_fails_and_is_counted() {
     let place = tempfile::tempdir().unwrap();
-    let (view, _) = view_with_room(place.path(), 0);
+    let (view, _) = view_with_space(place.path(), 0);
     // The file has two blocks, so its manifest must be fetched first.
     let length = proto::limits::BLOCK_BYTES as u64 + 1;
     let large = input(&view, 1, ResolvedInput::File { file: OUT, length, is_executable: false });

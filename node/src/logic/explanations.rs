@@ -100,15 +100,15 @@ mod tests {
         let (reply, [items, texts]) = record.open::<ExplainReply, 2>().unwrap();
         let items = items_of::<Explanation>(items).unwrap();
         assert_eq!(({ reply.index }, items.len()), (9, EXPLANATIONS));
-        let told: u32 = items.iter().map(|item| item.text_length).sum();
-        assert_eq!(told as usize, texts.len());
+        let reported: u32 = items.iter().map(|item| item.text_length).sum();
+        assert_eq!(reported as usize, texts.len());
         assert!(std::str::from_utf8(texts).is_ok());
     }
 
     #[test]
     fn capacity_is_displayed_with_units() {
-        let room = Capacity { cpu_milli: 2_500, memory_bytes: 8 << 30 };
-        assert_eq!(room.to_string(), "2.5 CPUs and 8.0 GiB of memory");
+        let space = Capacity { cpu_milli: 2_500, memory_bytes: 8 << 30 };
+        assert_eq!(space.to_string(), "2.5 CPUs and 8.0 GiB of memory");
         let small = Capacity { cpu_milli: 1_000, memory_bytes: 1 << 29 };
         assert_eq!(small.to_string(), "1 CPU and 0.5 GiB of memory");
     }

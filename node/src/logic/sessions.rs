@@ -210,8 +210,8 @@ impl Sessions {
         let is_more = has_new_address(&self.greeting.masters, &greeting.masters);
         self.greeting = greeting;
         if is_more {
-            let told: Vec<Inbound> = self.nodes.values().copied().collect();
-            told.into_iter().for_each(|inbound| self.answer_hello(inbound, RequestId(0)));
+            let reported: Vec<Inbound> = self.nodes.values().copied().collect();
+            reported.into_iter().for_each(|inbound| self.answer_hello(inbound, RequestId(0)));
         }
     }
 

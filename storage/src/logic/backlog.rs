@@ -57,11 +57,11 @@ impl Backlog {
         if bytes < RECEIPTED_BYTES || !terms.sends_receipt {
             return true;
         }
-        let has_room = self.has_room(now, peer, terms);
-        if has_room {
+        let has_space = self.has_space(now, peer, terms);
+        if has_space {
             self.0.insert((peer, request), Reply { block, bytes, sent: now });
         }
-        has_room
+        has_space
     }
 
     /// Returns true if reading a block is useless, because it is known to be large and must wait.
@@ -74,10 +74,10 @@ impl Backlog {
     ) -> bool {
         terms.sends_receipt
             && self.0.values().any(|it| it.block == block)
-            && !self.has_room(now, peer, terms)
+            && !self.has_space(now, peer, terms)
     }
 
-    fn has_room(&mut self, now: Instant, peer: Peer, terms: ReadTerms) -> bool {
+    fn has_space(&mut self, now: Instant, peer: Peer, terms: ReadTerms) -> bool {
         self.0.retain(|_, it| now < it.sent + ABANDONED);
         let limit = match self.0.keys().any(|(reader, _)| *reader == peer) {
             _ if terms.is_spare && self.is_congested(now) => 0,

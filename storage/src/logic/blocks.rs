@@ -52,7 +52,11 @@ impl Storage {
             block: BlockId::from(put.block_uuid),
             kind,
             length: u32::try_from(bytes).unwrap_or(u32::MAX),
-            stamp: if requester.is_storage { put.stamp } else { put.stamp.max(self.sweep.round()) },
+            stamp: if requester.is_storage {
+                put.stamp
+            } else {
+                put.stamp.max(self.collection.round())
+            },
             replica_count: self.wanted_replicas(put.replica_count),
         };
         let BlockMetadata { block, stamp, replica_count, .. } = held;
@@ -101,11 +105,11 @@ impl Storage {
         self.refuse(requester, Refusal::new(code, BlockPut::TYPE, text), effects);
     }
 
-    /// Returns the replica count to store with a block. A `told` of 0 means the cluster's default.
+    /// Returns the replica count to store with a block. A `reported` of 0 means the cluster's default.
     /// The disk keeps the highest count ever requested.
-    pub(super) fn wanted_replicas(&self, told: u8) -> u8 {
-        let count = self.membership.rings().map_or(0, |rings| rings.replicas(told));
-        u8::try_from(count).unwrap_or(told)
+    pub(super) fn wanted_replicas(&self, reported: u8) -> u8 {
+        let count = self.membership.rings().map_or(0, |rings| rings.replicas(reported));
+        u8::try_from(count).unwrap_or(reported)
     }
 
     /// Notifies the replica check that a block's stamp or replica count may have risen.
@@ -173,7 +177,7 @@ impl Storage {
             Some(&Pending::Hand { node, block }) => {
                 return self.transfer_read_done(now, ticket, node, block, &result, effects);
             }
-            Some(&Pending::MarkPage { block }) => {
+            Some(&Pending::LiveSetPage { block }) => {
                 return self.page_read(now, ticket, block, result.is_ok(), effects);
             }
             Some(&Pending::Get { requester, version, block, terms }) => {
@@ -244,7 +248,7 @@ impl Storage {
             );
         }
         // A "present" reply gives the same guarantees as a put.
-        let stamp = query.stamp.max(self.sweep.round());
+        let stamp = query.stamp.max(self.collection.round());
         let replica_count = self.wanted_replicas(query.replica_count);
         let blocks = blocks.iter().map(|&block| BlockId::from(block));
         let items: Vec<Touch> = blocks.map(|block| Touch { block, stamp, replica_count }).collect();

@@ -114,7 +114,7 @@ pub(super) struct Rounds {
     /// The round of scrubs, which verify all digests.
     pub(super) scrub: u64,
     /// The round of garbage collection.
-    pub(super) sweep: u64,
+    pub(super) collection: u64,
 }
 
 #[derive(Debug)]
@@ -128,7 +128,7 @@ pub(super) struct Membership {
     rings: Option<Rings>,
     rounds: Rounds,
     /// The pages of the current round's live set, as last received.
-    mark: Vec<BlockId>,
+    live_set: Vec<BlockId>,
     /// The end of the lease. The node accepts blocks only before this time.
     lease_until: Instant,
     /// The state of the data folder, for the leader.
@@ -155,7 +155,7 @@ impl Membership {
             is_registered: false,
             rings: None,
             rounds: Rounds::default(),
-            mark: Vec::new(),
+            live_set: Vec::new(),
             lease_until: Instant(0),
             folder: FolderState::default(),
             fewer_after_ms: 0,
@@ -193,8 +193,8 @@ impl Membership {
 
     /// Returns the pages of the current round's live set. Empty if there is no live set yet, or if
     /// this node has finished the round.
-    pub(super) fn mark(&self) -> &[BlockId] {
-        &self.mark
+    pub(super) fn live_set(&self) -> &[BlockId] {
+        &self.live_set
     }
 
     /// Returns true if the lease is valid, so that the node may accept blocks.
@@ -286,7 +286,7 @@ impl Membership {
                 (self.is_registered, self.registers_again) = (true, false);
                 (self.report_due, self.register_due) = (now, now + REPORT_PERIOD);
             }
-            (MasterRequest::Report, StorageTold::TYPE) => self.told(now, asked.sent, record),
+            (MasterRequest::Report, StorageTold::TYPE) => self.reported(now, asked.sent, record),
             (MasterRequest::Ring, RingReply::TYPE) => self.learn(now, record),
             _ => {
                 tracing::warn!(question = ?asked.question, "a master answers something else");
@@ -294,26 +294,26 @@ impl Membership {
         }
     }
 
-    fn told(&mut self, now: Instant, sent: Instant, record: &Record<'_>) {
-        let Ok((told, [mark, hindrance])) = record.open::<StorageTold, 2>() else { return };
-        (self.fewer_after_ms, self.hindrance) = (told.fewer_after_ms, read_text(hindrance));
+    fn reported(&mut self, now: Instant, sent: Instant, record: &Record<'_>) {
+        let Ok((reported, [live_set, hindrance])) = record.open::<StorageTold, 2>() else { return };
+        (self.fewer_after_ms, self.hindrance) = (reported.fewer_after_ms, read_text(hindrance));
         self.registers_again =
-            told.lease_ms == 0 && self.registration.weight > 0 && !self.folder.is_read_only;
+            reported.lease_ms == 0 && self.registration.weight > 0 && !self.folder.is_read_only;
         // End the lease 10% early, because clocks may run at different speeds.
-        let lease_ms = told.lease_ms.min(LONGEST_LEASE_MS);
+        let lease_ms = reported.lease_ms.min(LONGEST_LEASE_MS);
         let lease = Duration::from_millis(lease_ms - lease_ms / 10);
         self.lease_until = self.lease_until.max(sent + lease);
-        if told.lease_ms == 0 {
+        if reported.lease_ms == 0 {
             self.lease_until = now;
         }
-        self.rounds.pass = self.rounds.pass.max(told.pass_round);
-        self.rounds.scrub = self.rounds.scrub.max(told.scrub_round);
-        if told.sweep_round >= self.rounds.sweep {
-            self.rounds.sweep = told.sweep_round;
-            let pages = items_of::<WireUuid>(mark).unwrap_or_default();
-            self.mark = pages.iter().map(|&page| page.into()).collect();
+        self.rounds.pass = self.rounds.pass.max(reported.pass_round);
+        self.rounds.scrub = self.rounds.scrub.max(reported.scrub_round);
+        if reported.sweep_round >= self.rounds.collection {
+            self.rounds.collection = reported.sweep_round;
+            let pages = items_of::<WireUuid>(live_set).unwrap_or_default();
+            self.live_set = pages.iter().map(|&page| page.into()).collect();
         }
-        self.saw(now, RingVersion(told.ring_version));
+        self.saw(now, RingVersion(reported.ring_version));
     }
 
     fn learn(&mut self, now: Instant, record: &Record<'_>) {

@@ -3,7 +3,7 @@
 //! [`Storage`] does no I/O: it takes the time and events, and returns effects. `blocks`, `assembly`
 //! and `registers` serve requests within the limits of `admission`. `membership` keeps the ring and
 //! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair`
-//! find and repair damage, and `sweep` collects garbage.
+//! find and repair damage, and `collection` collects garbage.
 //!
 //! Block content passes through only on its way to the disk. Data that was read stays at the edge
 //! under a ticket until it is sent or discarded. See `disk.rs` for the disk layout, and `edge.rs`
@@ -13,6 +13,7 @@ mod admission;
 mod assembly;
 mod backlog;
 mod blocks;
+mod collection;
 mod effects;
 mod fetches;
 mod membership;
@@ -28,7 +29,6 @@ mod requester;
 mod rings;
 mod scrub;
 mod storage;
-mod sweep;
 mod ticket;
 pub mod writes;
 

@@ -42,11 +42,11 @@ pub(super) enum Pending {
     /// Deleting misplaced blocks.
     Delete,
     /// Reading a live set page, locally or from another node.
-    MarkPage { block: BlockId },
+    LiveSetPage { block: BlockId },
     /// Searching for blocks that a live set page does not list.
     FindUnused { page: Ticket },
     /// Deleting unreferenced blocks.
-    Sweep,
+    Collection,
 }
 
 /// A block that another node offers.

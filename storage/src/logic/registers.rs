@@ -235,7 +235,7 @@ impl Registers {
     /// Handles the leader's reply to an activation. The leader has applied it, or another change
     /// came first.
     pub(super) fn activated(&mut self, now: Instant, acts: &mut Vec<RegisterEffect>) {
-        self.mover.told();
+        self.mover.reported();
         acts.push(RegisterEffect::AskRing);
         self.pump(now, acts);
     }

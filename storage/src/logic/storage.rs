@@ -1,9 +1,9 @@
 //! The storage node's state machine: passes each event to the part that handles it.
 
 mod assembly;
+mod collection;
 mod offers;
 mod repair;
-mod sweep;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,7 @@ use proto::time::Instant;
 use super::admission::{Admission, StorageLimits};
 use super::assembly::Assembly;
 use super::backlog::Backlog;
+use super::collection::Collection;
 use super::effects::{BlockInfo, DiskUsage, Effect, Event};
 use super::fetches::{Fetches, Via};
 use super::membership::{FolderState, Membership, Registration};
@@ -38,7 +39,6 @@ use super::registers::Registers;
 use super::repair::BlockRepairs;
 use super::requester::Requester;
 use super::scrub::Scrub;
-use super::sweep::Sweep;
 use super::ticket::Ticket;
 use crate::disk::ReadError;
 use proto::messages::file::BlockReceipt;
@@ -58,7 +58,7 @@ pub struct Storage {
     pub(super) reconcile: Reconcile,
     pub(super) expectations: Expectations,
     pub(super) scrub: Scrub,
-    pub(super) sweep: Sweep,
+    pub(super) collection: Collection,
     pub(super) repairs: BlockRepairs,
     pub(super) registers: Registers,
     pub(super) peers: Peers,
@@ -88,7 +88,7 @@ impl Storage {
             reconcile: Reconcile::new(limits.upkeep),
             expectations: Expectations::default(),
             scrub: Scrub::new(limits.upkeep.scrub_period, &mut rng),
-            sweep: Sweep::default(),
+            collection: Collection::default(),
             repairs: BlockRepairs::default(),
             registers: Registers::new(node, store, rng.fork()),
             peers: Peers::default(),
@@ -109,7 +109,7 @@ impl Storage {
             Event::ReadDone { ticket, result } => self.read_done(now, ticket, result, effects),
             Event::Touched { ticket, present } => self.touched(now, ticket, &present, effects),
             Event::Deleted { ticket, result } => match self.works.end(ticket) {
-                Some(Pending::Sweep) => self.sweep.deleted(now, ticket, result),
+                Some(Pending::Collection) => self.collection.deleted(now, ticket, result),
                 _ => {
                     self.with_reconcile(now, effects, |it, context| {
                         it.deleted(context, ticket, result);
@@ -154,9 +154,9 @@ impl Storage {
             self.membership.refresh_ring_soon(now);
         }
         let has_ended = self.scrub.tick(now, rounds.scrub, &mut self.works, effects);
-        self.sweep.told(rounds.sweep, self.membership.mark());
-        let has_swept = self.sweep.tick(now, &mut self.works, effects);
-        if self.reconcile.take_report_request() || has_ended || has_swept {
+        self.collection.reported(rounds.collection, self.membership.live_set());
+        let has_collected = self.collection.tick(now, &mut self.works, effects);
+        if self.reconcile.take_report_request() || has_ended || has_collected {
             self.membership.report_soon(now);
         }
         self.repair(now, effects);
@@ -179,12 +179,12 @@ impl Storage {
     ) -> Option<T> {
         let rings = self.membership.rings()?;
         let own = self.membership.node();
-        let (swept_round, _) = self.sweep.progress();
+        let (collected_round, _) = self.collection.progress();
         let mut context = ReconcileContext {
             now,
             own,
             rings,
-            swept_round,
+            collected_round,
             works: &mut self.works,
             peers: &mut self.peers,
             effects,
@@ -200,7 +200,7 @@ impl Storage {
             self.membership.next_deadline(),
             self.reconcile.next_deadline(),
             self.scrub.next_deadline(),
-            self.sweep.next_deadline(),
+            self.collection.next_deadline(),
             self.registers.next_deadline(),
             self.repairs.next_deadline().filter(|_| self.membership.rings().is_some()),
         ];
@@ -215,7 +215,7 @@ impl Storage {
         self.reconcile.check_invariants();
         self.expectations.check_invariants();
         self.repairs.check_invariants();
-        self.sweep.check_invariants();
+        self.collection.check_invariants();
         self.registers.check_invariants();
         assert_eq!(self.works.put_count(), self.puts.count(), "puts that are admitted and pending");
         assert_eq!(self.works.read_count(), self.reads.count(), "reads");
@@ -239,7 +239,7 @@ impl Storage {
     pub fn progress(&self) -> StorageProgress {
         let pass = self.reconcile.progress();
         let scrub = self.scrub.progress();
-        let (swept_round, swept_count) = self.sweep.progress();
+        let (collected_round, swept_count) = self.collection.progress();
         let space = self.space.unwrap_or_default();
         StorageProgress {
             ring_version: self.membership.version().0,
@@ -260,7 +260,7 @@ impl Storage {
             mended_count: self.repairs.mended_count,
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
-            swept_round,
+            swept_round: collected_round,
             swept_count,
         }
     }

@@ -114,9 +114,9 @@ enum Step {
         operations: u64,
         seed: u64,
     },
-    WithRoom {
+    WithSpace {
         ops: Vec<Op>,
-        room: usize,
+        space: usize,
     },
     Rot {
         file: usize,
@@ -149,7 +149,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (ops(), 0u64..60).prop_map(|(ops, operations)| {
             Step::UntilKilled { ops, operations }
         }),
-        1 => (ops(), 0usize..6000).prop_map(|(ops, room)| Step::WithRoom { ops, room }),
+        1 => (ops(), 0usize..6000).prop_map(|(ops, space)| Step::WithSpace { ops, space }),
     ]
 }
 
@@ -332,8 +332,8 @@ impl Model {
                 self.files.stop_failing();
                 self.restart();
             }
-            Step::WithRoom { ops, room } => {
-                self.files.set_quota(Some(*room as u64));
+            Step::WithSpace { ops, space } => {
+                self.files.set_quota(Some(*space as u64));
                 for op in ops {
                     self.op(op);
                     self.check();
@@ -560,11 +560,11 @@ fn touches_share_one_sync_and_need_none_if_no_value_rises() {
     assert_eq!(files.syncs() - syncs, 2);
     drop(disk);
     let reader = open(&files, DiskLimits::default()).reader();
-    let told = |number: u64| {
+    let reported = |number: u64| {
         let held = reader.held(put(number).block).unwrap();
         (held.stamp, held.replica_count)
     };
-    assert_eq!([told(1), told(2), told(3)], [(20, 1), (2, 4), (3, 3)]);
+    assert_eq!([reported(1), reported(2), reported(3)], [(20, 1), (2, 4), (3, 3)]);
     assert_eq!(reader.held(absent), None);
     let all = reader.list(None, 10);
     assert_eq!(all.len(), 3);

@@ -3,11 +3,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic is the report of a test")]
 
+mod collections;
 mod compaction;
 mod disk;
 mod node;
 mod registers;
 mod ring;
 mod service;
-mod sweeps;
 mod world;

@@ -30,7 +30,7 @@ fn file_record(file: FileId) -> Vec<u8> {
 #[test]
 fn a_node_registers_once_and_refuses_puts_until_it_knows_the_ring() {
     let mut world = World::new(1);
-    world.master_is_silent = true;
+    world.master_is_unresponsive = true;
     world.nodes[0] = Node::new(0, StorageLimits::default());
     world.registrations = 0;
     world.handle(0, Event::Tick);
@@ -39,7 +39,7 @@ fn a_node_registers_once_and_refuses_puts_until_it_knows_the_ring() {
     assert!(world.nodes[0].logic.explain().contains("refusing puts"));
     // Without a ring, the node does not know which other nodes may have a file.
     assert_eq!(world.ask(0, file_record(FileId(9))).code(), ErrorCode::Unavailable);
-    world.master_is_silent = false;
+    world.master_is_unresponsive = false;
     world.pass(Duration::from_secs(10));
     assert_eq!(world.registrations, 1);
     assert_eq!(world.nodes[0].logic.ring_version().0, 3);

@@ -60,8 +60,8 @@ fn a_join_moves_only_the_blocks_that_change_owners() {
     assert_eq!(moved, wanted);
     assert_eq!(world.moved.len(), wanted.len());
     assert!((60..140).contains(&wanted.len()), "half of the blocks: {}", wanted.len());
-    let told: u64 = world.reports.values().map(|it| it.moved_count).sum();
-    assert_eq!(told, wanted.len() as u64);
+    let reported: u64 = world.reports.values().map(|it| it.moved_count).sum();
+    assert_eq!(reported, wanted.len() as u64);
     world.assert_idle();
 }
 
@@ -334,7 +334,7 @@ fn a_file_only_on_unresponsive_nodes_is_unavailable_until_they_return() {
 fn a_node_without_a_ring_does_not_reply_not_found() {
     let mut world = World::new(1);
     let limits = StorageLimits::default();
-    world.master_is_silent = true;
+    world.master_is_unresponsive = true;
     world.nodes[0] = Node::new(0, limits);
     let get = BlockGet { block_uuid: BlockId(7).to_wire(), ring_version: 2, ..BlockGet::default() };
     assert_eq!(world.ask(0, encode(&get, &[])).code(), ErrorCode::Unavailable);
@@ -385,7 +385,7 @@ fn moving_is_no_faster_than_the_throttle() {
 fn a_node_without_a_lease_refuses_blocks_and_stays_readable() {
     let mut world = world(1, 1);
     let block = world.put(0, BlockKind::Content, b"before");
-    world.master_is_silent = true;
+    world.master_is_unresponsive = true;
     world.pass(Duration::from_secs(8));
     world.put(0, BlockKind::Content, b"the lease holds");
     world.pass(Duration::from_secs(2));
@@ -396,7 +396,7 @@ fn a_node_without_a_lease_refuses_blocks_and_stays_readable() {
     assert_eq!(world.ask(0, query.clone()).code(), ErrorCode::Unavailable);
     let file = FileRequest { file_uuid: FileId(block.0).to_wire(), ..FileRequest::default() };
     assert_eq!(world.ask(0, encode(&file, &[])).file().1, b"before");
-    world.master_is_silent = false;
+    world.master_is_unresponsive = false;
     world.pass(Duration::from_secs(10));
     assert_eq!(world.ask(0, record).record().message_type(), BlockStored::TYPE);
     let present = world.ask(0, query);

@@ -110,8 +110,8 @@ fn answer(
         return encode(&NodeRegistered::default(), &[b""]);
     }
     if asked.message_type() == StorageReport::TYPE {
-        let told = StorageTold { ring_version: 1, lease_ms: 10_000, ..StorageTold::default() };
-        return encode(&told, &[&[]]);
+        let reported = StorageTold { ring_version: 1, lease_ms: 10_000, ..StorageTold::default() };
+        return encode(&reported, &[&[]]);
     }
     assert_eq!(asked.message_type(), RingQuery::TYPE);
     let (item, address) = member.as_ref().unwrap();

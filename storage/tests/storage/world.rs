@@ -144,13 +144,13 @@ pub(crate) struct World {
     pub(crate) reports: BTreeMap<usize, StorageProgress>,
     /// Nodes that the masters do not know until they register.
     pub(crate) forgotten: BTreeSet<usize>,
-    pub(crate) master_is_silent: bool,
+    pub(crate) master_is_unresponsive: bool,
     pub(crate) lease_ms: u64,
     pub(crate) pass_round: u64,
     pub(crate) scrub_round: u64,
-    pub(crate) sweep_round: u64,
+    pub(crate) collection_round: u64,
     /// The pages of the round's live set.
-    pub(crate) mark: Vec<BlockId>,
+    pub(crate) live_set: Vec<BlockId>,
     /// The nodes that do not receive the live set.
     pub(crate) unheard: BTreeSet<usize>,
     pub(crate) registrations: usize,
@@ -184,12 +184,12 @@ impl World {
             removed: BTreeSet::new(),
             reports: BTreeMap::new(),
             forgotten: BTreeSet::new(),
-            master_is_silent: false,
+            master_is_unresponsive: false,
             lease_ms: 10_000,
             pass_round: 0,
             scrub_round: 0,
-            sweep_round: 1,
-            mark: Vec::new(),
+            collection_round: 1,
+            live_set: Vec::new(),
             unheard: BTreeSet::new(),
             registrations: 0,
             ring_queries: 0,
@@ -261,7 +261,7 @@ impl World {
 
     /// Returns the mock master's reply to a request.
     fn master(&mut self, at: usize, asked: &[u8]) -> Option<Vec<u8>> {
-        if self.master_is_silent {
+        if self.master_is_unresponsive {
             return None;
         }
         let asked = Records::of(asked).next().unwrap().unwrap();
@@ -339,19 +339,19 @@ impl World {
             }
         }
         let is_member = waited.contains(&at);
-        let told = StorageTold {
+        let reported = StorageTold {
             ring_version: newest,
             lease_ms: if is_member { self.lease_ms } else { 0 },
             pass_round: self.pass_round,
             scrub_round: self.scrub_round,
-            sweep_round: self.sweep_round,
+            sweep_round: self.collection_round,
             ..StorageTold::default()
         };
-        let has_swept = { progress.swept_round } >= self.sweep_round;
-        let is_told = !has_swept && !self.unheard.contains(&at);
-        let mark = if is_told { &self.mark[..] } else { &[] };
-        let mark: Vec<WireUuid> = mark.iter().map(|page| page.to_wire()).collect();
-        encode(&told, &[bytes_of(&mark)])
+        let has_collected = { progress.swept_round } >= self.collection_round;
+        let is_reported = !has_collected && !self.unheard.contains(&at);
+        let live_set = if is_reported { &self.live_set[..] } else { &[] };
+        let live_set: Vec<WireUuid> = live_set.iter().map(|page| page.to_wire()).collect();
+        encode(&reported, &[bytes_of(&live_set)])
     }
 
     pub(crate) fn deliver(&mut self, at: usize, from: Link, record: &[u8]) {

@@ -33,7 +33,7 @@ struct Known {
     /// True if a client will ask the masters to forget the job once it is final.
     may_be_forgotten: bool,
     /// True if a client has seen the job in a final state.
-    is_told_final: bool,
+    is_reported_final: bool,
     /// The lowest applied index at which a master had forgotten the job.
     forgotten: Option<u64>,
     /// The log index of the job's entry, once a master has shown it.
@@ -56,7 +56,8 @@ impl Known {
         if found.is_some() {
             return found == self.entry && self.forgotten.is_none_or(|at| applied < at);
         }
-        let may_be_gone = self.may_be_forgotten && (self.is_told_final || rank(self.state) == 2);
+        let may_be_gone =
+            self.may_be_forgotten && (self.is_reported_final || rank(self.state) == 2);
         if may_be_gone {
             self.forgotten = Some(self.forgotten.map_or(applied, |at| at.min(applied)));
         }
@@ -94,7 +95,7 @@ pub(crate) struct Jobs {
     /// The finished count, state and segment count of a job on a master at the last comparison.
     looked: BTreeMap<(usize, JobId), (u64, JobState, usize)>,
     /// The last status of each job that each client received.
-    told: BTreeMap<(NodeId, JobId), ReceivedStatus>,
+    reported: BTreeMap<(NodeId, JobId), ReceivedStatus>,
 }
 
 fn rank(state: JobState) -> u8 {
@@ -122,7 +123,7 @@ impl Jobs {
             expected,
             may_be_cancelled: plan.cancel_after.is_some(),
             may_be_forgotten: plan.is_forgotten,
-            is_told_final: false,
+            is_reported_final: false,
             forgotten: None,
             entry: None,
             is_accepted: false,
@@ -215,11 +216,15 @@ impl Jobs {
     }
 
     /// Checks a job status that a client received.
-    pub(crate) fn told(&mut self, client: NodeId, summary: &JobSummary) -> Result<(), Violation> {
+    pub(crate) fn reported(
+        &mut self,
+        client: NodeId,
+        summary: &JobSummary,
+    ) -> Result<(), Violation> {
         let JobSummary { job, state, index, .. } = *summary;
         let counts = (summary.done_count, summary.failed_count);
         let before =
-            self.told.insert((client, job), ReceivedStatus { index: index.0, state, counts });
+            self.reported.insert((client, job), ReceivedStatus { index: index.0, state, counts });
         check(
             before.is_none_or(|before| {
                 let is_same = rank(before.state) < 2 || before.counts == counts;
@@ -229,7 +234,7 @@ impl Jobs {
             || format!("job {job}: {before:?}, then {state:?} at {index}"),
         )?;
         let Some(known) = self.jobs.get_mut(&job) else { return Ok(()) };
-        known.is_told_final |= rank(state) == 2;
+        known.is_reported_final |= rank(state) == 2;
         let failed = known.failed_count();
         let is_cancelled = state == JobState::Cancelled && known.may_be_cancelled;
         check(

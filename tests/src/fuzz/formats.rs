@@ -3,8 +3,8 @@
 use master::backup_file::Backup;
 use master::logic::replicated::commands::Command;
 use proto::description::{FullDescription, JobDescription, Noop, Runtime};
+use proto::live_set::LiveSetPage;
 use proto::manifest::Manifest;
-use proto::mark::MarkPage;
 use proto::name::Pointer;
 use proto::record::Record;
 use proto::ring::Ring;
@@ -24,7 +24,7 @@ pub(super) fn run(bytes: &[u8]) -> bool {
         Manifest::decode(bytes).is_ok(),
         Ring::decode(bytes).is_ok(),
         Pointer::decode(bytes).is_ok(),
-        MarkPage::read(bytes).map(|page| page.has(page.last())).is_some(),
+        LiveSetPage::read(bytes).map(|page| page.has(page.last())).is_some(),
         Segment::open(bytes).map(outputs).is_ok(),
         Backup::decode(bytes).is_ok(),
         Command::decode(bytes).is_some(),

@@ -117,7 +117,7 @@ pub(crate) enum Observation {
         index: u64,
     },
     /// A client received a job's status.
-    Told {
+    Reported {
         /// The client's node ID, which changes with each restart.
         client: NodeId,
         /// The status.

@@ -304,7 +304,7 @@ impl JobClient {
                 }
                 requests.push(Request::Note(Observation::Accepted { job, index: index.0 }));
             }
-            Ok(Answer::Job(summary)) => self.told(place, purpose, summary, requests),
+            Ok(Answer::Job(summary)) => self.reported(place, purpose, summary, requests),
             Err(CallFailure::Unreachable { .. } | CallFailure::OutcomeUnknown) => {
                 requests.push(Request::Note(Observation::Count(Counter::Retries, 1)));
             }
@@ -337,7 +337,7 @@ impl JobClient {
 
 impl JobClient {
     /// Handles a job status, which also confirms the change that the call requested.
-    fn told(
+    fn reported(
         &mut self,
         place: usize,
         purpose: Purpose,
@@ -367,7 +367,7 @@ impl JobClient {
             self.gathers.insert(place, Gather::new(plan.clone(), is_whole));
         }
         let (client, summary) = (self.node, Box::new(summary));
-        requests.push(Request::Note(Observation::Told { client, summary }));
+        requests.push(Request::Note(Observation::Reported { client, summary }));
     }
 }
 

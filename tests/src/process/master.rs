@@ -42,14 +42,14 @@ pub(crate) struct MasterProcess {
     disk: Disk,
     member_count: usize,
     /// The applied index of the last state sent to the checkers.
-    told: LogIndex,
-    told_at: Instant,
-    told_job: Option<LogIndex>,
-    told_ring: RingVersion,
-    told_ended: usize,
-    told_access: LogIndex,
+    reported: LogIndex,
+    reported_at: Instant,
+    reported_job: Option<LogIndex>,
+    reported_ring: RingVersion,
+    reported_ended: usize,
+    reported_access: LogIndex,
     /// The last segment of each job that was reported to the checkers, as of index `listed`.
-    told_segments: BTreeMap<JobId, u64>,
+    reported_segments: BTreeMap<JobId, u64>,
     listed: LogIndex,
     /// The applied index after the last step. `snapshot` is the index of the newest snapshot then.
     applied: LogIndex,
@@ -121,13 +121,13 @@ impl MasterProcess {
             logic,
             disk,
             member_count: start.member_count,
-            told: LogIndex(0),
-            told_at: start.now,
-            told_job: None,
-            told_ring: RingVersion(0),
-            told_ended: 0,
-            told_access: LogIndex(0),
-            told_segments: BTreeMap::new(),
+            reported: LogIndex(0),
+            reported_at: start.now,
+            reported_job: None,
+            reported_ring: RingVersion(0),
+            reported_ended: 0,
+            reported_access: LogIndex(0),
+            reported_segments: BTreeMap::new(),
             listed: LogIndex(0),
             applied,
             snapshot,
@@ -146,20 +146,20 @@ impl MasterProcess {
         let cluster = self.logic.cluster();
         // A new job may be about to be acknowledged to a client.
         let newest = cluster.jobs_by_index.get_max().map(|(index, _)| *index);
-        let is_new_job = newest != self.told_job;
+        let is_new_job = newest != self.reported_job;
         // Storage nodes are about to use a new ring version.
         let ring = cluster.rings.newest();
         // Jobs that depend on a job that has ended are about to start.
         let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
-        let is_new = is_new_job || ring != self.told_ring || ended != self.told_ended;
+        let is_new = is_new_job || ring != self.reported_ring || ended != self.reported_ended;
         // The first frame after a revocation must not hide in the same state.
-        let is_new = is_new || cluster.access.index() != self.told_access;
-        let is_due = now.since(self.told_at) >= STATE_CHECK_INTERVAL || is_new;
-        if cluster.applied > self.told && is_due {
+        let is_new = is_new || cluster.access.index() != self.reported_access;
+        let is_due = now.since(self.reported_at) >= STATE_CHECK_INTERVAL || is_new;
+        if cluster.applied > self.reported && is_due {
             self.logic.member().check_invariants();
-            (self.told, self.told_at) = (cluster.applied, now);
-            self.told_access = cluster.access.index();
-            (self.told_job, self.told_ring, self.told_ended) = (newest, ring, ended);
+            (self.reported, self.reported_at) = (cluster.applied, now);
+            self.reported_access = cluster.access.index();
+            (self.reported_job, self.reported_ring, self.reported_ended) = (newest, ring, ended);
             requests.push(Request::Note(Observation::State(Box::new(cluster.clone()))));
         }
         self.tell_segments(requests);
@@ -193,10 +193,10 @@ impl MasterProcess {
         }
         let mut new = Vec::new();
         for (&id, job) in &cluster.jobs {
-            let told = self.told_segments.entry(id).or_default();
-            for segment in job.segments.behind(*told, 0) {
+            let reported = self.reported_segments.entry(id).or_default();
+            for segment in job.segments.behind(*reported, 0) {
                 new.push(segment.file);
-                *told = segment.number;
+                *reported = segment.number;
             }
         }
         if !new.is_empty() {

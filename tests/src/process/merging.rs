@@ -58,7 +58,7 @@ enum Step {
 }
 
 /// A merge that occupies a slot.
-struct Fold {
+struct Merge {
     slot: u32,
     task: CrashedTask,
     began: Instant,
@@ -89,7 +89,7 @@ pub(super) struct SimulatedMerger {
     limits: NetworkLimits,
     /// The number of node identities that this process has used.
     nodes: u64,
-    folds: VecDeque<Fold>,
+    merges: VecDeque<Merge>,
     now: Instant,
 }
 
@@ -108,7 +108,7 @@ impl SimulatedMerger {
             place,
             limits: start.limits,
             nodes: 1,
-            folds: VecDeque::new(),
+            merges: VecDeque::new(),
             now: start.now,
         }
     }
@@ -119,7 +119,7 @@ impl SimulatedMerger {
 
     /// Queues a merge for a slot.
     pub(super) fn begin(&mut self, slot: u32, task: CrashedTask, (job, number): (JobId, u64)) {
-        self.folds.push_back(Fold {
+        self.merges.push_back(Merge {
             slot,
             task,
             began: self.now,
@@ -137,13 +137,13 @@ impl SimulatedMerger {
     }
 
     pub(super) fn cancel(&mut self, slot: u32) {
-        let of_slot = self.folds.iter_mut().filter(|fold| fold.slot == slot);
-        of_slot.for_each(|fold| fold.is_cancelled = true);
+        let of_slot = self.merges.iter_mut().filter(|merge| merge.slot == slot);
+        of_slot.for_each(|merge| merge.is_cancelled = true);
     }
 
     /// Returns the merges to report as crashed tasks if the worker dies.
     pub(super) fn marks(&self) -> impl Iterator<Item = CrashedTask> {
-        self.folds.iter().map(|fold| fold.task)
+        self.merges.iter().map(|merge| merge.task)
     }
 
     /// Passes an event to the client and advances the merges. Returns the merges that ended.
@@ -166,11 +166,11 @@ impl SimulatedMerger {
                 let count = content.len() as u64;
                 self.logic.transfer_mut().consumed(now, *get, count, &mut effects);
             }
-            let Some(fold) = self.folds.front_mut() else { continue };
+            let Some(merge) = self.merges.front_mut() else { continue };
             match done {
-                Done::Call(ended) => fold.answered(ended.call, ended.result),
+                Done::Call(ended) => merge.answered(ended.call, ended.result),
                 Done::Transfer(output) => {
-                    fold.transferred(now, &output, &mut self.logic, &mut effects);
+                    merge.transferred(now, &output, &mut self.logic, &mut effects);
                 }
                 Done::Register(_) => unreachable!("nothing of a fold is in a register"),
             }
@@ -201,20 +201,20 @@ impl SimulatedMerger {
         if done.is_some() {
             return done;
         }
-        while let Some(fold) = self.folds.front_mut() {
-            fold.advance(now, &mut self.logic, effects);
-            let Some(end) = fold.end(now) else { break };
-            let count = u64::from(fold.is_listed);
-            requests.push(Request::Note(Observation::Count(Counter::Folds, count)));
+        while let Some(merge) = self.merges.front_mut() {
+            merge.advance(now, &mut self.logic, effects);
+            let Some(end) = merge.end(now) else { break };
+            let count = u64::from(merge.is_listed);
+            requests.push(Request::Note(Observation::Count(Counter::Merges, count)));
             ends.push(end);
-            self.folds.pop_front();
+            self.merges.pop_front();
         }
         self.logic.next_done(now, effects)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let is_over = |fold: &Fold| fold.is_cancelled || !fold.is_waiting();
-        let is_due = self.folds.front().is_some_and(is_over);
+        let is_over = |merge: &Merge| merge.is_cancelled || !merge.is_waiting();
+        let is_due = self.merges.front().is_some_and(is_over);
         let others = [self.logic.next_deadline(self.now), self.edge.next_deadline()];
         others.into_iter().flatten().chain(is_due.then_some(self.now)).min()
     }
@@ -229,7 +229,7 @@ impl SimulatedMerger {
     }
 }
 
-impl Fold {
+impl Merge {
     fn is_waiting(&self) -> bool {
         match &self.step {
             Step::List(call) | Step::Tell(call, ..) => call.is_some(),
@@ -373,10 +373,10 @@ impl Fold {
         if self.is_waiting() {
             return;
         }
-        let (job, fold) = (self.job, self.number);
+        let (job, merge) = (self.job, self.number);
         let is_asked = match &mut self.step {
             Step::List(asked) => {
-                let question = Question::Segments { job, after: self.after, fold };
+                let question = Question::Segments { job, after: self.after, fold: merge };
                 *asked = logic.call(now, question, TIMEOUT, effects).ok();
                 asked.is_some()
             }
@@ -385,7 +385,7 @@ impl Fold {
                 let (worker, incarnation) = self.worker;
                 let question = Question::Fold {
                     job,
-                    fold,
+                    fold: merge,
                     segment,
                     segment_count,
                     worker,

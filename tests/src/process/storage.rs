@@ -40,7 +40,7 @@ use crate::report::{Counter, Report};
 const FOLDER: &str = "/data/storage";
 
 /// The capacity of a simulated machine for blocks, in bytes.
-const ROOM: u64 = 1 << 30;
+const SPACE: u64 = 1 << 30;
 
 /// The maximum number of blocks read for transfer to all other nodes of a simulated cluster.
 const HANDED_BLOCKS: usize = 64;
@@ -90,7 +90,7 @@ impl StorageProcess {
             store: StoreId(node.0 | u128::from(start.folder.store) << 96),
             cluster: cluster_of(start),
             weight: 1,
-            capacity_bytes: ROOM,
+            capacity_bytes: SPACE,
             zone: String::new(),
             machine: MachineId(0),
             address: start.address.to_owned(),
@@ -106,7 +106,7 @@ impl StorageProcess {
         let mut process = StorageProcess {
             edge: Edge::of_node(node, Role::Storage, start),
             logic,
-            performer: Performer::new(disk.reader(), Arc::new(|| (ROOM, ROOM))),
+            performer: Performer::new(disk.reader(), Arc::new(|| (SPACE, SPACE))),
             disk,
             registers,
             kept: ReadBuffers::default(),
@@ -124,7 +124,7 @@ impl StorageProcess {
         for effect in effects {
             match self.kept.begin(effect) {
                 EffectRoute::Network(effect) => {
-                    for (happening, count) in told(&effect) {
+                    for (happening, count) in reported(&effect) {
                         requests.push(Request::Note(Observation::Count(happening, count)));
                     }
                     self.edge.perform(now, effect, requests);
@@ -189,7 +189,7 @@ fn confirmed(event: &NetworkEvent<'_>) -> Option<Vec<u8>> {
 }
 
 /// Returns the counter increments for an outgoing message.
-fn told(effect: &NetworkEffect) -> Vec<(Counter, u64)> {
+fn reported(effect: &NetworkEffect) -> Vec<(Counter, u64)> {
     let NetworkEffect::Send { record, .. } = effect else { return Vec::new() };
     let Some(Ok(record)) = Records::of(record).next() else { return Vec::new() };
     if record.message_type() == ErrorReply::TYPE {

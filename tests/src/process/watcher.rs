@@ -16,7 +16,7 @@ use crate::plans::JobPlan;
 pub(super) struct Watcher {
     known: WatchedJob,
     /// For each task, true once the watch has reported a segment with it.
-    told: Vec<bool>,
+    reported: Vec<bool>,
     is_asking: bool,
     pub(super) is_over: bool,
 }
@@ -30,7 +30,7 @@ impl Watcher {
         };
         Watcher {
             known,
-            told: vec![false; plan.task_count as usize],
+            reported: vec![false; plan.task_count as usize],
             is_asking: false,
             is_over: false,
         }
@@ -63,14 +63,14 @@ impl Watcher {
         let (news, [status, ranges]) = record.open::<JobNews, 2>().expect("news");
         self.known.position = news.position;
         for range in items_of::<SegmentRange>(ranges).expect("ranges") {
-            self.told[range.first_task as usize..][..range.task_count as usize].fill(true);
+            self.reported[range.first_task as usize..][..range.task_count as usize].fill(true);
         }
         // A forgotten job has no status.
         let status = Record::first(status).and_then(|it| it.read::<JobStatus>());
         let state = status.ok().and_then(|it| JobState::from_wire(it.state));
         self.is_over = news.is_more == 0 && state.is_none_or(JobState::is_final);
         let is_whole = self.is_over && matches!(state, Some(JobState::Done | JobState::Failed));
-        let missing = self.told.iter().position(|is_told| is_whole && !is_told);
+        let missing = self.reported.iter().position(|is_reported| is_whole && !is_reported);
         check(missing.is_none(), "a watch tells of every result", || {
             format!("job {:?}: no news of task {missing:?}", news.job_uuid)
         })

@@ -247,9 +247,9 @@ impl WorkerProcess {
                     let begins =
                         Observation::Begins { job: spec.job, tasks: tasks.clone(), attempt };
                     requests.push(Request::Note(begins));
-                    if let Runtime::Fold { job, fold } = spec.description.runtime {
+                    if let Runtime::Fold { job, fold: merge } = spec.description.runtime {
                         let task = CrashedTask { job: spec.job, task: TaskIndex(0), attempt };
-                        self.folder.begin(slot, task, (job, fold));
+                        self.folder.begin(slot, task, (job, merge));
                         continue;
                     }
                     let is_faulty = self.is_faulty;

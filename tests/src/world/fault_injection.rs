@@ -177,12 +177,12 @@ impl World {
                 files.rot(&mut self.disk_rng, std::path::Path::new(folder));
                 return Ok(());
             }
-            Fault::FullDisk { process, room, lasts } => {
+            Fault::FullDisk { process, space, lasts } => {
                 self.report.add(Counter::FullDisks, 1);
                 let machine = &mut self.machines[process.0];
                 machine.is_full = true;
-                machine.files.set_quota(Some(room));
-                (FaultEnd::DiskRoom(process), lasts)
+                machine.files.set_quota(Some(space));
+                (FaultEnd::DiskSpace(process), lasts)
             }
         };
         self.agenda.after(lasts, Delivery::Repair(repair));
@@ -226,7 +226,7 @@ impl World {
             FaultEnd::Link((from, to)) => self.network.slow_down(from, to, Duration::ZERO),
             FaultEnd::Wire((from, to)) => self.network.lose_some(from, to, 0),
             FaultEnd::DiskSpeed(process) => self.machines[process.0].slow_disk = Duration::ZERO,
-            FaultEnd::DiskRoom(process) => {
+            FaultEnd::DiskSpace(process) => {
                 let machine = &mut self.machines[process.0];
                 machine.is_full = false;
                 machine.files.set_quota(None);
@@ -499,7 +499,7 @@ impl World {
             self.machines[from.0].pending_crash = None;
             self.repair(FaultEnd::Firewall(from))?;
             self.repair(FaultEnd::DiskSpeed(from))?;
-            self.repair(FaultEnd::DiskRoom(from))?;
+            self.repair(FaultEnd::DiskSpace(from))?;
             if self.machines[from.0].pause.is_some() {
                 self.advance(from);
             }

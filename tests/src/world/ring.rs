@@ -21,7 +21,7 @@ impl World {
         let is_drained = oldest < newest && rings.oldest() == rings.newest();
         self.report.add(Counter::RingsDrained, u64::from(is_drained));
         self.rings = (rings.newest(), rings.oldest());
-        let silent = rings.standings().filter(|it| it.membership == Membership::Silent);
+        let silent = rings.standings().filter(|it| it.membership == Membership::Unresponsive);
         let silent = silent.map(|standing| standing.place.node).collect();
         let before = std::mem::replace(&mut self.silent, silent);
         let removed = self.silent.difference(&before).count();

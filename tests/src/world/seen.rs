@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Returns the frame without the records that the scenario drops.
-    pub(super) fn told(&mut self, to: ProcessId, source: &Source, frame: Vec<u8>) -> Vec<u8> {
+    pub(super) fn reported(&mut self, to: ProcessId, source: &Source, frame: Vec<u8>) -> Vec<u8> {
         if self.plot.is_none() {
             return frame;
         }
@@ -233,11 +233,11 @@ impl World {
                     self.report.add(Counter::Jobs, u64::from(is_first));
                 }
             }
-            Observation::Told { client, summary } => {
+            Observation::Reported { client, summary } => {
                 self.trace(process, "told", &[summary.index.0], || format!("{summary:?}"));
                 self.report.add(Counter::Acknowledged, 1);
                 if let Some(jobs) = &mut self.jobs {
-                    jobs.told(client, &summary)?;
+                    jobs.reported(client, &summary)?;
                 }
             }
             Observation::Dispatched(dispatch) => {

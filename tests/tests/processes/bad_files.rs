@@ -99,8 +99,8 @@ fn forged_blocks_manifests_and_trees_give_clear_errors() {
     let block = vec![7; 100_000];
     let name = Digest::of(BlockKind::Content, &block).block_id();
     for wrong in [&vec![8; 100_000][..], &block[..99_999]] {
-        let told = forger.put(name, BlockKind::Content, wrong);
-        assert_eq!(told, Some(ErrorCode::WrongDigest));
+        let reported = forger.put(name, BlockKind::Content, wrong);
+        assert_eq!(reported, Some(ErrorCode::WrongDigest));
     }
 
     // One manifest's second block is shorter than stated, and another's does not exist.

@@ -185,8 +185,8 @@ fn retried_tasks_keep_their_original_indices_and_lines() {
 #[test]
 fn a_forgotten_job_is_gone_and_does_not_run_a_second_time() {
     let cluster = Cluster::start(NARROW);
-    let told = cluster.place().join("told");
-    let say = format!("echo once >> {}", told.display());
+    let reported = cluster.place().join("told");
+    let say = format!("echo once >> {}", reported.display());
     let job = cluster.submit(&["--", "sh", "-c", "until test -e go; do sleep 0.01; done"]);
     let said = cluster.run(&["forget", &job]);
     assert!(said.exit == 2 && said.stderr.contains("cancel it first"), "{said:?}");
@@ -213,7 +213,7 @@ fn a_forgotten_job_is_gone_and_does_not_run_a_second_time() {
         assert!(said.exit == 1 && said.stderr.contains("was forgotten"), "{command:?}: {said:?}");
     }
     assert_eq!(cluster.run(&["jobs", "--json"]).json(), Value::Array(Vec::new()));
-    assert_eq!(std::fs::read_to_string(&told).unwrap(), "once\n");
+    assert_eq!(std::fs::read_to_string(&reported).unwrap(), "once\n");
 }
 
 #[test]

@@ -150,9 +150,9 @@ impl Cluster {
         Cluster::home_in(Path::new(env!("CARGO_TARGET_TMPDIR")))
     }
 
-    /// Creates the working folder inside `room`.
-    pub(crate) fn home_in(room: &Path) -> Cluster {
-        let home = tempfile::Builder::new().prefix("remuda-test-").tempdir_in(room);
+    /// Creates the working folder inside `space`.
+    pub(crate) fn home_in(space: &Path) -> Cluster {
+        let home = tempfile::Builder::new().prefix("remuda-test-").tempdir_in(space);
         let home = home.expect("make a folder");
         std::fs::create_dir(home.path().join("run")).expect("make a folder");
         Cluster { home, provoked: Mutex::default() }

@@ -77,8 +77,8 @@ fn file_contents_bypass_masters_and_balancers() {
     if !has(Need::Ss) {
         return;
     }
-    let told = std::env::var("REMUDA_READ_MIB").ok().and_then(|told| told.parse().ok());
-    let mib: u64 = told.unwrap_or(READ_MIB);
+    let reported = std::env::var("REMUDA_READ_MIB").ok().and_then(|reported| reported.parse().ok());
+    let mib: u64 = reported.unwrap_or(READ_MIB);
     let bytes = mib << 20;
     // On a shared machine, workers would read the storage nodes' files directly, without a socket.
     // The kernel counts bytes only for TCP connections.

@@ -23,11 +23,11 @@ fn a_task_that_keeps_killing_its_worker_eventually_fails() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let cluster = Cluster::start(&[&shape[..], &["--slots", "1"]].concat());
     let client = Client::connect(vec![cluster.tier("master").remove(0).address]).unwrap();
-    let told = cluster.place().join("told");
+    let reported = cluster.place().join("told");
     let arguments = ["-euc", DEADLY].map(|it| it.as_bytes().to_vec()).to_vec();
     let program = Program::Path("sh".into());
     let mut description = JobDescription::new(Runtime::Command { program, arguments });
-    description.environment = vec![("TOLD".to_owned(), told.to_str().unwrap().to_owned())];
+    description.environment = vec![("TOLD".to_owned(), reported.to_str().unwrap().to_owned())];
     description.max_crashes = 2;
     let job = JobId(1);
     client.submit(Submission::new(job, &description, 1, Vec::new()).unwrap()).unwrap();
@@ -35,7 +35,7 @@ fn a_task_that_keeps_killing_its_worker_eventually_fails() {
     let outcomes = client.outcomes(job, 0, 10).unwrap().items;
     assert_eq!(outcomes.len(), 1);
     assert_eq!((&outcomes[0].tasks, outcomes[0].state), (&(0..1), TaskState::Failed));
-    assert_eq!(std::fs::read_to_string(&told).unwrap(), "attempt\nattempt\n");
+    assert_eq!(std::fs::read_to_string(&reported).unwrap(), "attempt\nattempt\n");
     assert!(cluster.tier("worker")[0].starts >= 3);
     // The restarted worker still runs tasks.
     cluster.submit(&["--noop", "--array", "0-9", "--wait"]);
@@ -66,8 +66,8 @@ fn a_crash_report_survives_a_second_kill_before_it_reaches_a_master() {
             (is_over && data.join("crashed").exists() && worker().starts == start).then_some(())
         });
         until("what it found", LONG, || {
-            let told = cluster.log("worker-1").matches("the worker died with tasks").count();
-            (told + 1 >= start as usize).then_some(())
+            let reported = cluster.log("worker-1").matches("the worker died with tasks").count();
+            (reported + 1 >= start as usize).then_some(())
         });
         if start == 2 {
             kill(worker().pid.expect("it runs"));

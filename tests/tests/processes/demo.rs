@@ -13,14 +13,14 @@ const TASKS: (&str, &str) = ("96", "0.3");
 fn the_demo_gives_the_same_result_as_a_plain_script() {
     let home = Cluster::home();
     let place = home.place();
-    let (sources, room) = (place.join("sources"), place.join("room"));
-    std::fs::create_dir(&room).unwrap();
+    let (sources, space) = (place.join("sources"), place.join("room"));
+    std::fs::create_dir(&space).unwrap();
     let mut copy = Command::new("cp");
     assert!(copy.arg("-a").arg(repository("tests")).arg(&sources).status().unwrap().success());
     let output = Command::new(repository("scripts/demo"))
         .env("DEMO_PROGRAM", program())
         .env("DEMO_SOURCES", &sources)
-        .env("DEMO_ROOM", &room)
+        .env("DEMO_ROOM", &space)
         .env("DEMO_TASKS", TASKS.0)
         .env("DEMO_PAUSE", TASKS.1)
         .env("XDG_RUNTIME_DIR", place.join("run"))
@@ -41,5 +41,5 @@ fn the_demo_gives_the_same_result_as_a_plain_script() {
     ] {
         assert!(said.contains(what), "no {what:?} in:\n{said}\n{complaints}");
     }
-    assert_eq!(std::fs::read_dir(&room).unwrap().count(), 0, "it leaves nothing behind");
+    assert_eq!(std::fs::read_dir(&space).unwrap().count(), 0, "it leaves nothing behind");
 }

@@ -41,9 +41,9 @@ fn daemons_use_the_hard_limit_and_tasks_keep_the_soft_limit() {
     let script = "touch $PLACE/$REMUDA_TASK
                   until test $(ls $PLACE | wc -l) = 24; do sleep 0.1; done
                   ulimit -Sn; ulimit -Hn";
-    let told = cluster.place().join("told");
-    std::fs::create_dir(&told).unwrap();
-    let place = format!("PLACE={}", told.display());
+    let reported = cluster.place().join("told");
+    std::fs::create_dir(&reported).unwrap();
+    let place = format!("PLACE={}", reported.display());
     let submit = ["--array", "0-23", "--wait", "--env", &place, "--", "sh", "-c", script];
     let job = cluster.submit(&submit);
     let (_, hard) = limits(std::process::id());

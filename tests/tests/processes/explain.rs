@@ -35,19 +35,25 @@ fn explain_says_why_a_job_is_waiting() {
     let said = cluster.run(&["submit", "--cpus", "64", "--mem", "1024T", "--", "true"]);
     assert!(said.stderr.contains("no worker is large enough"), "{said:?}");
     let large = said.ok().trim().to_owned();
-    let told = reason(&cluster, &[&large], "too_large");
-    assert_eq!((&told["subject"], &told["number"]), (&Value::from(worker.clone()), &1_000.into()));
-    let words = told["words"].as_str().expect("a sentence");
+    let reported = reason(&cluster, &[&large], "too_large");
+    assert_eq!(
+        (&reported["subject"], &reported["number"]),
+        (&Value::from(worker.clone()), &1_000.into())
+    );
+    let words = reported["words"].as_str().expect("a sentence");
     assert!(words.contains("a task needs 64 CPUs and 1.0 PiB of memory"), "{words}");
     assert!(words.contains("has 1 CPU and "), "{words}");
     cluster.run(&["cancel", &large]).ok();
     assert_eq!(reason(&cluster, &[&large, "0"], "cancelled")["told_by"], "master");
 
     let job = cluster.submit(&[ENDLESS, &["--array", "0-9"]].concat());
-    let told = reason(&cluster, &[&job, "0"], "running");
-    assert_eq!((&told["told_by"], &told["subject"]), (&"worker".into(), &Value::from(worker)));
-    let told = reason(&cluster, &[&job, "5"], "slots_busy");
-    assert_eq!((&told["told_by"], &told["number"]), (&"balancer".into(), &1.into()));
+    let reported = reason(&cluster, &[&job, "0"], "running");
+    assert_eq!(
+        (&reported["told_by"], &reported["subject"]),
+        (&"worker".into(), &Value::from(worker))
+    );
+    let reported = reason(&cluster, &[&job, "5"], "slots_busy");
+    assert_eq!((&reported["told_by"], &reported["number"]), (&"balancer".into(), &1.into()));
     let text = cluster.run(&["explain", &job]).ok();
     assert!(text.contains("is running: 0 of 10 tasks are finished\n"), "{text}");
     assert!(
@@ -60,8 +66,8 @@ fn explain_says_why_a_job_is_waiting() {
     assert_eq!(reason(&cluster, &[&job, "5"], "behind")["number"], 3);
     cluster.run(&["cancel", &urgent]).ok();
     cluster.run(&["hold", &job]).ok();
-    let told = reason(&cluster, &[&job], "held");
-    assert!(told["advice"].as_str().expect("a hint").contains("remuda release"), "{told}");
+    let reported = reason(&cluster, &[&job], "held");
+    assert!(reported["advice"].as_str().expect("a hint").contains("remuda release"), "{reported}");
     cluster.run(&["cancel", &job]).ok();
 
     let failed = cluster.submit(&["--", "/bin/sh", "-c", "exit 3"]);
@@ -136,10 +142,10 @@ fn accounting_is_shown_per_task_and_in_total() {
     let flags = ["--array", "0-19", "--retries", "1", "--name", "used"];
     let job = cluster.submit(&[&flags[..], &["--", "/bin/sh", "-c", script]].concat());
     cluster.run(&["wait", "used"]);
-    let told = cluster.run(&["accounting", "used", "--json"]).json();
-    assert_eq!(told["job"], job.as_str());
-    let rows = told["tasks"].as_array().expect("a list");
-    assert_eq!(rows.len(), 20, "{told}");
+    let reported = cluster.run(&["accounting", "used", "--json"]).json();
+    assert_eq!(reported["job"], job.as_str());
+    let rows = reported["tasks"].as_array().expect("a list");
+    assert_eq!(rows.len(), 20, "{reported}");
     let worker = cluster.tier("worker")[0].node.clone();
     let runs = cluster.run(&["tasks", "used", "--json"]).json();
     for (task, row) in rows.iter().enumerate() {
@@ -155,7 +161,7 @@ fn accounting_is_shown_per_task_and_in_total() {
         assert!(number("wall_us") > 0 && number("start_unix_us") > 0, "{row}");
         assert_eq!(number("attempts"), 1 + task as u64 % 2, "{row}");
     }
-    let summary = &told["summary"];
+    let summary = &reported["summary"];
     assert_eq!((&summary["tasks"], &summary["without_accounting"]), (&20.into(), &0.into()));
     let sum: u64 = rows.iter().filter_map(|row| row["wall_us"].as_u64()).sum();
     assert_eq!(summary["wall_us"]["sum"], sum);

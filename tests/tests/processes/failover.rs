@@ -155,11 +155,11 @@ fn lines(path: &Path) -> usize {
 /// Submits a shell script. `$TOLD` is a folder in which its tasks can leave files for the test.
 #[track_caller]
 fn submit_script(cluster: &Cluster, script: &str, flags: &[&str]) -> (String, PathBuf) {
-    let told = cluster.place().join("told");
-    std::fs::create_dir_all(&told).expect("make a folder");
-    let variable = format!("TOLD={}", told.display());
+    let reported = cluster.place().join("told");
+    std::fs::create_dir_all(&reported).expect("make a folder");
+    let variable = format!("TOLD={}", reported.display());
     let program = ["--env", &variable, "--", "sh", "-euc", script];
-    (cluster.submit(&[flags, &program].concat()), told)
+    (cluster.submit(&[flags, &program].concat()), reported)
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn a_late_result_from_a_hung_worker_is_accepted() {
     // The first attempt ends while its worker hangs. The second would run for an hour and fail.
     let script = "if mkdir $TOLD/first; then sleep 1; touch $TOLD/over; exit 0; fi
                   touch $TOLD/second; sleep 3600; exit 9";
-    let (job, told) = submit_script(&cluster, script, &[]);
-    let has = |name: &'static str| until(name, LONG, || told.join(name).exists().then_some(()));
+    let (job, reported) = submit_script(&cluster, script, &[]);
+    let has = |name: &'static str| until(name, LONG, || reported.join(name).exists().then_some(()));
     has("first");
     let busy = |it: &Listed| {
         let tasks = cluster.run(&["tasks", &job, "--running", "--json"]).json();
@@ -198,13 +198,13 @@ fn workers_continue_without_masters_and_report_once_they_return() {
     let cluster = Cluster::start(&["--storage", "1", "--slots", "2", "--no-restart"]);
     let script = "echo $REMUDA_TASK >> $TOLD/begun; until test -e $TOLD/go; do sleep 0.05; done
                   echo $REMUDA_TASK >> $TOLD/over";
-    let (job, told) = submit_script(&cluster, script, &["--array", "0-3"]);
-    until("four tasks that run", LONG, || (lines(&told.join("begun")) == 4).then_some(()));
+    let (job, reported) = submit_script(&cluster, script, &["--array", "0-3"]);
+    until("four tasks that run", LONG, || (lines(&reported.join("begun")) == 4).then_some(()));
     let masters = cluster.tier("master");
     let others = cluster.status();
     masters.iter().for_each(|it| kill(it.pid.unwrap()));
-    std::fs::write(told.join("go"), "").unwrap();
-    until("four tasks that ended", LONG, || (lines(&told.join("over")) == 4).then_some(()));
+    std::fs::write(reported.join("go"), "").unwrap();
+    until("four tasks that ended", LONG, || (lines(&reported.join("over")) == 4).then_some(()));
     let asked = cluster.run(&["status", &job]);
     assert_eq!(asked.exit, 3, "{asked:?}");
     for it in &masters {
@@ -213,7 +213,11 @@ fn workers_continue_without_masters_and_report_once_they_return() {
     assert_eq!(cluster.run(&["wait", &job]).exit, 0);
     // No task ran twice, and only the masters restarted.
     let it = cluster.job(&job);
-    assert_eq!((lines(&told.join("begun")), &it["lost_attempts"]), (4, &Value::from(0)), "{it}");
+    assert_eq!(
+        (lines(&reported.join("begun")), &it["lost_attempts"]),
+        (4, &Value::from(0)),
+        "{it}"
+    );
     let names: Vec<String> = masters.into_iter().map(|it| it.name).collect();
     assert_only(&cluster, &others, &names);
 }

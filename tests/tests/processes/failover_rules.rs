@@ -65,13 +65,13 @@ const CASES: &[Case] = &[
 ];
 
 /// Returns the number of lines that a job's attempts have written so far.
-fn attempts(told: &Path, name: &str) -> usize {
-    std::fs::read_to_string(told.join(name)).unwrap_or_default().lines().count()
+fn attempts(reported: &Path, name: &str) -> usize {
+    std::fs::read_to_string(reported.join(name)).unwrap_or_default().lines().count()
 }
 
 #[track_caller]
-fn submit(cluster: &Cluster, told: &Path, name: &str, flags: &[&str], script: &str) -> String {
-    let variable = format!("TOLD={}", told.display());
+fn submit(cluster: &Cluster, reported: &Path, name: &str, flags: &[&str], script: &str) -> String {
+    let variable = format!("TOLD={}", reported.display());
     let script = format!("echo attempt >> $TOLD/{name}; {script}");
     let program = ["--name", name, "--env", &variable, "--", "sh", "-euc", &script];
     cluster.submit(&[flags, &program].concat())
@@ -81,15 +81,15 @@ fn submit(cluster: &Cluster, told: &Path, name: &str, flags: &[&str], script: &s
 fn retries_limits_and_cancellation_survive_a_leader_change() {
     let shape = ["--balancers", "1", "--storage", "1", "--slots", "4", "--no-restart"];
     let cluster = Cluster::start(&shape);
-    let told = cluster.place().join("told");
-    std::fs::create_dir(&told).unwrap();
+    let reported = cluster.place().join("told");
+    std::fs::create_dir(&reported).unwrap();
     for case in CASES {
-        submit(&cluster, &told, case.name, case.flags, case.script);
+        submit(&cluster, &reported, case.name, case.flags, case.script);
     }
     for case in CASES {
-        until(case.name, LONG, || (attempts(&told, case.name) > 0).then_some(()));
+        until(case.name, LONG, || (attempts(&reported, case.name) > 0).then_some(()));
     }
-    until("both of them", LONG, || (attempts(&told, "cancelled") == 2).then_some(()));
+    until("both of them", LONG, || (attempts(&reported, "cancelled") == 2).then_some(()));
     cluster.run(&["cancel", "cancelled"]).ok();
     let leader = cluster.leader("master");
     kill(leader.pid.unwrap());
@@ -99,7 +99,7 @@ fn retries_limits_and_cancellation_survive_a_leader_change() {
         assert_eq!(waited.exit, exit, "{}: {waited:?}", case.name);
         let it = cluster.job(case.name);
         assert_eq!(it["state"], case.state, "{}: {it}", case.name);
-        let count = attempts(&told, case.name);
+        let count = attempts(&reported, case.name);
         assert!(case.attempts.contains(&count), "{}: {count} attempts: {it}", case.name);
         let tasks = cluster.run(&["tasks", case.name, "--json"]).json();
         let cause = case.cause.map_or(Value::Null, Value::from);
@@ -112,11 +112,11 @@ fn retries_limits_and_cancellation_survive_a_leader_change() {
 fn crashes_are_counted_across_the_death_of_a_leader() {
     let shape = ["--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "1"];
     let cluster = Cluster::start(&[&shape[..], &["--no-restart"]].concat());
-    let told = cluster.place().join("told");
-    let variable = format!("TOLD={}", told.display());
+    let reported = cluster.place().join("told");
+    let variable = format!("TOLD={}", reported.display());
     let program = ["--env", &variable, "--", "sh", "-euc", DEADLY];
     let job = cluster.submit(&[&["--max-crashes", "2"], &program[..]].concat());
-    let count = || std::fs::read_to_string(&told).unwrap_or_default().lines().count();
+    let count = || std::fs::read_to_string(&reported).unwrap_or_default().lines().count();
     let until_dead = || {
         until("a dead worker", LONG, || cluster.tier("worker")[0].pid.is_none().then_some(()));
     };

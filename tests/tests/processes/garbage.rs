@@ -125,7 +125,7 @@ fn bombard(port: &Port, frames: usize) -> ReplyCounts {
     let context = zmq::Context::new();
     let mut random = fastrand::Rng::with_seed(frames as u64);
     let mut stranger = RawClient::connect(&context, port, NodeId(0xbad));
-    let mut told = ReplyCounts::default();
+    let mut reported = ReplyCounts::default();
     for number in 0..frames {
         if number % FRAMES_PER_HELLO == 0 {
             stranger.hello();
@@ -133,7 +133,7 @@ fn bombard(port: &Port, frames: usize) -> ReplyCounts {
         let frame = mutated(&mut stranger, &mut random, number as u64 + 2);
         stranger.send_frame(frame);
         while let Some(frame) = stranger.receive() {
-            told.count(&frame);
+            reported.count(&frame);
         }
     }
     // Assume that all replies have arrived after a second of silence.
@@ -142,11 +142,11 @@ fn bombard(port: &Port, frames: usize) -> ReplyCounts {
         silent += 1;
         std::thread::park_timeout(Duration::from_millis(50).to_std());
         while let Some(frame) = stranger.receive() {
-            told.count(&frame);
+            reported.count(&frame);
             silent = 0;
         }
     }
-    told
+    reported
 }
 
 /// `REMUDA_FRAMES` sets the number of frames per port. The default is 20,000.
@@ -157,10 +157,10 @@ fn mutated_frames_are_accepted_or_refused_and_crash_no_node() {
     cluster.allow_warning("access refused");
     let before = cluster.status();
     for process in &before {
-        let told = bombard(&cluster.port(&process.address), frames);
+        let reported = bombard(&cluster.port(&process.address), frames);
         let most = most_memory_mib(process.pid.expect("it runs"));
-        println!("{}: {told:?} of {frames}, {most} MiB at most", process.name);
-        assert!(told.accepted > 0 && told.refused > 0, "{}: {told:?}", process.name);
+        println!("{}: {reported:?} of {frames}, {most} MiB at most", process.name);
+        assert!(reported.accepted > 0 && reported.refused > 0, "{}: {reported:?}", process.name);
         assert!(most < 400, "{}: {most} MiB", process.name);
     }
     let job = cluster.submit(&["--noop", "3", "--array", "0-999"]);
@@ -177,8 +177,8 @@ fn garbage_at_every_port_is_refused_and_crashes_no_node() {
     let before = cluster.status();
     for process in &before {
         let codes = attack(&cluster.port(&process.address));
-        let told = codes.iter().filter(|&&code| code == ErrorCode::Malformed.to_wire()).count();
-        assert!(told > 0, "{} said nothing of what was wrong: {codes:?}", process.tier);
+        let reported = codes.iter().filter(|&&code| code == ErrorCode::Malformed.to_wire()).count();
+        assert!(reported > 0, "{} said nothing of what was wrong: {codes:?}", process.tier);
     }
     let job = cluster.submit(&["--noop", "3", "--array", "0-999"]);
     cluster.run(&["wait", &job]).ok();

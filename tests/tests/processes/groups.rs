@@ -75,8 +75,8 @@ impl<'a> LoggingJob<'a> {
     /// Submits the job. Each task sleeps for `seconds`.
     #[track_caller]
     fn submit(cluster: &'a Cluster, task_count: u64, seconds: &str) -> LoggingJob<'a> {
-        let told = cluster.place().join("told");
-        let script = format!("echo $REMUDA_TASK $PWD >> {}; sleep {seconds}", told.display());
+        let reported = cluster.place().join("told");
+        let script = format!("echo $REMUDA_TASK $PWD >> {}; sleep {seconds}", reported.display());
         let array = format!("0-{}", task_count - 1);
         let job = cluster.submit(&["--array", &array, "--", "sh", "-c", &script]);
         LoggingJob { cluster, job }
@@ -84,13 +84,14 @@ impl<'a> LoggingJob<'a> {
 
     /// Returns the task and worker of each attempt so far.
     fn attempts(&self) -> Vec<(u64, String)> {
-        let told = std::fs::read_to_string(self.cluster.place().join("told")).unwrap_or_default();
+        let reported =
+            std::fs::read_to_string(self.cluster.place().join("told")).unwrap_or_default();
         let attempt = |line: &str| {
             let (task, folder) = line.split_once(' ')?;
             let worker = folder.split('/').find(|part| part.starts_with("worker-"))?;
             Some((task.parse().ok()?, worker.to_owned()))
         };
-        told.lines().filter_map(attempt).collect()
+        reported.lines().filter_map(attempt).collect()
     }
 
     /// Returns the names of the workers that started a task.

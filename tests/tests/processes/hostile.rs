@@ -103,23 +103,23 @@ impl Drop for Worker {
     }
 }
 
-/// Starts a cluster without workers. Also returns the folder `told`, to which tasks of any user may
+/// Starts a cluster without workers. Also returns the folder `reported`, to which tasks of any user may
 /// write.
 #[track_caller]
 fn workerless() -> (Cluster, String) {
     // Other users may be unable to traverse the folder that contains this repository.
     let cluster = Cluster::home_in(&std::env::temp_dir());
     cluster.dev(WORKERLESS).ok();
-    let told = told(&cluster);
-    (cluster, told)
+    let reported = reported(&cluster);
+    (cluster, reported)
 }
 
 #[track_caller]
-fn told(cluster: &Cluster) -> String {
-    let told = cluster.place().join("told");
-    fs::create_dir(&told).expect("make a folder");
-    fs::set_permissions(&told, fs::Permissions::from_mode(0o777)).expect("open it");
-    told.to_str().expect("UTF-8").to_owned()
+fn reported(cluster: &Cluster) -> String {
+    let reported = cluster.place().join("told");
+    fs::create_dir(&reported).expect("make a folder");
+    fs::set_permissions(&reported, fs::Permissions::from_mode(0o777)).expect("open it");
+    reported.to_str().expect("UTF-8").to_owned()
 }
 
 /// Submits a shell script with flags and returns the job's UUID.
@@ -166,7 +166,7 @@ fn with_variable(variable: &str) -> Vec<u32> {
 
 #[test]
 fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
-    let (cluster, _told) = workerless();
+    let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 2", None);
     let script = "if [ $REMUDA_TASK = 1 ]; then head -c 1G /dev/zero; else echo $REMUDA_TASK; fi";
@@ -189,7 +189,7 @@ fn a_fork_bomb_fails_and_leaves_no_process_behind() {
     if !has(Need::Root) {
         return;
     }
-    let (cluster, _told) = workerless();
+    let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 1\ntask_processes = 100", None);
     if !worker.said().contains("processes of tasks are bounded by cgroups") {
@@ -223,15 +223,15 @@ fn a_fork_bomb_fails_and_leaves_no_process_behind() {
 #[test]
 fn a_task_that_ignores_signals_is_still_killed() {
     let cluster = Cluster::start(&[SMALL, &["--slots", "1"]].concat());
-    let told = told(&cluster);
+    let reported = reported(&cluster);
     let stubborn = |name: &str| {
         format!(
-            "trap '' TERM INT HUP QUIT USR1; echo $$ > {told}/{name}
+            "trap '' TERM INT HUP QUIT USR1; echo $$ > {reported}/{name}
              while :; do sleep 0.2 || :; done"
         )
     };
     let pid = |name: &str| -> u32 {
-        let text = wait_for_file(&format!("{told}/{name}"));
+        let text = wait_for_file(&format!("{reported}/{name}"));
         text.trim().parse().expect("a process")
     };
     let job = submit(&cluster, &["--time-limit", "2s"], &stubborn("limit"));
@@ -249,7 +249,7 @@ fn a_task_that_ignores_signals_is_still_killed() {
     let process = pid("stopped");
     let worker = cluster.tier("worker").remove(0);
     let number = worker.pid.and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-    fs::remove_file(format!("{told}/stopped")).expect("it is there");
+    fs::remove_file(format!("{reported}/stopped")).expect("it is there");
     kill_process(number.expect("it runs"), Signal::TERM).expect("it runs");
     until("the end of a task whose worker stops", LONG, || (!runs(process)).then_some(()));
     let again = pid("stopped");
@@ -262,7 +262,7 @@ fn a_task_that_ignores_signals_is_still_killed() {
 
 #[test]
 fn a_task_that_destroys_its_folder_does_not_affect_later_tasks() {
-    let (cluster, _told) = workerless();
+    let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");
     let mut users = vec![""];
     if rustix::process::geteuid().is_root() {
@@ -310,7 +310,7 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
     if !has(Need::Root) {
         return;
     }
-    let (cluster, told) = workerless();
+    let (cluster, reported) = workerless();
     let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
     let data = disk.folder().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 2", None);
@@ -322,16 +322,17 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
     assert_eq!(cluster.job(&job)["lost_attempts"], 0);
 
     // If something else fills the disk while a task runs, the task's outcome is still recorded.
-    let script = format!("echo > {told}/begun; until test -e {told}/go; do sleep 0.1; done");
+    let script =
+        format!("echo > {reported}/begun; until test -e {reported}/go; do sleep 0.1; done");
     let running = submit(&cluster, &[], &script);
-    wait_for_file(&format!("{told}/begun"));
+    wait_for_file(&format!("{reported}/begun"));
     let filler = disk.fill();
     until("a worker that takes no tasks", LONG, || {
         worker.said().contains("no tasks are begun until there is room").then_some(())
     });
-    fs::write(format!("{told}/go"), "").expect("tell it");
+    fs::write(format!("{reported}/go"), "").expect("tell it");
     assert_eq!(outcome(&cluster, &running), is("done", 0, ""));
-    let script = format!("echo $REMUDA_TASK >> {told}/later");
+    let script = format!("echo $REMUDA_TASK >> {reported}/later");
     let waiting = submit(&cluster, &["--array", "0-9"], &script);
     until("an explanation", LONG, || {
         let said = cluster.run(&["explain", &waiting]).stdout;
@@ -347,7 +348,7 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
     // Free the space again.
     fs::remove_file(filler).expect("it is there");
     assert_eq!(ended(&cluster, &waiting)["done"], 10);
-    let later = fs::read_to_string(format!("{told}/later")).expect("they ran");
+    let later = fs::read_to_string(format!("{reported}/later")).expect("they ran");
     assert_eq!(later.lines().count(), 10, "each ran once");
     assert!(worker.said().contains("there is room on the disk of the data folder again"));
     drop(worker);
@@ -358,7 +359,7 @@ fn a_worker_without_fuse_or_cgroups_materialises_and_says_so() {
     if !has(Need::Root) {
         return;
     }
-    let (cluster, _told) = workerless();
+    let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");
     // These changes are visible only in the worker's own mount namespace.
     let script = "mount --bind /dev/null /dev/fuse
@@ -407,17 +408,17 @@ fn end_the_connection(way: &str, folder: &str, said: &'static str) {
     let cluster = Cluster::start(&[SMALL, &["--slots", "1", "--inputs", way]].concat());
     cluster.allow_warning("inputs could not be read while a task ran");
     cluster.allow_warning(said);
-    let told = told(&cluster);
+    let reported = reported(&cluster);
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     fs::write(cluster.place().join("large"), &large).expect("write an input");
     // A pipeline hides the failure of its first command, so the task itself succeeds.
     let script = format!(
-        "(head -c 1000 > /dev/null; echo $REMUDA_ATTEMPT >> {told}/begun
-          until test -e {told}/go; do sleep 0.05; done; cat) < $REMUDA_INPUTS/large | wc -c
+        "(head -c 1000 > /dev/null; echo $REMUDA_ATTEMPT >> {reported}/begun
+          until test -e {reported}/go; do sleep 0.05; done; cat) < $REMUDA_INPUTS/large | wc -c
          exit 0"
     );
     let job = submit(&cluster, &["--input", "large=large"], &script);
-    wait_for_file(&format!("{told}/begun"));
+    wait_for_file(&format!("{reported}/begun"));
     let mount = cluster.folder().join("worker-1").join(folder);
     let device = fs::metadata(&mount).expect("it is mounted").dev();
     let abort = format!(
@@ -427,10 +428,10 @@ fn end_the_connection(way: &str, folder: &str, said: &'static str) {
     );
     let aborted = Command::new("unshare").args(["--mount", "sh", "-euc", &abort]).status();
     assert!(aborted.expect("run unshare").success(), "end the connection");
-    fs::write(format!("{told}/go"), "").expect("tell it");
+    fs::write(format!("{reported}/go"), "").expect("tell it");
     assert_eq!(outcome(&cluster, &job), is("done", 0, ""));
     assert_eq!(cluster.run(&["logs", &job]).ok(), "12999000\n", "it read all of it");
     assert_eq!(cluster.job(&job)["lost_attempts"], 1);
-    let begun = fs::read_to_string(format!("{told}/begun")).expect("it began");
+    let begun = fs::read_to_string(format!("{reported}/begun")).expect("it began");
     assert_eq!(begun.lines().count(), 2);
 }

@@ -26,7 +26,7 @@ const SMALL: &[&str] =
 struct Fixture {
     cluster: Cluster,
     client: Client,
-    told: PathBuf,
+    reported: PathBuf,
     last_job: std::cell::Cell<u128>,
 }
 
@@ -40,16 +40,16 @@ impl Fixture {
     fn of(cluster: Cluster) -> Fixture {
         let masters = cluster.tier("master").into_iter().map(|it| it.address);
         let client = Client::connect(masters.collect()).expect("a client");
-        let told = cluster.place().join("told");
-        std::fs::create_dir(&told).expect("make a folder");
-        Fixture { cluster, client, told, last_job: 0.into() }
+        let reported = cluster.place().join("told");
+        std::fs::create_dir(&reported).expect("make a folder");
+        Fixture { cluster, client, reported, last_job: 0.into() }
     }
 
     /// Submits a job whose tasks get the path of the shared folder in `$TOLD`.
     #[track_caller]
     fn submit(&self, mut description: JobDescription, task_count: u64, program: &[u8]) -> JobId {
-        let told = self.told.to_str().expect("UTF-8").to_owned();
-        description.environment.push(("TOLD".to_owned(), told));
+        let reported = self.reported.to_str().expect("UTF-8").to_owned();
+        description.environment.push(("TOLD".to_owned(), reported));
         description.keep_scratch = true;
         self.last_job.set(self.last_job.get() + 1);
         let job = JobId(self.last_job.get());
@@ -100,8 +100,8 @@ impl Fixture {
         InputSource::File { file, length: bytes.len() as u64, is_executable: false }
     }
 
-    fn told(&self, name: &str) -> String {
-        std::fs::read_to_string(self.told.join(name)).unwrap_or_default()
+    fn reported(&self, name: &str) -> String {
+        std::fs::read_to_string(self.reported.join(name)).unwrap_or_default()
     }
 }
 
@@ -202,9 +202,10 @@ fn check_inputs(way: &str, beside: &str) {
         input("tree", tree(pointer)),
     ];
     fixture.execute(description, 20, b"");
-    let told: BTreeSet<String> = (100..120).map(|it| fixture.told(&it.to_string())).collect();
-    assert_eq!(told.len(), 1, "all see the same");
-    assert_eq!(told.first().expect("somebody told").lines().count(), 302);
+    let reported: BTreeSet<String> =
+        (100..120).map(|it| fixture.reported(&it.to_string())).collect();
+    assert_eq!(reported.len(), 1, "all see the same");
+    assert_eq!(reported.first().expect("somebody told").lines().count(), 302);
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn stored_and_inline_programs_run() {
     let InputSource::File { file, .. } = fixture.put(script) else { panic!("bytes are a file") };
     fixture.execute(command(Program::File(file), &["{index}"]), 40, b"");
     fixture.execute(command(Program::Inline, &["{index}"]), 40, script);
-    let lines = fixture.told("lines");
+    let lines = fixture.reported("lines");
     let lines: BTreeSet<&str> = lines.lines().collect();
     assert_eq!(lines.len(), 40);
     // All slots start this real executable as soon as it is fetched.
@@ -251,7 +252,7 @@ fn every_task_gets_its_line() {
     fixture.execute(description.clone(), count, b"");
     for (line, number) in lines.iter().zip(0..) {
         assert!(
-            &std::fs::read(fixture.told.join(format!("{number}"))).unwrap() == line,
+            &std::fs::read(fixture.reported.join(format!("{number}"))).unwrap() == line,
             "{number}"
         );
     }
@@ -272,7 +273,7 @@ fn a_long_description_is_fetched() {
     arguments.extend([b"sh".to_vec(), b"{index}".to_vec()]);
     stored.environment = vec![
         ("LONG".to_owned(), "x".repeat(20_000)),
-        ("TOLD".to_owned(), fixture.told.to_str().unwrap().to_owned()),
+        ("TOLD".to_owned(), fixture.reported.to_str().unwrap().to_owned()),
     ];
     stored.inputs = vec![input("one/few", fixture.put(b"few"))];
     let encoded = stored.encode().unwrap();
@@ -280,7 +281,7 @@ fn a_long_description_is_fetched() {
     let file = fixture.client.put_bytes(encoded).unwrap();
     let description = JobDescription::new(Runtime::Stored { file, length });
     fixture.execute(description, 3, b"");
-    assert_eq!(fixture.told("2"), "x".repeat(20_000) + "\n");
+    assert_eq!(fixture.reported("2"), "x".repeat(20_000) + "\n");
 }
 
 #[test]
@@ -364,7 +365,7 @@ fn killing_a_worker_during_a_fetch_retries_the_task_and_cleans_up() {
     });
     kill_process(storage, Signal::CONT).unwrap();
     assert_eq!(fixture.wait(job), JobState::Done, "{}", fixture.complaints(job));
-    assert_eq!(fixture.told("told"), "9500000\n");
+    assert_eq!(fixture.reported("told"), "9500000\n");
     until("what was left is removed", LONG, || (!before.exists()).then_some(()));
     assert_eq!(fetched(&fixture).len(), 1, "what the second start fetched is there");
 }
@@ -391,10 +392,10 @@ fn a_task_that_cannot_read_a_mounted_input_is_retried() {
     let storage = fixture.cluster.tier("storage").remove(0).pid.unwrap();
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
     let job = fixture.submit(description, 1, b"");
-    until("the task", LONG, || (fixture.told("begun") == "begun\n").then_some(()));
+    until("the task", LONG, || (fixture.reported("begun") == "begun\n").then_some(()));
     // A storage timeout causes an I/O error, which does not count against the task.
     kill_process(storage, Signal::STOP).unwrap();
-    std::fs::write(fixture.told.join("go"), "").unwrap();
+    std::fs::write(fixture.reported.join("go"), "").unwrap();
     // The kernel would try a cached read twice, and each try takes half a minute.
     until("a lost attempt", Duration::from_secs(120), || {
         let status = fixture.client.status(JobSelector::Id(job)).unwrap();
@@ -444,7 +445,7 @@ fn a_root_worker_runs_tasks_as_another_user() {
     let passable = std::fs::Permissions::from_mode(0o711);
     std::fs::set_permissions(fixture.cluster.place(), passable).unwrap();
     let all = std::fs::Permissions::from_mode(0o777);
-    std::fs::set_permissions(&fixture.told, all).unwrap();
+    std::fs::set_permissions(&fixture.reported, all).unwrap();
     let worker = Worker(command.spawn().unwrap());
 
     let InputSource::File { file, .. } = fixture.put(b"#!/bin/sh\nid -u\nid -G\n") else {
@@ -463,7 +464,7 @@ fn a_root_worker_runs_tasks_as_another_user() {
     );
     description.inputs = vec![input("few", fixture.put(b"few"))];
     fixture.execute(description, 4, b"");
-    assert_eq!(fixture.told("3"), "done\n");
+    assert_eq!(fixture.reported("3"), "done\n");
 
     // A file that only its owner can read works like any other input.
     let closed = fixture.cluster.place().join("closed");

@@ -119,16 +119,16 @@ impl Submitter {
         self.stranger.send(submission(job, description), self.next_request);
     }
 
-    fn receive(&mut self, now: Instant, told: &mut SubmitResults, description: &[u8]) {
+    fn receive(&mut self, now: Instant, reported: &mut SubmitResults, description: &[u8]) {
         while let Some(frame) = self.stranger.receive() {
             for record in Records::of(&frame).flatten() {
                 let request = record.request_id().0;
                 if record.message_type() == JobAccepted::TYPE {
                     if let Some((job, _)) = self.under_way.remove(&request) {
-                        told.accepted.insert(job);
+                        reported.accepted.insert(job);
                     }
                 } else if let Ok(error) = record.read::<ErrorReply>() {
-                    self.refused(now, request, &error, told, description);
+                    self.refused(now, request, &error, reported, description);
                 }
             }
         }
@@ -139,7 +139,7 @@ impl Submitter {
         now: Instant,
         request: u64,
         error: &ErrorReply,
-        told: &mut SubmitResults,
+        reported: &mut SubmitResults,
         description: &[u8],
     ) {
         let Some(&(job, _)) = self.under_way.get(&request) else { return };
@@ -152,7 +152,7 @@ impl Submitter {
         }
         let wait = error.retry_after_ms;
         assert!(code.is_retryable() && wait > 0, "{code}: {wait} ms");
-        told.busy += usize::from(code == ErrorCode::Busy);
+        reported.busy += usize::from(code == ErrorCode::Busy);
         self.under_way.insert(request, (job, now + Duration::from_millis(u64::from(wait))));
     }
 }
@@ -176,18 +176,22 @@ fn play(thread: usize, masters: &[Port], each: usize) -> SubmitResults {
             }
         })
         .collect();
-    let mut told = SubmitResults::default();
+    let mut reported = SubmitResults::default();
     loop {
         let now = clock.now();
         let mut is_busy = false;
         for submitter in &mut submitters {
             is_busy |= submitter.send(now, &mut random, &description);
-            submitter.receive(now, &mut told, &description);
+            submitter.receive(now, &mut reported, &description);
         }
         if !is_busy {
-            return told;
+            return reported;
         }
-        assert!(now.0 < Duration::from_secs(300).0, "{} are accepted only", told.accepted.len());
+        assert!(
+            now.0 < Duration::from_secs(300).0,
+            "{} are accepted only",
+            reported.accepted.len()
+        );
         std::thread::park_timeout(Duration::from_millis(5).to_std());
     }
 }
@@ -199,7 +203,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
     let addresses: Vec<Port> =
         cluster.tier("master").iter().map(|it| cluster.port(&it.address)).collect();
     let each = count("REMUDA_SUBMISSIONS", 2);
-    let (told, longest) = std::thread::scope(|scope| {
+    let (reported, longest) = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|thread| {
                 scope.spawn({
@@ -218,20 +222,20 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
         }
         let mut all = SubmitResults::default();
         for thread in threads {
-            let told = thread.join().expect("it does not panic");
-            all.accepted.extend(told.accepted);
-            all.busy += told.busy;
+            let reported = thread.join().expect("it does not panic");
+            all.accepted.extend(reported.accepted);
+            all.busy += reported.busy;
         }
         (all, longest)
     });
     let wanted = THREADS * (GREEDY * GREED + CLIENTS / THREADS - GREEDY) * each;
     println!(
         "{} accepted, {} answered busy, `remuda jobs` took {longest} at most",
-        told.accepted.len(),
-        told.busy
+        reported.accepted.len(),
+        reported.busy
     );
-    assert_eq!(told.accepted.len(), wanted);
-    assert_done(&cluster, &told.accepted);
+    assert_eq!(reported.accepted.len(), wanted);
+    assert_done(&cluster, &reported.accepted);
     assert_bounded(&cluster, "a thousand clients");
 }
 

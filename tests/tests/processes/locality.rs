@@ -31,11 +31,11 @@ fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
         until("the input is read", LONG, || {
             fs::read_to_string(&read).ok().filter(|count| count.trim() == BYTES.to_string())
         });
-        let told = cluster.run(&["explain", &job, "0", "--json"]).json();
+        let reported = cluster.run(&["explain", &job, "0", "--json"]).json();
         let text = cluster.run(&["explain", &job, "0"]).ok();
         let sent = storage_counters(&cluster).get_bytes - before;
         cluster.run(&["cancel", &job]).ok();
-        let reasons = told["reasons"].as_array().expect("a list");
+        let reasons = reported["reasons"].as_array().expect("a list");
         let is_near = reasons.iter().any(|it| it["reason"] == "near_inputs");
         if is_near {
             assert!(text.contains("whose machine has most of its input data"), "{text}");
@@ -49,8 +49,8 @@ fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
     until("a task next to its register", LONG, || {
         let job = cluster.submit(&["--register", "7", "--", "sleep", "600"]);
         let reasons = until("the task runs", LONG, || {
-            let told = cluster.run(&["explain", &job, "0", "--json"]).json();
-            let reasons = told["reasons"].as_array().expect("a list").clone();
+            let reported = cluster.run(&["explain", &job, "0", "--json"]).json();
+            let reasons = reported["reasons"].as_array().expect("a list").clone();
             reasons.iter().any(|it| it["reason"] == "running").then_some(reasons)
         });
         let near = reasons.iter().find(|it| it["reason"] == "near_inputs");

@@ -43,7 +43,7 @@ fn segments(client: &Client, job: JobId) -> Vec<FileId> {
 fn open_merges(cluster: &Cluster, worker: &Listed) -> usize {
     let log = cluster.log(&worker.name);
     let count = |words: &str| log.matches(words).count();
-    count("segments are being folded") - count("segments were folded")
+    count("merging segments") - count("merged segments")
 }
 
 #[test]

@@ -58,8 +58,8 @@ fn each_sees_its_own(way: &str) {
         let why = format!("there is no \"{path}\" in the folder that is the input \"part\"");
         let stderr = said(&job, task, "stderr");
         assert!(stderr.contains(&why), "{stderr}");
-        let told = cluster.run(&["explain", &job, &task.to_string()]).ok();
-        assert!(told.contains("input"), "{told}");
+        let reported = cluster.run(&["explain", &job, &task.to_string()]).ok();
+        assert!(reported.contains("input"), "{reported}");
     }
     let worker = cluster.folder().join("worker-1");
     let fetched = ["inputs", "cache"].map(|folder| bytes_in(&worker.join(folder)));

@@ -53,7 +53,8 @@ fn the_results_of_a_job_have_its_number_of_replicas() {
         wc -l <all/quiet; find all -type f | sort | xargs cat | cksum"#;
     until("merges", LONG, || {
         let log = cluster.log("worker-1");
-        let [begun, ended] = ["are being folded", "were folded"].map(|it| log.matches(it).count());
+        let [begun, ended] =
+            ["merging segments", "merged segments"].map(|it| log.matches(it).count());
         (ended >= 5 && begun == ended).then_some(())
     });
     let before = cluster.shell(read).ok();

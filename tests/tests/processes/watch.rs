@@ -28,12 +28,13 @@ fn a_watch_reports_each_result_of_256_jobs_once_across_a_failover() {
     }
     assert!(client.watch(&[first; 257], Interest::End).is_err());
     let mut watch = client.watch(&jobs, Interest::Segments).unwrap();
-    let mut told: BTreeMap<JobId, Vec<u64>> = BTreeMap::new();
+    let mut reported: BTreeMap<JobId, Vec<u64>> = BTreeMap::new();
     let mut ended = 0;
     let mut hear = |count| {
         until("the ends of jobs", LONG, || {
             for news in watch.next_news(Duration::from_millis(200)).unwrap() {
-                told.entry(news.job)
+                reported
+                    .entry(news.job)
                     .or_default()
                     .extend(news.segments.into_iter().flat_map(|it| it.tasks));
                 ended += usize::from(news.is_last && news.summary.unwrap().done_count == 5);
@@ -48,7 +49,7 @@ fn a_watch_reports_each_result_of_256_jobs_once_across_a_failover() {
     client.change(first, Change::Release).unwrap();
     hear(256);
     assert!(watch.is_over());
-    for mut tasks in told.into_values() {
+    for mut tasks in reported.into_values() {
         tasks.sort_unstable();
         assert_eq!(tasks, [0, 1, 2, 3, 4]);
     }

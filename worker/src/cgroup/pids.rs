@@ -201,11 +201,11 @@ pub(super) fn is_own_limit(cgroup: &Path, limit: u32) -> bool {
     }
     // Kernels before 6.1 have no `pids.peak`. Assume that the limit with the least headroom was
     // hit.
-    let room =
+    let space =
         |cgroup: &Path, max: u64| max.saturating_sub(number(cgroup, "pids.current").unwrap_or(0));
     let above = cgroup.ancestors().skip(1);
-    let least = above.filter_map(|it| Some(room(it, number(it, "pids.max")?))).min();
-    least.is_none_or(|least| room(cgroup, limit) <= least)
+    let least = above.filter_map(|it| Some(space(it, number(it, "pids.max")?))).min();
+    least.is_none_or(|least| space(cgroup, limit) <= least)
 }
 
 /// Reads a number from a cgroup file. Returns `None` for `max` or if the file is missing.

@@ -84,12 +84,12 @@ impl LineReader {
         Ok(line)
     }
 
-    /// Returns the offsets and bytes of the first items in `tasks`: as many as fit into `room`
+    /// Returns the offsets and bytes of the first items in `tasks`: as many as fit into `space`
     /// bytes, but at least one.
     pub(crate) fn items(
         &self,
         tasks: Range<u64>,
-        room: u64,
+        space: u64,
         cancel: &Cancel,
     ) -> Result<(Vec<u64>, Vec<u8>), InputError> {
         let bytes = self.read(LinesFile::Offsets, tasks.start * 8..(tasks.end + 1) * 8, cancel)?;
@@ -100,10 +100,10 @@ impl LineReader {
             || InputError::Job(Cause::InputFailed, format!("the job's item {first} is damaged"));
         let range = range_of(first, &bytes, self.lines.text_length).map_err(|_| damaged())?;
         let fitting =
-            offsets.iter().take_while(|it| it.saturating_sub(range.start) <= room).count();
+            offsets.iter().take_while(|it| it.saturating_sub(range.start) <= space).count();
         offsets.truncate(fitting.max(2));
         let end = offsets.last().copied().unwrap_or(range.end);
-        if !offsets.is_sorted() || end - range.start > room.max(BLOCK_BYTES as u64) {
+        if !offsets.is_sorted() || end - range.start > space.max(BLOCK_BYTES as u64) {
             return Err(damaged());
         }
         let text = self.read(LinesFile::Text, range.start..end, cancel)?;

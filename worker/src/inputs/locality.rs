@@ -107,7 +107,7 @@ impl Locator {
                 }
                 Err(error) => {
                     let error = node::log::chain(&error);
-                    tracing::debug!(error, "it cannot be told where inputs are");
+                    tracing::debug!(error, "cannot find out where the inputs are");
                 }
             }
         });

@@ -148,25 +148,25 @@ impl Mounted {
         mount.start_images(&hidden, &folder, self.readers).map(Arc::new)
     }
 
-    /// Mounts a job's inputs under `number` and returns their path. `make_room` evicts an idle job,
+    /// Mounts a job's inputs under `number` and returns their path. `make_space` evicts an idle job,
     /// or returns false if none is idle.
     pub(super) fn show(
         &self,
         job: JobId,
         number: u64,
         inputs: NamedInputs,
-        make_room: &dyn Fn() -> bool,
+        make_space: &dyn Fn() -> bool,
     ) -> Result<PathBuf, String> {
         self.remount_if_broken();
         let images = self.state().images.clone();
         // Do not hold the lock here: this may fetch trees from storage.
         let image = images.as_ref().and_then(|images| {
-            let shown = show_image(images, number, &inputs, make_room);
-            let told = |error| {
+            let shown = show_image(images, number, &inputs, make_space);
+            let reported = |error| {
                 let error = node::log::chain(&error);
                 tracing::warn!(%job, error, "a job's inputs are not mounted as EROFS");
             };
-            shown.map_err(told).ok()
+            shown.map_err(reported).ok()
         });
         let mut state = self.state();
         let Some(mount) = &state.mount else {
@@ -340,11 +340,11 @@ fn show_image(
     images: &Images,
     number: u64,
     inputs: &NamedInputs,
-    make_room: &dyn Fn() -> bool,
+    make_space: &dyn Fn() -> bool,
 ) -> Result<PathBuf, ImageMountError> {
     loop {
         match images.show(number, inputs) {
-            Err(ImageMountError::Full) if make_room() => {}
+            Err(ImageMountError::Full) if make_space() => {}
             shown => return shown,
         }
     }

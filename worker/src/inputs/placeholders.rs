@@ -37,13 +37,13 @@ impl PlaceholderValues {
         Ok(PlaceholderValues { index: job.array.number(origin).to_string(), line, fields })
     }
 
-    /// Substitutes the values into `text`. Returns `None` if the result is longer than `room`.
-    pub(crate) fn fill(&self, text: &[u8], room: usize) -> Option<Vec<u8>> {
+    /// Substitutes the values into `text`. Returns `None` if the result is longer than `space`.
+    pub(crate) fn fill(&self, text: &[u8], space: usize) -> Option<Vec<u8>> {
         let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
         let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
         let places: Vec<_> =
             [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect();
-        substitute(text, &places, room)
+        substitute(text, &places, space)
     }
 }
 
@@ -58,14 +58,14 @@ pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex,
 }
 
 /// Replaces every placeholder in `argument` with its value, without rescanning the values. Returns
-/// `None` if the result is longer than `room`.
+/// `None` if the result is longer than `space`.
 pub(crate) fn substitute(
     argument: &[u8],
     places: &[(&str, &[u8])],
-    room: usize,
+    space: usize,
 ) -> Option<Vec<u8>> {
     let (mut result, mut rest) = (Vec::with_capacity(argument.len()), argument);
-    while result.len() <= room
+    while result.len() <= space
         && let Some((&first, behind)) = rest.split_first()
     {
         let found = places.iter().find_map(|(place, value)| {
@@ -79,7 +79,7 @@ pub(crate) fn substitute(
             rest = behind;
         }
     }
-    (result.len() <= room).then_some(result)
+    (result.len() <= space).then_some(result)
 }
 
 /// The longest path that Linux accepts.

@@ -94,14 +94,14 @@ impl Accounting {
     fn make_segment(&mut self, now: Instant) -> (StoredSegment, NewSegment) {
         let mut sections: Vec<(JobId, Vec<AccountingEntry>)> = Vec::new();
         let mut runs: Vec<TaskRun> = Vec::new();
-        let (mut room, mut replica_count) = (MOST, 0);
-        while room > 0
+        let (mut space, mut replica_count) = (MOST, 0);
+        while space > 0
             && runs.len() < MOST_RUNS
             && let Some(mut job) = self.waiting.first_entry()
         {
             let (id, replicas_of_job) = *job.key();
             let of_job = job.get_mut();
-            let mut entries: Vec<_> = of_job.drain(..room.min(of_job.len())).collect();
+            let mut entries: Vec<_> = of_job.drain(..space.min(of_job.len())).collect();
             entries.sort_unstable_by_key(|entry| (entry.task_index, entry.attempt));
             let mut fits = |entry: &AccountingEntry| extend(&mut runs, id, entry.task_index);
             let taken = entries.iter().map_while(|entry| fits(entry).then_some(())).count();
@@ -111,7 +111,7 @@ impl Accounting {
             if of_job.is_empty() {
                 job.remove();
             }
-            room -= taken;
+            space -= taken;
             self.waiting_count -= taken;
             if taken == 0 {
                 break;
@@ -161,11 +161,11 @@ fn extend(runs: &mut Vec<TaskRun>, job: JobId, task: u64) -> bool {
         run.task_count += 1;
         return true;
     }
-    let has_room = runs.len() < MOST_RUNS;
-    if has_room {
+    let has_space = runs.len() < MOST_RUNS;
+    if has_space {
         runs.push(TaskRun { job_uuid, first_task: task, task_count: 1, ..TaskRun::default() });
     }
-    has_room
+    has_space
 }
 
 #[cfg(test)]

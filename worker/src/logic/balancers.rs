@@ -85,7 +85,7 @@ struct Balancer {
     /// The time when the next heartbeat is due.
     heartbeat_due: Instant,
     /// The time when the link is reopened unless a reply arrives first.
-    silent_at: Instant,
+    unresponsive_at: Instant,
     /// The number of the last dispatch that the balancer says it sent on this connection.
     last_dispatch: u64,
     /// The round-trip time, which the balancer adds to the prefetch window.
@@ -96,8 +96,8 @@ struct Balancer {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Balancers {
     balancers: Vec<Balancer>,
-    /// True if a balancer became unresponsive since the last `take_silent`.
-    is_one_silent: bool,
+    /// True if a balancer became unresponsive since the last `take_unresponsive`.
+    is_one_unresponsive: bool,
 }
 
 impl Balancers {
@@ -121,8 +121,8 @@ impl Balancers {
     }
 
     /// Returns true once after a balancer became unresponsive. The masters may know a replacement.
-    pub(super) fn take_silent(&mut self) -> bool {
-        std::mem::take(&mut self.is_one_silent)
+    pub(super) fn take_unresponsive(&mut self) -> bool {
+        std::mem::take(&mut self.is_one_unresponsive)
     }
 
     /// Marks the current balancers as belonging to the former membership `before`. Drops
@@ -179,7 +179,7 @@ impl Balancers {
                 former: None,
                 is_connected: false,
                 heartbeat_due: now,
-                silent_at: now + SILENCE,
+                unresponsive_at: now + SILENCE,
                 last_dispatch: 0,
                 round_trip: RoundTrip::default(),
             });
@@ -212,7 +212,7 @@ impl Balancers {
             balancer.last_dispatch = 0;
             balancer.round_trip.connected();
             balancer.heartbeat_due = now;
-            balancer.silent_at = now + SILENCE;
+            balancer.unresponsive_at = now + SILENCE;
         }
     }
 
@@ -220,7 +220,7 @@ impl Balancers {
     pub(super) fn refused(&mut self, now: Instant, link: Link, network: &mut Vec<NetworkEffect>) {
         if let Some(balancer) = self.of(link) {
             balancer.is_connected = false;
-            balancer.silent_at = now + SILENCE;
+            balancer.unresponsive_at = now + SILENCE;
             network.push(NetworkEffect::Close { link });
         }
         // Links to former balancers are not reopened.
@@ -230,7 +230,7 @@ impl Balancers {
     /// Records a reply to a heartbeat.
     pub(super) fn answered(&mut self, now: Instant, link: Link, last_dispatch: u64) {
         if let Some(balancer) = self.of(link) {
-            balancer.silent_at = now + SILENCE;
+            balancer.unresponsive_at = now + SILENCE;
             balancer.last_dispatch = last_dispatch;
             balancer.round_trip.answered(now);
         }
@@ -275,10 +275,10 @@ impl Balancers {
             !is_over
         });
         for balancer in &mut self.balancers {
-            if now >= balancer.silent_at {
-                self.is_one_silent = true;
+            if now >= balancer.unresponsive_at {
+                self.is_one_unresponsive = true;
                 balancer.is_connected = false;
-                balancer.silent_at = now + SILENCE;
+                balancer.unresponsive_at = now + SILENCE;
                 let address = balancer.address.clone();
                 network.push(NetworkEffect::Open { link: balancer.link, address });
             }
@@ -299,8 +299,8 @@ impl Balancers {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let due = |balancer: &Balancer| match balancer.is_connected {
-            true => balancer.heartbeat_due.min(balancer.silent_at),
-            false => balancer.silent_at,
+            true => balancer.heartbeat_due.min(balancer.unresponsive_at),
+            false => balancer.unresponsive_at,
         };
         self.balancers.iter().map(due).min()
     }
@@ -311,7 +311,7 @@ impl Balancer {
     /// or it knows of the move and the worker holds none of its tasks.
     fn is_over(&mut self, now: Instant, held: &TaskInventory) -> bool {
         let Some(former) = &mut self.former else { return false };
-        if now >= self.silent_at {
+        if now >= self.unresponsive_at {
             return true;
         }
         if now < self.heartbeat_due {

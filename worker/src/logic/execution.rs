@@ -191,7 +191,7 @@ impl Worker {
         wanted: Vec<Range<u64>>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        if self.is_leaving() || self.is_short_of_room {
+        if self.is_leaving() || self.is_short_of_space {
             let job = started.spec.job;
             let run = |tasks| task_run(job, tasks, started.attempt, 0);
             let returned: Vec<_> = wanted.iter().map(run).collect();

@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use client::{ClientError, owned_output};
 use proto::ids::JobId;
-use proto::limits::{FOLDED_SECTION_BYTES, FOLDED_SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
+use proto::limits::{MERGED_SECTION_BYTES, MERGED_SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
 use proto::segment::{
     AccountingEntry, ENTRY_BYTES, MAGIC, NewSection, Output, SegmentError, SegmentSection,
     SegmentWriter, TaskOutputs,
@@ -18,7 +18,7 @@ use proto::segment::{
 const PART_BYTES: usize = 8 << 10;
 
 /// The maximum bytes collected for one merged segment. The rest is reserved for the index.
-const GATHERED_BYTES: u64 = FOLDED_SEGMENT_BYTES - SEGMENT_INDEX_BYTES as u64;
+const GATHERED_BYTES: u64 = MERGED_SEGMENT_BYTES - SEGMENT_INDEX_BYTES as u64;
 
 /// The reason why a merge failed.
 #[derive(Debug, thiserror::Error)]
@@ -196,7 +196,7 @@ impl<S: Read + Write + Seek> SegmentMerger<S> {
             let Some((entry, outputs)) = best else { continue };
             let bytes = packed_bytes(&outputs);
             packed.push(entry, outputs, bytes);
-            if packed.bytes >= FOLDED_SECTION_BYTES {
+            if packed.bytes >= MERGED_SECTION_BYTES {
                 if is_cancelled() {
                     return Err(MergeError::Cancelled);
                 }
@@ -330,7 +330,7 @@ mod tests {
             let (found, section_count) = read(&merged);
             prop_assert!(found == expected);
             let bytes: usize = expected.values().map(|(_, outputs)| packed_bytes(outputs)).sum();
-            prop_assert!(section_count <= 1 + bytes / FOLDED_SECTION_BYTES);
+            prop_assert!(section_count <= 1 + bytes / MERGED_SECTION_BYTES);
         }
     }
 

@@ -146,20 +146,20 @@ impl OutputPacker {
 
     fn make_segment(&mut self) -> NewSegment {
         let mut jobs: BTreeMap<JobId, BTreeMap<u64, Written>> = BTreeMap::new();
-        let mut room = SEGMENT_BYTES - MAGIC.len() - TAIL_BYTES;
+        let mut space = SEGMENT_BYTES - MAGIC.len() - TAIL_BYTES;
         while let Some(written) = self.waiting.pop_front() {
             let bytes = written.bytes();
             let tasks = jobs.entry(written.outcome.job).or_default();
             // Two attempts of a task go into different segments, because only the segment's UUID
             // identifies the accepted one.
             match tasks.entry(written.outcome.tasks.start) {
-                Entry::Vacant(place) if bytes <= room => place.insert(written),
+                Entry::Vacant(place) if bytes <= space => place.insert(written),
                 _ => {
                     self.waiting.push_front(written);
                     break;
                 }
             };
-            room -= bytes;
+            space -= bytes;
             self.waiting_bytes -= bytes;
         }
         self.has_stored_call = self.call_interval.is_some();

@@ -215,7 +215,7 @@ impl Worker {
             self.frame_due = None;
             self.masters.fail(now, network);
         }
-        if self.balancers.take_silent() && !self.is_register_pending {
+        if self.balancers.take_unresponsive() && !self.is_register_pending {
             self.register_due = now;
         }
         if self.masters.is_connected() && now >= self.register_due {

@@ -4,8 +4,8 @@ mod explaining;
 mod fixture;
 mod groups;
 mod loans;
-mod room;
 mod segments;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -65,22 +65,22 @@ fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
 #[test]
 fn each_balancer_gets_its_own_round_trip_time() {
     let mut fixture = Fixture::registered();
-    let told = |fixture: &mut Fixture| {
+    let reported = |fixture: &mut Fixture| {
         [PRIMARY, AUXILIARY].map(|link| {
             let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(link));
             beats.iter().map(|beat| beat.round_trip_us).collect::<Vec<_>>()
         })
     };
-    assert_eq!(told(&mut fixture), [[0], [0]], "nothing was measured yet");
+    assert_eq!(reported(&mut fixture), [[0], [0]], "nothing was measured yet");
     fixture.pass(Duration::from_millis(40));
     fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
     fixture.pass(HEARTBEAT - Duration::from_millis(40));
-    assert_eq!(told(&mut fixture), [[40_000], [0]]);
+    assert_eq!(reported(&mut fixture), [[40_000], [0]]);
     fixture.pass(Duration::from_millis(80));
     fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
     // A new connection triggers a heartbeat immediately.
     fixture.connect(PRIMARY, "");
-    assert_eq!(told(&mut fixture), [vec![50_000], vec![]], "the way is the same");
+    assert_eq!(reported(&mut fixture), [vec![50_000], vec![]], "the way is the same");
 }
 
 #[test]

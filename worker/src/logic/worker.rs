@@ -148,7 +148,7 @@ pub enum Event<'a> {
         tasks: Vec<CrashedTask>,
     },
     /// The disk became too full to start tasks or read-only, or can be used again.
-    Room {
+    Space {
         /// True if the disk cannot be used.
         is_short: bool,
     },
@@ -250,12 +250,12 @@ pub struct Worker {
     /// The deadline for reporting `freed`; `None` if it is empty.
     pub(super) free_due: Option<Instant>,
     /// The value of `refusing` that the balancers last got.
-    told_refusing: u8,
+    reported_refusing: u8,
     last_request: RequestId,
     /// The text of the last refusal from a master.
     pub(super) last_refusal: Option<String>,
     /// True if the disk is too full to start tasks, or read-only.
-    pub(super) is_short_of_room: bool,
+    pub(super) is_short_of_space: bool,
     /// True if an admin has drained the worker.
     pub(super) is_drained: bool,
     /// The number of tasks that have ended here.
@@ -293,10 +293,10 @@ impl Worker {
             storing: SegmentUploads::new(),
             freed: BTreeMap::new(),
             free_due: None,
-            told_refusing: 0,
+            reported_refusing: 0,
             last_request: RequestId(0),
             last_refusal: None,
-            is_short_of_room: false,
+            is_short_of_space: false,
             is_drained: false,
             interruptions: Interruptions::default(),
             ended_count: 0,
@@ -324,7 +324,7 @@ impl Worker {
             Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
             Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
-            Event::Room { is_short } => self.on_room(is_short, effects, &mut network),
+            Event::Space { is_short } => self.on_space(is_short, effects, &mut network),
             Event::Leaves { at } => self.leaves_at = Some(at),
             Event::Tick => {}
             Event::Signalled => self.interruptions.signalled(),
@@ -443,7 +443,7 @@ impl Worker {
         if self.is_drained {
             return "it is drained: `remuda nodes resume` ends that".into();
         }
-        if self.is_short_of_room {
+        if self.is_short_of_space {
             return "the disk of its data folder is full or read-only: it begins no tasks".into();
         }
         if self.is_refusing() {
@@ -478,7 +478,7 @@ impl Worker {
         assert_eq!(
             self.freed.is_empty(),
             self.free_due.is_none(),
-            "the balancers will be told what became free"
+            "the balancers will learn what became free"
         );
         if !self.is_refusing() && !self.capacity.is_busy() {
             assert!(self.held.next().is_none(), "tasks wait while every slot is free");
@@ -617,16 +617,16 @@ impl Worker {
 
     /// Returns true if the output buffer or the disk is full, so that no task may start.
     pub(super) fn is_full(&self) -> bool {
-        self.is_short_of_room || self.packing.bytes() >= OUTPUT_BYTES
+        self.is_short_of_space || self.packing.bytes() >= OUTPUT_BYTES
     }
 
-    fn on_room(
+    fn on_space(
         &mut self,
         is_short: bool,
         effects: &mut Vec<Effect>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        if std::mem::replace(&mut self.is_short_of_room, is_short) && !is_short {
+        if std::mem::replace(&mut self.is_short_of_space, is_short) && !is_short {
             let said = "there is room on the disk of the data folder again: tasks are begun";
             effects.push(Effect::Warn(said.to_owned()));
         }
@@ -641,8 +641,8 @@ impl Worker {
             return;
         }
         let refusing = if self.is_leaving() { 2 } else { u8::from(self.is_refusing()) };
-        if refusing != self.told_refusing {
-            self.told_refusing = refusing;
+        if refusing != self.reported_refusing {
+            self.reported_refusing = refusing;
             self.balancers.flush_at_once(now);
         }
         let heartbeat = Heartbeat {

@@ -26,7 +26,7 @@ const ATTRIBUTES_BYTES: usize = 256;
 
 /// An upper bound on the disk space of a PID file on any file system, in the blocks of
 /// [`DiskUsage`].
-const MARK_BLOCKS: u64 = 2048;
+const LIVE_SET_BLOCKS: u64 = 2048;
 
 /// The age in nanoseconds after which a ctime is sure to differ from that of any later change. The
 /// kernel's clock for timestamps stands still for up to 10 ms.
@@ -87,7 +87,7 @@ struct FileAttributes {
     links: u64,
     /// The size, for folders only: a folder stays large after its files are removed. Files may be
     /// written to.
-    room: Option<DiskUsage>,
+    space: Option<DiskUsage>,
     /// The names of the extended attributes, including access control lists.
     attributes: Vec<u8>,
 }
@@ -121,7 +121,7 @@ impl FileAttributes {
             mode: found.st_mode,
             owner: (found.st_uid, found.st_gid),
             links: found.st_nlink,
-            room: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
+            space: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
             attributes: names.get(..length).unwrap_or_default().to_vec(),
         })
     }
@@ -150,7 +150,7 @@ impl WatchedEntry {
     }
 
     /// Returns the size of a file, or `None` if anything but its content changed.
-    fn room(&self) -> io::Result<Option<DiskUsage>> {
+    fn space(&self) -> io::Result<Option<DiskUsage>> {
         let found = fstat(&self.open)?;
         Ok(self.is_same(&found)?.then(|| DiskUsage::of(&found)))
     }
@@ -202,8 +202,8 @@ impl WatchedEntry {
         seek(&self.open, SeekFrom::Start(0))?;
         let mut left: BTreeMap<&[u8], u64> =
             wanted.iter().map(|(name, inode)| (name.as_bytes(), *inode)).collect();
-        let mut room = [MaybeUninit::uninit(); LIST_BYTES];
-        let mut list = RawDir::new(self.open.as_fd(), &mut room);
+        let mut space = [MaybeUninit::uninit(); LIST_BYTES];
+        let mut list = RawDir::new(self.open.as_fd(), &mut space);
         while let Some(entry) = list.next() {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
@@ -224,7 +224,7 @@ pub(super) struct FolderBaseline {
     inputs: WatchedEntry,
     scratch: WatchedEntry,
     outputs: WatchedEntry,
-    told: WatchedEntry,
+    reported: WatchedEntry,
     temporary: WatchedEntry,
     stdout: WatchedEntry,
     stderr: WatchedEntry,
@@ -241,7 +241,7 @@ impl FolderBaseline {
             inputs: WatchedEntry::folder(&path.join("inputs"))?,
             scratch: WatchedEntry::folder(&path.join("scratch"))?,
             outputs: WatchedEntry::folder(&path.join("scratch/outputs"))?,
-            told: WatchedEntry::folder(&path.join("told"))?,
+            reported: WatchedEntry::folder(&path.join("reports"))?,
             temporary: WatchedEntry::folder(temporary)?,
             stdout: WatchedEntry::file(&path.join("stdout"))?,
             stderr: WatchedEntry::file(&path.join("stderr"))?,
@@ -268,21 +268,21 @@ impl FolderBaseline {
         let root = [
             ("inputs", self.inputs.was.inode),
             ("scratch", self.scratch.was.inode),
-            ("told", self.told.was.inode),
+            ("reports", self.reported.was.inode),
             ("stdout", self.stdout.was.inode),
             ("stderr", self.stderr.was.inode),
             (PID_FILE, self.mark.was.inode),
         ];
         // The next task's PID is written over this file, and must cover all of it.
         let is_short =
-            |room: DiskUsage| room.bytes <= pid_file_bytes() && room.blocks <= MARK_BLOCKS;
+            |space: DiskUsage| space.bytes <= pid_file_bytes() && space.blocks <= LIVE_SET_BLOCKS;
         let is_as_it_was = self.root.has_only(&root)?
             && self.scratch.has_only(&[("outputs", self.outputs.was.inode)])?
             && self.outputs.has_only(&[])?
             && self.inputs.has_only(&[])?
-            && self.told.has_only(&[])?
+            && self.reported.has_only(&[])?
             && self.temporary.has_only(&[])?
-            && self.mark.room()?.is_some_and(is_short);
+            && self.mark.space()?.is_some_and(is_short);
         if !is_as_it_was {
             return Ok(FolderChange::Changed);
         }
@@ -313,13 +313,13 @@ mod tests {
 
     fn made() -> (tempfile::TempDir, FolderBaseline) {
         let folder = tempfile::tempdir().unwrap();
-        for name in ["inputs", "scratch", "scratch/outputs", "told"] {
+        for name in ["inputs", "scratch", "scratch/outputs", "reports"] {
             fs::create_dir(folder.path().join(name)).unwrap();
         }
         for name in ["stdout", "stderr", PID_FILE] {
             fs::write(folder.path().join(name), "").unwrap();
         }
-        let untouched = FolderBaseline::of(folder.path(), &folder.path().join("told")).unwrap();
+        let untouched = FolderBaseline::of(folder.path(), &folder.path().join("reports")).unwrap();
         (folder, untouched)
     }
 
@@ -366,12 +366,12 @@ mod tests {
             ("a file", |it| fs::write(it.join("scratch/a"), "").unwrap()),
             ("an output", |it| fs::create_dir(it.join("scratch/outputs/a")).unwrap()),
             ("an input", |it| symlink("/", it.join("inputs/a")).unwrap()),
-            ("progress", |it| fs::write(it.join("told/progress"), "1/2").unwrap()),
+            ("progress", |it| fs::write(it.join("reports/progress"), "1/2").unwrap()),
             ("something beside", |it| fs::write(it.join("a"), "").unwrap()),
             ("no outputs", |it| fs::remove_dir(it.join("scratch/outputs")).unwrap()),
             ("a closed folder", |it| closed(&it.join("scratch"))),
             ("a closed file", |it| closed(&it.join("stderr"))),
-            ("a second name", |it| fs::hard_link(it.join("stdout"), it.join("told/a")).unwrap()),
+            ("a second name", |it| fs::hard_link(it.join("stdout"), it.join("reports/a")).unwrap()),
             ("another file in its place", |it| {
                 fs::rename(it.join("stdout"), it.join("stdin")).unwrap();
                 fs::write(it.join("stdout"), "").unwrap();
@@ -411,14 +411,14 @@ mod tests {
         fallocate(&mark, FallocateFlags::KEEP_SIZE, 0, 16 << 20).unwrap();
         assert!(!renew(&mut untouched, folder.path()));
         let (folder, mut untouched) = made();
-        let told = folder.path().join("told");
-        let room = || fs::metadata(&told).map(|it| (it.len(), it.blocks())).unwrap();
-        let before = room();
-        let files = || (0..2_000).map(|it| told.join(format!("{it:0100}")));
+        let reported = folder.path().join("reports");
+        let space = || fs::metadata(&reported).map(|it| (it.len(), it.blocks())).unwrap();
+        let before = space();
+        let files = || (0..2_000).map(|it| reported.join(format!("{it:0100}")));
         files().for_each(|it| fs::write(it, "").unwrap());
         files().for_each(|it| fs::remove_file(it).unwrap());
         // Some file systems shrink the folder again.
-        assert_eq!(renew(&mut untouched, folder.path()), room() == before);
+        assert_eq!(renew(&mut untouched, folder.path()), space() == before);
     }
 
     #[test]
@@ -437,7 +437,7 @@ mod tests {
         let (folder, _untouched) = made();
         let (path, other) = (folder.path().join("scratch/a"), folder.path().join("scratch/b"));
         let made = || {
-            for name in ["", "inputs", "scratch", "scratch/outputs", "told"] {
+            for name in ["", "inputs", "scratch", "scratch/outputs", "reports"] {
                 fs::create_dir(path.join(name)).unwrap();
             }
             for name in ["stdout", "stderr", PID_FILE] {
@@ -445,7 +445,7 @@ mod tests {
             }
         };
         made();
-        let mut untouched = FolderBaseline::of(&path, &path.join("told")).unwrap();
+        let mut untouched = FolderBaseline::of(&path, &path.join("reports")).unwrap();
         assert!(renew(&mut untouched, &path));
         fs::rename(&path, other).unwrap();
         made();

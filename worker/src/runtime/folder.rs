@@ -65,7 +65,7 @@ impl TaskFolder {
         fs::create_dir(&path)?;
         let mode = if user.is_some() { PASSABLE } else { PRIVATE };
         fs::set_permissions(&path, Permissions::from_mode(mode))?;
-        let inner = ["inputs", "scratch", "scratch/outputs", "told"].map(|name| path.join(name));
+        let inner = ["inputs", "scratch", "scratch/outputs", "reports"].map(|name| path.join(name));
         // The task of another user may run next to this one.
         inner.iter().try_for_each(|it| DirBuilder::new().mode(PRIVATE).create(it))?;
         DirBuilder::new().mode(PRIVATE).create(&temporary.0)?;
@@ -143,8 +143,8 @@ impl TaskFolder {
     }
 
     /// Returns the folder for the task's progress file.
-    pub(super) fn told(&self) -> PathBuf {
-        self.path.join("told")
+    pub(super) fn reported(&self) -> PathBuf {
+        self.path.join("reports")
     }
 
     pub(super) fn stdout(&self) -> PathBuf {

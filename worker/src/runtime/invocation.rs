@@ -83,10 +83,10 @@ impl Invocation<'_> {
                 unreachable!("a program that the job brought is prepared before")
             }
         };
-        let mut room = ARGUMENTS_BYTES;
+        let mut space = ARGUMENTS_BYTES;
         let mut filled = Vec::with_capacity(arguments.len());
         for argument in arguments {
-            let argument = self.places.fill(argument, room).ok_or_else(|| {
+            let argument = self.places.fill(argument, space).ok_or_else(|| {
                 let text = "with {line} and {index} put in, the arguments take more than 6 MiB, \
                             which is more than Linux takes";
                 RunError::Task(Cause::NotStarted, text.to_owned())
@@ -98,7 +98,7 @@ impl Invocation<'_> {
                 );
                 return Err(RunError::Task(Cause::NotStarted, text));
             }
-            room -= argument.len();
+            space -= argument.len();
             filled.push(argument);
         }
         let stdin =
@@ -199,7 +199,7 @@ pub(super) fn command_in(
 /// Returns the path of a task's progress file. It has a folder of its own because it is replaced by
 /// renaming.
 pub(super) fn progress(folder: &TaskFolder) -> PathBuf {
-    folder.told().join("progress")
+    folder.reported().join("progress")
 }
 
 fn into_bytes(path: PathBuf) -> Vec<u8> {

@@ -17,7 +17,7 @@ use client::logic::jobs::Request;
 use client::{Client, ClientError, ReferencedBlocks};
 use proto::description::Runtime as RuntimeKind;
 use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
-use proto::mark::{MarkWriter, prefix};
+use proto::live_set::{LiveSetWriter, prefix};
 use proto::messages::owner::OwnerBytes;
 use proto::status::{Cause, TaskState};
 
@@ -48,7 +48,7 @@ enum LiveSetError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The worker's disk failed.
-    #[error("marks cannot be kept on this worker's disk")]
+    #[error("the live set cannot be kept on this worker's disk")]
     Disk(#[from] io::Error),
 }
 
@@ -73,9 +73,9 @@ impl LiveSetRuntime {
         Ok(())
     }
 
-    fn mark(&self, round: u64, cancel: &Cancel) -> Result<(), LiveSetError> {
-        let mut marks = PrefixSorter::new(self.place.clone());
-        let mut visit = |block| marks.add(prefix(block));
+    fn live_set(&self, round: u64, cancel: &Cancel) -> Result<(), LiveSetError> {
+        let mut live = PrefixSorter::new(self.place.clone());
+        let mut visit = |block| live.add(prefix(block));
         let mut referred = ReferencedBlocks::new(&self.client, &mut visit);
         let (mut known, mut index) = (0, LogIndex(0));
         loop {
@@ -93,7 +93,7 @@ impl LiveSetRuntime {
             }
         }
         let mut pages: Vec<FileId> = Vec::new();
-        let count = marks.write(&mut |page| {
+        let count = live.write(&mut |page| {
             pages.push(self.client.put_bytes(page)?);
             if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) }
         })?;
@@ -103,9 +103,9 @@ impl LiveSetRuntime {
             tracing::warn!(error = node::log::chain(&error), "the bytes of owners are not counted");
         }
         let (worker, incarnation) = self.worker;
-        let mark = Request::Mark { round, pages, worker, incarnation };
-        self.client.begin(mark).wait().map_err(ClientError::from)??;
-        tracing::info!(round, roots = known, blocks = count, "marked what is referred to");
+        let live_set = Request::Mark { round, pages, worker, incarnation };
+        self.client.begin(live_set).wait().map_err(ClientError::from)??;
+        tracing::info!(round, roots = known, blocks = count, "built the live set");
         Ok(())
     }
 }
@@ -115,12 +115,12 @@ impl Runtime for LiveSetRuntime {
         let RuntimeKind::Mark { round } = task.spec.description.runtime else {
             unreachable!("the description selects the runtime");
         };
-        match self.mark(round, cancel) {
+        match self.live_set(round, cancel) {
             Ok(()) => Ending::exit(0),
             Err(LiveSetError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
             Err(error) => {
                 let error = node::log::chain(&error);
-                tracing::warn!(round, %error, "a sweep round has no mark; tried again later");
+                tracing::warn!(round, %error, "cannot build the live set; will try again");
                 Ending::exit(1)
             }
         }
@@ -199,7 +199,7 @@ impl PrefixSorter {
                 heads.push(Reverse((prefix?, number)));
             }
         }
-        let mut writer = MarkWriter::default();
+        let mut writer = LiveSetWriter::default();
         let (mut last, mut count) = (None, 0);
         while let Some(Reverse((prefix, number))) = heads.pop() {
             if last != Some(prefix) {
@@ -235,13 +235,13 @@ impl Read for FromStart {
 mod tests {
     use std::collections::BTreeSet;
 
-    use proto::mark::MarkPage;
+    use proto::live_set::LiveSetPage;
 
     use super::*;
 
-    fn pages(marks: PrefixSorter) -> (Vec<Vec<u8>>, u64) {
+    fn pages(live: PrefixSorter) -> (Vec<Vec<u8>>, u64) {
         let mut pages = Vec::new();
-        let count = marks.write(&mut |page| {
+        let count = live.write(&mut |page| {
             pages.push(page);
             Ok(())
         });
@@ -250,23 +250,23 @@ mod tests {
 
     #[test]
     fn prefixes_are_merged_from_runs_without_duplicates() {
-        let mut marks = PrefixSorter::new(std::env::temp_dir());
+        let mut live = PrefixSorter::new(std::env::temp_dir());
         let mut rng = fastrand::Rng::with_seed(7);
         let mut wanted = BTreeSet::new();
         for _ in 0..4 {
             for _ in 0..500 {
                 let prefix = rng.u64(..3_000);
                 wanted.insert(prefix);
-                marks.add(prefix);
+                live.add(prefix);
             }
-            marks.sort();
-            marks.keep().unwrap();
+            live.sort();
+            live.keep().unwrap();
         }
-        marks.add(5_000);
+        live.add(5_000);
         wanted.insert(5_000);
-        let (pages, count) = pages(marks);
+        let (pages, count) = pages(live);
         assert_eq!((pages.len(), count), (1, wanted.len() as u64));
-        let page = MarkPage::read(&pages[0]).unwrap();
+        let page = LiveSetPage::read(&pages[0]).unwrap();
         assert!((0..6_000).all(|prefix| page.has(prefix) == wanted.contains(&prefix)));
     }
 
@@ -274,6 +274,6 @@ mod tests {
     fn an_empty_live_set_is_one_empty_page() {
         let (pages, count) = pages(PrefixSorter::new(std::env::temp_dir()));
         assert_eq!((pages.len(), count), (1, 0));
-        assert!(!MarkPage::read(&pages[0]).unwrap().has(0));
+        assert!(!LiveSetPage::read(&pages[0]).unwrap().has(0));
     }
 }

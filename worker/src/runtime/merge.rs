@@ -51,18 +51,26 @@ impl MergeRuntime {
     fn request(
         &self,
         job: JobId,
-        fold: u64,
+        merge: u64,
         segment: FileId,
         segment_count: u64,
         stored_round: u64,
     ) -> Request {
         let (worker, incarnation) = self.worker;
-        Request::Fold { job, fold, segment, segment_count, worker, incarnation, stored_round }
+        Request::Fold {
+            job,
+            fold: merge,
+            segment,
+            segment_count,
+            worker,
+            incarnation,
+            stored_round,
+        }
     }
 
-    fn fold(&self, job: JobId, fold: u64, cancel: &Cancel) -> Result<(), MergeError> {
-        tracing::info!(%job, fold, "segments are being folded");
-        let mut sections = self.client.fold_sections(job, fold);
+    fn merge(&self, job: JobId, merge: u64, cancel: &Cancel) -> Result<(), MergeError> {
+        tracing::info!(%job, merge, "merging segments");
+        let mut sections = self.client.fold_sections(job, merge);
         let mut gathered = SegmentMerger::new(unnamed_file(&self.place)?, job)?;
         let segment_count = loop {
             let Some(section) = sections.next_section()? else { break sections.listed_count() };
@@ -88,12 +96,12 @@ impl MergeRuntime {
             let (segment, _, begun) = client.begin_put_file(Path::new(&path))?;
             (segment, wait(begun, cancel)?.stamp)
         };
-        let request = self.request(job, fold, segment, segment_count, stored_round);
+        let request = self.request(job, merge, segment, segment_count, stored_round);
         let answer = wait(self.client.begin(request), cancel)?;
         let Answer::Folded { is_listed, .. } = answer else {
             return Err(ClientError::OtherAnswer.into());
         };
-        tracing::info!(%job, fold, segment_count, %segment, is_listed, "segments were folded");
+        tracing::info!(%job, merge, segment_count, %segment, is_listed, "merged segments");
         Ok(())
     }
 
@@ -101,24 +109,24 @@ impl MergeRuntime {
     ///
     /// The task's outcome would also do that, but it may be queued behind a status frame that waits
     /// for this very merge to make room.
-    fn report_failed_merge(&self, job: JobId, fold: u64, cancel: &Cancel) {
-        let request = self.request(job, fold, FileId(0), 0, 0);
+    fn report_failed_merge(&self, job: JobId, merge: u64, cancel: &Cancel) {
+        let request = self.request(job, merge, FileId(0), 0, 0);
         if let Err(error) = wait(self.client.begin(request), cancel) {
             let error = node::log::chain(&error);
-            tracing::debug!(%job, fold, %error, "cannot report a failed merge");
+            tracing::debug!(%job, merge, %error, "cannot report a failed merge");
         }
     }
 }
 
 impl Runtime for MergeRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
-        let RuntimeKind::Fold { job, fold } = task.spec.description.runtime else {
+        let RuntimeKind::Fold { job, fold: merge } = task.spec.description.runtime else {
             unreachable!("the description selects the runtime");
         };
-        ending(self.fold(job, fold, cancel), |error| {
+        ending(self.merge(job, merge, cancel), |error| {
             let error = node::log::chain(&error);
-            tracing::warn!(%job, fold, %error, "segments are not folded; tried again later");
-            self.report_failed_merge(job, fold, cancel);
+            tracing::warn!(%job, merge, %error, "cannot merge segments; will try again");
+            self.report_failed_merge(job, merge, cancel);
         })
     }
 }
@@ -164,7 +172,7 @@ pub(super) fn unnamed_file(place: &Path) -> io::Result<File> {
         // Not every file system supports `O_TMPFILE`. Create a named file and unlink it
         // immediately.
         Err(_) => {
-            let path = place.join(format!("fold-{:?}", std::thread::current().id()));
+            let path = place.join(format!("merge-{:?}", std::thread::current().id()));
             let mut options = OpenOptions::new();
             let file = options.read(true).write(true).create(true).truncate(true).open(&path)?;
             std::fs::remove_file(&path)?;
@@ -190,9 +198,9 @@ mod tests {
             (Ok(()), false, 0),
         ];
         for (result, expected, exit_code) in results {
-            let (text, mut is_told) = (format!("{result:?}"), false);
-            let ending = ending(result, |_| is_told = true);
-            assert_eq!((is_told, ending.exit_code), (expected, exit_code), "{text}");
+            let (text, mut is_reported) = (format!("{result:?}"), false);
+            let ending = ending(result, |_| is_reported = true);
+            assert_eq!((is_reported, ending.exit_code), (expected, exit_code), "{text}");
         }
     }
 }

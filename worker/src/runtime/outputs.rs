@@ -36,7 +36,7 @@ const UNDER_WAY: usize = 64;
 const NOTES: usize = 20;
 
 /// The bytes available for names and contents, after the entries for the streams and a tree.
-const ROOM: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
+const SPACE: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
 
 /// The reason why an output was not collected.
 #[derive(Debug)]
@@ -138,14 +138,14 @@ struct Gathering<'a> {
     /// The lowest stamp of the stored files.
     stored_round: u64,
     /// Bytes that may still be packed.
-    room: usize,
+    space: usize,
     under_way: VecDeque<Upload>,
 }
 
 impl<'a> Gathering<'a> {
     fn new(client: &'a Client, cancel: &'a Cancel, user: Option<TaskUser>) -> Gathering<'a> {
         let (outputs, under_way) = (Vec::new(), VecDeque::new());
-        Gathering { client, cancel, user, outputs, stored_round: u64::MAX, room: ROOM, under_way }
+        Gathering { client, cancel, user, outputs, stored_round: u64::MAX, space: SPACE, under_way }
     }
 
     fn add_to(self, ending: &Ending) -> Ending {
@@ -162,15 +162,15 @@ impl<'a> Gathering<'a> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
         let listed = std::mem::take(&mut listing.listed);
         let names: usize = listed.iter().map(packed_bytes).sum();
-        let is_tree = listed.len() > OUTPUTS_PER_TASK || names > self.room;
-        self.room -= if is_tree { 0 } else { names };
+        let is_tree = listed.len() > OUTPUTS_PER_TASK || names > self.space;
+        self.space -= if is_tree { 0 } else { names };
         // Short streams get their room first: they are read far more often than files.
-        let reserved = self.room.min(2 * PACKED_OUTPUT_BYTES);
-        self.room -= reserved;
+        let reserved = self.space.min(2 * PACKED_OUTPUT_BYTES);
+        self.space -= reserved;
         for output in listed {
             self.add(output, &mut listing)?;
         }
-        self.room += reserved;
+        self.space += reserved;
         if is_tree {
             self.store_as_tree()?;
         }
@@ -286,13 +286,13 @@ impl<'a> Gathering<'a> {
             let text = format!("the output {} belongs to another user than the task", shown(name));
             return Err(OutputError::Task(text));
         }
-        let room = self.room.min(PACKED_OUTPUT_BYTES);
-        if u64::try_from(found.st_size).is_ok_and(|length| length <= room as u64) {
+        let space = self.space.min(PACKED_OUTPUT_BYTES);
+        if u64::try_from(found.st_size).is_ok_and(|length| length <= space as u64) {
             let mut bytes = Vec::with_capacity(found.st_size as usize);
-            (&file).take(room as u64 + 1).read_to_end(&mut bytes)?;
+            (&file).take(space as u64 + 1).read_to_end(&mut bytes)?;
             // The file may have grown in the meantime.
-            if bytes.len() <= room {
-                self.room -= bytes.len();
+            if bytes.len() <= space {
+                self.space -= bytes.len();
                 return Ok(OutputContent::Packed(bytes));
             }
         }

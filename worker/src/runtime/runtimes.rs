@@ -23,7 +23,7 @@ pub struct Runtimes {
     system_user: String,
     command: CommandRuntime,
     noop: NoopRuntime,
-    pub(super) fold: MergeRuntime,
+    pub(super) merge: MergeRuntime,
     pub(super) mark: LiveSetRuntime,
 }
 
@@ -33,7 +33,7 @@ impl Runtimes {
     pub fn new(context: RuntimeContext) -> Runtimes {
         let clock = context.clock;
         let place = context.spawner.folder().to_owned();
-        let fold = MergeRuntime::new(context.client.clone(), context.worker, place.clone());
+        let merge = MergeRuntime::new(context.client.clone(), context.worker, place.clone());
         let mark = LiveSetRuntime::new(context.client.clone(), context.worker, place);
         let command = CommandRuntime::new(context.clone());
         Runtimes {
@@ -42,7 +42,7 @@ impl Runtimes {
             system_user: String::new(),
             command,
             noop: NoopRuntime::new(clock),
-            fold,
+            merge,
             mark,
         }
     }
@@ -50,7 +50,7 @@ impl Runtimes {
     pub(super) fn of(&mut self, kind: &RuntimeKind) -> &mut dyn Runtime {
         match kind {
             RuntimeKind::Noop(_) => &mut self.noop,
-            RuntimeKind::Fold { .. } => &mut self.fold,
+            RuntimeKind::Fold { .. } => &mut self.merge,
             RuntimeKind::Mark { .. } => &mut self.mark,
             RuntimeKind::Command { .. } | RuntimeKind::Stored { .. } => &mut self.command,
             RuntimeKind::Calls(_) => unreachable!("calls go through `execute_next`"),

@@ -261,8 +261,8 @@ fn a_program_that_cannot_start_ends_with_a_reason() {
         // Only an empty script fails on every worker.
         let state = if reason == "is empty" { TaskState::Failed } else { TaskState::Returned };
         assert_eq!(how(&end), (state, EXIT_NOT_STARTED, Cause::NotStarted), "{reason}");
-        let told = fs::read_to_string(fixture.kept(0).join("stderr")).unwrap();
-        assert!(told.contains(reason), "{told}");
+        let reported = fs::read_to_string(fixture.kept(0).join("stderr")).unwrap();
+        assert!(reported.contains(reason), "{reported}");
     }
 }
 
@@ -344,7 +344,7 @@ fn a_task_sees_nothing_of_the_previous_task() {
     let mut runtimes = fixture.runtimes();
     let cancel = Cancel::new(std::thread::current());
     let script = "ls -A . .. $REMUDA_OUTPUTS $REMUDA_INPUTS | tr '\\n' ' '; stat -c %a .; pwd";
-    let mut spec = shell(&format!("{script}; test $REMUDA_TASK -lt 4 || touch a ../told/b"));
+    let mut spec = shell(&format!("{script}; test $REMUDA_TASK -lt 4 || touch a ../reports/b"));
     spec.description.keep_scratch = false;
     let mut printed = Vec::new();
     for index in 0..7 {

@@ -27,7 +27,7 @@ use super::user::TaskUser;
 pub(crate) const PID_FILE: &str = "process";
 
 /// An upper bound on the size of a PID file.
-const MARK_BYTES: u64 = 256;
+const LIVE_SET_BYTES: u64 = 256;
 
 /// The environment variable that every task has and that names a path in its folder.
 pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
@@ -143,13 +143,13 @@ fn read_pid_file(pid_file: &Path) -> String {
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let file = File::options().read(true).custom_flags(flags).open(pid_file);
     let mut text = String::new();
-    let read = file.and_then(|file| file.take(MARK_BYTES).read_to_string(&mut text));
+    let read = file.and_then(|file| file.take(LIVE_SET_BYTES).read_to_string(&mut text));
     if read.is_ok() { text } else { String::new() }
 }
 
 /// Parses a PID file into the process ID and the range of start ticks. Returns `None` if the file
 /// is invalid or from another boot.
-fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
+fn reported(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
     let mut parts = text.strip_suffix('\n')?.split(' ');
     let pid = Pid::from_raw(parts.next()?.parse().ok()?)?;
     let starts = parts.next()?.parse().ok()?..=parts.next()?.parse().ok()?;
@@ -159,10 +159,11 @@ fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
 /// Returns the process that a PID file names, if it is still running. A task could have forged the
 /// file, so if tasks have a separate user, the process must belong to that user, or to the
 /// person who owns the file.
-fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
-    let (pid, starts) = told(&read_pid_file(mark_file))?;
+fn marked(live_set_file: &Path, user: Option<TaskUser>) -> Option<Process> {
+    let (pid, starts) = reported(&read_pid_file(live_set_file))?;
     let process = Process::read(pid).filter(|process| !process.is_ended)?;
-    let owner = std::fs::symlink_metadata(mark_file).ok().map(|it| it.uid()).filter(|it| *it != 0);
+    let owner =
+        std::fs::symlink_metadata(live_set_file).ok().map(|it| it.uid()).filter(|it| *it != 0);
     let is_theirs = user.is_none_or(|user| user_of(pid) == Some(owner.unwrap_or(user.uid)));
     (is_theirs && starts.contains(&process.start)).then_some(process)
 }
@@ -171,7 +172,7 @@ fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
 /// running when the worker died. After a reboot this returns false, so that a task is not blamed
 /// for a machine failure.
 pub(super) fn was_running(folder: &Path) -> bool {
-    told(&read_pid_file(&folder.join(PID_FILE))).is_some()
+    reported(&read_pid_file(&folder.join(PID_FILE))).is_some()
 }
 
 /// Returns the user ID of a process.
@@ -245,12 +246,12 @@ pub(super) fn kill_children() -> io::Result<()> {
 /// Fails if `/proc` cannot be read or a process does not exit.
 pub(super) fn kill_left_over(
     folder: &Path,
-    mark_file: &Path,
+    live_set_file: &Path,
     user: Option<TaskUser>,
 ) -> io::Result<usize> {
     let mut killed = 0;
     for _ in 0..ROUNDS {
-        let marked = marked(mark_file, user);
+        let marked = marked(live_set_file, user);
         let mut found: Vec<Process> = Process::all()?
             .into_iter()
             .filter(|process| !process.is_ended && process.is_task_of(folder))
@@ -335,7 +336,7 @@ mod tests {
         let start = Process::read(Pid::from_child(&child)).unwrap().start;
         child.kill().unwrap();
         child.wait().unwrap();
-        let (pid, starts) = told(&text).unwrap();
+        let (pid, starts) = reported(&text).unwrap();
         assert!(pid == Pid::from_child(&child) && starts.contains(&start), "{start} of {starts:?}");
     }
 

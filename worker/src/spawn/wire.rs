@@ -185,7 +185,7 @@ pub(super) fn send_with(
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
-        return Err(io::Error::other("there is no room for a descriptor"));
+        return Err(io::Error::other("there is no space for a descriptor"));
     }
     let sent = rustix::io::retry_on_intr(|| {
         sendmsg(stream, &[IoSlice::new(bytes)], &mut control, SendFlags::NOSIGNAL)
@@ -206,8 +206,8 @@ pub(super) fn receive(
     // Keep started programs from inheriting the descriptors.
     let received = recvmsg(stream, parts, &mut control, RecvFlags::CMSG_CLOEXEC)?;
     for message in control.drain() {
-        if let RecvAncillaryMessage::ScmRights(came) = message {
-            descriptors.extend(came);
+        if let RecvAncillaryMessage::ScmRights(sent) = message {
+            descriptors.extend(sent);
         }
     }
     Ok(received.bytes)

@@ -2,7 +2,7 @@
 
 use node::logic::explanations::TaskReason;
 use proto::ids::TaskIndex;
-use proto::messages::job::{ExplainQuery, ExplainReply, Explanation as Told};
+use proto::messages::job::{ExplainQuery, ExplainReply, Explanation as Reported};
 use proto::messages::node::FeedItem;
 use proto::status::{FeedKind, Reason as Wire};
 use proto::wire::items_of;
@@ -110,7 +110,7 @@ fn a_balancer_that_is_not_dispatching_reports_why() {
     let answer = answer.expect("an answer");
     let record = proto::record::Records::of(&answer).next().unwrap().unwrap();
     let (reply, [items, _]) = record.open::<ExplainReply, 2>().unwrap();
-    let told = items_of::<Told>(items).unwrap();
+    let reported = items_of::<Reported>(items).unwrap();
     assert_eq!({ reply.group }, 1);
-    assert_eq!((told[0].reason, { told[0].task_count }), (Wire::NoBalancer.to_wire(), 2));
+    assert_eq!((reported[0].reason, { reported[0].task_count }), (Wire::NoBalancer.to_wire(), 2));
 }

@@ -24,7 +24,7 @@ impl Workers {
     }
 
     pub(super) fn is_gone(&self, now: Instant, worker: &Worker) -> bool {
-        worker.standing == WorkerState::Silent && now >= worker.last_contact + GONE
+        worker.standing == WorkerState::Unresponsive && now >= worker.last_contact + GONE
     }
 
     /// Returns the next batch of the group's gone workers, or an empty list if no report is due.
@@ -33,15 +33,15 @@ impl Workers {
             return Vec::new();
         }
         let is_gone = |(_, worker): &(NodeId, &Worker)| self.is_gone(now, worker);
-        let gone = self.of_group().filter(is_gone).skip(self.telling.told).take(AT_ONCE);
+        let gone = self.of_group().filter(is_gone).skip(self.telling.reported).take(AT_ONCE);
         let gone: Vec<SilentWorker> = gone
             .map(|(node, worker)| SilentWorker {
                 worker_uuid: node.to_wire(),
                 incarnation: worker.incarnation.0,
             })
             .collect();
-        let told = if gone.len() == AT_ONCE { self.telling.told + AT_ONCE } else { 0 };
-        self.telling = GoneReports { due: now + INTERVAL, told };
+        let reported = if gone.len() == AT_ONCE { self.telling.reported + AT_ONCE } else { 0 };
+        self.telling = GoneReports { due: now + INTERVAL, reported };
         gone
     }
 }
@@ -95,9 +95,9 @@ mod tests {
         let mut now = START + GONE;
         let mut rounds = Vec::new();
         for count in [AT_ONCE, AT_ONCE, 5, AT_ONCE] {
-            let told = gone(&mut workers, now);
-            assert_eq!(told.len(), count);
-            rounds.push(told);
+            let reported = gone(&mut workers, now);
+            assert_eq!(reported.len(), count);
+            rounds.push(reported);
             now += INTERVAL;
         }
         assert_eq!(rounds[..3].concat(), all);

@@ -32,7 +32,7 @@ impl Workers {
     pub(in crate::logic) fn excuse_lag(&mut self, now: Instant) {
         let gap = now.since(std::mem::replace(&mut self.awake_at, now));
         if gap >= LAG {
-            let responsive = self.workers.values_mut().filter(|it| !it.is_silent());
+            let responsive = self.workers.values_mut().filter(|it| !it.is_unresponsive());
             responsive.for_each(|worker| worker.last_contact += gap);
         }
     }
@@ -48,7 +48,7 @@ impl Workers {
             return Vec::new();
         }
         // A worker that stops has announced its silence.
-        let expected = |it: &&Worker| !it.is_silent() && it.standing != WorkerState::Leaves;
+        let expected = |it: &&Worker| !it.is_unresponsive() && it.standing != WorkerState::Leaves;
         let late_count =
             self.workers.values().filter(expected).filter(|it| it.is_late(now)).count();
         let is_crowd =
@@ -56,30 +56,30 @@ impl Workers {
         if is_crowd {
             self.crowd_at = now;
         }
-        let mut silent = Vec::new();
+        let mut unresponsive = Vec::new();
         for (&node, worker) in &mut self.workers {
             // A crowd returns one by one, and the last must not lose the wait.
             let wait = if worker.is_late(self.crowd_at) { CROWD_WAIT } else { Duration::ZERO };
             let timeout = self.timeout + wait;
-            if !worker.is_silent() && now >= worker.last_contact + timeout {
+            if !worker.is_unresponsive() && now >= worker.last_contact + timeout {
                 if worker.standing == WorkerState::Moved {
                     // The worker belongs to another group and was only finishing its tasks here.
                     worker.group = 0;
                 }
-                worker.standing = WorkerState::Silent;
+                worker.standing = WorkerState::Unresponsive;
                 worker.foreign.drop_questions();
                 self.unasked.remove(&node);
-                silent.push(node);
+                unresponsive.push(node);
             }
         }
         let next = |worker: &Worker| match worker.last_contact + self.timeout {
-            due if worker.is_silent() => due + FORGET,
+            due if worker.is_unresponsive() => due + FORGET,
             due if due <= now => now + PULSE,
             due => due,
         };
         self.workers.retain(|_, worker| now < next(worker));
         self.check_at = self.workers.values().map(next).min();
-        silent
+        unresponsive
     }
 
     pub(in crate::logic) fn next_deadline(&self) -> Option<Instant> {
@@ -88,8 +88,8 @@ impl Workers {
 }
 
 impl Worker {
-    fn is_silent(&self) -> bool {
-        self.standing == WorkerState::Silent
+    fn is_unresponsive(&self) -> bool {
+        self.standing == WorkerState::Unresponsive
     }
 
     fn is_late(&self, now: Instant) -> bool {

@@ -320,14 +320,14 @@ impl Operation {
 
     pub(super) fn check_invariants(&self) {
         if let Phase::Ask(highest) = &self.phase {
-            let told = self.replicas.values().filter_map(|replica| match replica.heard {
+            let reported = self.replicas.values().filter_map(|replica| match replica.heard {
                 ReplicaProgress::Has(tag) => Some(tag),
                 _ => None,
             });
             assert_eq!(
                 highest.tag,
-                told.max().unwrap_or_default(),
-                "the highest tag that was told"
+                reported.max().unwrap_or_default(),
+                "the highest tag that was reported"
             );
         }
     }

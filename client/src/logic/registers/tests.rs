@@ -23,7 +23,7 @@ fn ring(version: u64, nodes: std::ops::RangeInclusive<u128>) -> Ring {
 }
 
 /// Builds the masters' reply for these ring versions, with all registers in version `active`.
-fn told(rings: &[Ring], active: u64) -> RingAnswer {
+fn reported(rings: &[Ring], active: u64) -> RingAnswer {
     let (newest, older) = rings.split_last().unwrap();
     let older =
         older.iter().rev().map(|ring| OlderVersion { ring: ring.clone(), by_it: RingUse::Blocks });
@@ -51,7 +51,7 @@ struct Table {
 
 impl Table {
     fn new() -> Table {
-        Table::of(Some(told(&[ring(1, 1..=3)], 1)))
+        Table::of(Some(reported(&[ring(1, 1..=3)], 1)))
     }
 
     fn of(answer: Option<RingAnswer>) -> Table {
@@ -284,7 +284,7 @@ fn a_write_exceeds_the_highest_tag_and_keeps_its_tag_on_retry() {
 #[test]
 fn a_write_keeps_its_tag_in_a_newer_ring_version() {
     let (old, new) = (ring(1, 1..=3), ring(2, 4..=6));
-    let mut table = Table::of(Some(told(std::slice::from_ref(&old), 1)));
+    let mut table = Table::of(Some(reported(std::slice::from_ref(&old), 1)));
     let write = table.write("moved");
     table.answer(1);
     table.answer(2);
@@ -296,11 +296,11 @@ fn a_write_keeps_its_tag_in_a_newer_ring_version() {
     assert!(table.view.take_fetch(table.now), "the masters are asked");
 
     // The register shard is not active yet, so the retried replicas refuse again.
-    table.tell(told(&[old.clone(), new.clone()], 1));
+    table.tell(reported(&[old.clone(), new.clone()], 1));
     table.wait(Duration::from_millis(100));
     table.refuse(2, ErrorCode::StaleRing);
     table.refuse(3, ErrorCode::StaleRing);
-    table.tell(told(&[old, new], 2));
+    table.tell(reported(&[old, new], 2));
     table.answer(5);
     assert_eq!(table.ended(write), None, "what the old replicas have counts for nothing");
     table.answer(6);
@@ -311,12 +311,12 @@ fn a_write_keeps_its_tag_in_a_newer_ring_version() {
 #[test]
 fn replies_from_two_ring_versions_do_not_form_a_majority() {
     let (old, new) = (ring(1, 1..=3), ring(2, 1..=3));
-    let mut table = Table::of(Some(told(std::slice::from_ref(&old), 1)));
+    let mut table = Table::of(Some(reported(std::slice::from_ref(&old), 1)));
     let read = table.read();
     table.answer(1);
     let late = table.take(2);
     table.take(3);
-    table.tell(told(&[old, new], 2));
+    table.tell(reported(&[old, new], 2));
     // This request used the old version.
     table.answer_to(&late);
     table.answer(1);

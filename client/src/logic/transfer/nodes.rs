@@ -179,24 +179,24 @@ impl Node {
     }
 
     /// Returns true if the window has room to send a block of this size.
-    pub(super) fn has_room_for_put(&self, now: Instant, bytes: u64) -> bool {
-        self.has_room(now, bytes, self.puts.len() < self.put_window)
+    pub(super) fn has_capacity_for_put(&self, now: Instant, bytes: u64) -> bool {
+        self.has_capacity(now, bytes, self.puts.len() < self.put_window)
     }
 
     /// Returns true if the window has room to fetch a block of this size.
-    pub(super) fn has_room_for_get(&self, now: Instant, bytes: u64) -> bool {
+    pub(super) fn has_capacity_for_get(&self, now: Instant, bytes: u64) -> bool {
         let count = self.gets.len() + self.late_gets.len();
-        self.has_room(now, bytes, count < self.get_window)
+        self.has_capacity(now, bytes, count < self.get_window)
     }
 
     /// Returns true if the window has room for a register request. The byte limit does not apply.
-    pub(super) fn has_room_for_register(&self, now: Instant) -> bool {
+    pub(super) fn has_capacity_for_register(&self, now: Instant) -> bool {
         !self.is_held(now) && self.gets.len() + self.late_gets.len() < self.get_window
     }
 
     /// Checks the byte limit. An idle node accepts any size, so that the largest block is never
     /// stuck.
-    fn has_room(&self, now: Instant, bytes: u64, is_in_window: bool) -> bool {
+    fn has_capacity(&self, now: Instant, bytes: u64, is_in_window: bool) -> bool {
         let is_idle = self.puts.is_empty() && self.gets.is_empty() && self.late_gets.is_empty();
         let fits = is_in_window && self.bytes.saturating_add(bytes) <= WINDOW_BYTES;
         !self.is_held(now) && (is_idle || fits)

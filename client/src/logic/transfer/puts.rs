@@ -450,15 +450,15 @@ impl Transfer {
     /// Requests the content of blocks for which all target nodes have room.
     pub(super) fn read_sources(&mut self, now: Instant) {
         let looked_at: Vec<BlockKey> = self.puts.ready.iter().copied().take(SCAN_LIMIT).collect();
-        let mut without_room = 0;
+        let mut without_capacity = 0;
         let mut next = looked_at;
         while let Some(&last) = next.last() {
             for key in next {
                 if !self.read_source(now, key) {
-                    without_room += 1;
+                    without_capacity += 1;
                 }
             }
-            if without_room >= SCAN_LIMIT {
+            if without_capacity >= SCAN_LIMIT {
                 break;
             }
             let behind = (std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded);
@@ -487,10 +487,10 @@ impl Transfer {
                 return true;
             }
         }
-        let has_room = |node: &NodeId| {
-            self.nodes.get(*node).is_some_and(|it| it.has_room_for_put(now, length))
+        let has_capacity = |node: &NodeId| {
+            self.nodes.get(*node).is_some_and(|it| it.has_capacity_for_put(now, length))
         };
-        if !targets.iter().all(has_room) {
+        if !targets.iter().all(has_capacity) {
             return false;
         }
         self.puts.ready.remove(&key);

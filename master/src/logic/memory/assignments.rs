@@ -20,9 +20,9 @@ use crate::logic::replicated::profiles::Profiles;
 pub(crate) struct Assignments {
     workers: BTreeMap<NodeId, Peer>,
     /// The log index up to which workers have been notified of moves.
-    told: LogIndex,
+    reported: LogIndex,
     /// The same for drains.
-    told_drains: LogIndex,
+    reported_drains: LogIndex,
 }
 
 impl Assignments {
@@ -42,23 +42,23 @@ impl Assignments {
 
     /// Returns the connected workers that were moved to another group since the last call.
     pub(crate) fn news(&mut self, nodes: &Nodes) -> Vec<(Peer, NodeId)> {
-        if nodes.last_move <= self.told {
+        if nodes.last_move <= self.reported {
             return Vec::new();
         }
-        let told = std::mem::replace(&mut self.told, nodes.last_move);
+        let reported = std::mem::replace(&mut self.reported, nodes.last_move);
         let is_new =
-            |worker: &NodeId| nodes.nodes.get(worker).is_some_and(|node| node.index > told);
+            |worker: &NodeId| nodes.nodes.get(worker).is_some_and(|node| node.index > reported);
         let workers = self.workers.iter().filter(|(worker, _)| is_new(worker));
         workers.map(|(&worker, &peer)| (peer, worker)).collect()
     }
 
     /// Returns the connected workers that were drained or resumed since the last call.
     pub(crate) fn drain_news(&mut self, profiles: &Profiles) -> Vec<(Peer, NodeId)> {
-        if profiles.last_drain <= self.told_drains {
+        if profiles.last_drain <= self.reported_drains {
             return Vec::new();
         }
-        let told = std::mem::replace(&mut self.told_drains, profiles.last_drain);
-        let changed = profiles.drained_or_resumed_after(told);
+        let reported = std::mem::replace(&mut self.reported_drains, profiles.last_drain);
+        let changed = profiles.drained_or_resumed_after(reported);
         changed.filter_map(|worker| Some((*self.workers.get(&worker)?, worker))).collect()
     }
 }
@@ -76,7 +76,7 @@ pub(crate) struct Running {
 impl Running {
     /// Stores the counts of a group. Returns false if the group had no running tasks and still has
     /// none.
-    pub(crate) fn told(&mut self, now: Instant, group: u64, running: &[TaskRun]) -> bool {
+    pub(crate) fn reported(&mut self, now: Instant, group: u64, running: &[TaskRun]) -> bool {
         self.groups.retain(|_, (since, _)| now < *since + COUNT_LIFE);
         if running.is_empty() {
             return self.groups.remove(&group).is_some();
@@ -119,8 +119,8 @@ mod tests {
         let counts = |task_count| {
             [TaskRun { job_uuid: JobId(5).to_wire(), task_count, ..TaskRun::default() }]
         };
-        running.told(Instant(0), 1, &counts(3));
-        running.told(Instant(1), 2, &counts(4));
+        running.reported(Instant(0), 1, &counts(3));
+        running.reported(Instant(1), 2, &counts(4));
         assert_eq!(running.count(Instant(1), JobId(5)), 7);
         assert_eq!(running.count(Instant(0) + COUNT_LIFE, JobId(5)), 4);
     }
@@ -142,7 +142,7 @@ mod tests {
         }
         assert!(assignments.news(&nodes).is_empty(), "nobody was moved");
         let other = |nodes: &Nodes, worker| 3 - nodes.nodes[&NodeId(worker)].group;
-        assignments.told = LogIndex(15);
+        assignments.reported = LogIndex(15);
         let moves = [(NodeId(10), other(&nodes, 10)), (NodeId(13), other(&nodes, 13))];
         nodes.move_workers(&moves, LogIndex(20));
         assert_eq!(assignments.news(&nodes), [(peer(10), NodeId(10))]);

@@ -23,7 +23,7 @@ pub(crate) struct MergeBackpressure {
 impl MergeBackpressure {
     /// Returns true if a worker that reports segments must retry later.
     pub(crate) fn must_wait(&mut self, now: Instant, cluster: &Cluster) -> bool {
-        if cluster.has_room_for_segments() {
+        if cluster.has_space_for_segments() {
             self.refused = None;
             return false;
         }

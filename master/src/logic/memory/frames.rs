@@ -57,7 +57,7 @@ impl Frames {
         let (incarnation, number, position, count) = match record.message_type() {
             WorkerStatus::TYPE => {
                 let status = record.read::<WorkerStatus>()?;
-                run = Some(reported(&status).ok_or_else(|| wrong("state"))?);
+                run = Some(reported_run(&status).ok_or_else(|| wrong("state"))?);
                 (status.worker_incarnation, status.frame, status.frame_position, status.frame_count)
             }
             _ => {
@@ -108,7 +108,7 @@ impl Frames {
     }
 }
 
-fn reported(status: &WorkerStatus) -> Option<ReportedRun> {
+fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
     let state = TaskState::from_wire(status.state)?;
     let is_outcome = matches!(
         state,

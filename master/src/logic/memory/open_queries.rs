@@ -41,7 +41,7 @@ pub(crate) struct OpenQueries {
     pub(crate) watching: BTreeSet<(Instant, Key)>,
     last_number: u64,
     /// The log index up to which ended jobs have been reported.
-    pub(crate) told: LogIndex,
+    pub(crate) reported: LogIndex,
     /// True if jobs may have made progress since the last check.
     pub(crate) has_progress: bool,
     pub(crate) next_look: Instant,

@@ -23,7 +23,7 @@ pub(crate) enum ReplyTarget {
     /// This master, for an entry that forgets jobs.
     Retention,
     /// This master, for a garbage collection round.
-    Sweep,
+    Collection,
     /// The result is ignored. This master proposes the command again if it is lost.
     Discard,
     /// This master, for a proposal about storage nodes.

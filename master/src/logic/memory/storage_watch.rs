@@ -188,7 +188,7 @@ impl StorageWatch {
         self.heard.retain(|node, _| rings.standing(*node).is_some());
         self.writes.retain(|node, _| rings.standing(*node).is_some());
         self.longest_silence = Duration::ZERO;
-        let (mut count, mut silent_count) = (0, 0);
+        let (mut count, mut unresponsive_count) = (0, 0);
         let mut nodes = Vec::new();
         // Include the nodes that wait for a version, because draining an older version may depend
         // on them.
@@ -197,14 +197,14 @@ impl StorageWatch {
             let silence = now.since(self.heard.entry(place.node).or_insert(fresh).at);
             count += 1;
             self.longest_silence = self.longest_silence.max(silence);
-            silent_count += usize::from(silence >= self.lease());
+            unresponsive_count += usize::from(silence >= self.lease());
             if silence >= self.grace && rings.may_remove(place.node, place.store) {
                 nodes.push((place.node, place.store));
             }
         }
         // If most nodes are unresponsive, this master is probably partitioned or the power has
         // failed. The remaining nodes could not hold all data anyway.
-        let is_most = silent_count * 2 > count;
+        let is_most = unresponsive_count * 2 > count;
         if nodes.is_empty() || is_most || !self.under_way.insert(StorageProposal::Removal) {
             return None;
         }
@@ -251,14 +251,14 @@ impl StorageWatch {
     }
 
     /// Returns true if this store reported that it has finished the garbage collection round.
-    pub(crate) fn has_swept(&self, node: NodeId, store: StoreId, round: u64) -> bool {
+    pub(crate) fn has_collected(&self, node: NodeId, store: StoreId, round: u64) -> bool {
         self.progress(node, store).swept_round >= round
     }
 
     /// Returns true if every member reported that it has finished the garbage collection round.
-    pub(crate) fn is_swept(&self, rings: &Rings, round: u64) -> bool {
+    pub(crate) fn is_collected(&self, rings: &Rings, round: u64) -> bool {
         let mut members = rings.members(rings.newest()).iter();
-        members.all(|place| self.has_swept(place.node, place.store, round))
+        members.all(|place| self.has_collected(place.node, place.store, round))
     }
 
     /// Returns all that `remuda ring status` shows of a node's reports.

@@ -58,10 +58,11 @@ mod tests {
         for worker in [10, 11] {
             nodes.register(Registration::bare(NodeId(worker), Role::Worker), LogIndex(2));
         }
-        let silent =
+        let unresponsive =
             |worker, incarnation| SilentWorker { worker_uuid: WireUuid::new(worker), incarnation };
         let mut silences = UnresponsiveWorkers::default();
-        let said = [silent(10, 1), silent(11, 2), silent(12, 1), silent(1, 1)];
+        let said =
+            [unresponsive(10, 1), unresponsive(11, 2), unresponsive(12, 1), unresponsive(1, 1)];
         let worker = (NodeId(10), Incarnation(1));
         let start = Instant(0);
         assert!(silences.news(start, 2, &said, &nodes).is_empty(), "of another group");
@@ -69,9 +70,12 @@ mod tests {
         let epoch = nodes.groups[&1].epoch;
         nodes.silence(1, epoch, &[worker]);
         assert!(silences.news(start + INTERVAL, 1, &said, &nodes).is_empty(), "it is logged");
-        assert_eq!(silences.news(start, 1, &[silent(11, 1)], &nodes).len(), 1);
+        assert_eq!(silences.news(start, 1, &[unresponsive(11, 1)], &nodes).len(), 1);
         for (after, count) in [(Duration::from_secs(10), 0), (INTERVAL, 1)] {
-            assert_eq!(silences.news(start + after, 1, &[silent(11, 1)], &nodes).len(), count);
+            assert_eq!(
+                silences.news(start + after, 1, &[unresponsive(11, 1)], &nodes).len(),
+                count
+            );
         }
     }
 }

@@ -152,7 +152,7 @@ impl Cluster {
             self.expiry.remove(id, &job);
             self.remove_retry(id, &job);
             self.attempt_logs.remove(&id);
-            self.sweeps.note_released();
+            self.collections.note_released();
         }
     }
 }

@@ -5,10 +5,10 @@
 //! 10). See `replies.rs` for the soft state of pending requests.
 
 mod attempt_logs;
+mod collections;
 mod dependencies;
 mod grants;
 mod merges;
-mod sweeps;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{Access, Actor};
 use super::attempt_logs::AttemptLogs;
+use super::collections::Collections;
 use super::commands::{
     ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
 };
@@ -45,7 +46,6 @@ use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
 use super::ring::Rings;
 use super::sessions::{Admission, Sessions};
 use super::submissions::{Submission, digest};
-use super::sweeps::Sweeps;
 
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
@@ -93,7 +93,7 @@ pub struct Cluster {
     /// The pending segment merges and the internal jobs that perform them.
     pub merges: SegmentMerges,
     /// The state of garbage collection.
-    pub sweeps: Sweeps,
+    pub collections: Collections,
     /// The log index of the last applied command.
     pub applied: LogIndex,
     /// The data format that every master reads; 0 before the first upgrade.
@@ -252,8 +252,8 @@ impl Cluster {
                 due.iter().for_each(|(job, _)| self.forget(*job, log_time_us));
                 Output::Retained { is_more: due.len() >= ENTRY_JOBS }
             }
-            Command::Sweep { round } => {
-                self.sweep(round, index, log_time_us);
+            Command::Collection { round } => {
+                self.collect_garbage(round, index, log_time_us);
                 Output::Noted
             }
             Command::Upgrade { format } => {
@@ -319,22 +319,25 @@ impl Cluster {
                     }
                     output
                 }
-                ClientChange::Fold { worker, incarnation, .. }
-                | ClientChange::Mark { worker, incarnation, .. }
+                ClientChange::Merge { worker, incarnation, .. }
+                | ClientChange::LiveSet { worker, incarnation, .. }
                     if !self.nodes.is_worker(worker, incarnation) =>
                 {
                     let text = "the masters' own tasks are carried out by registered workers only";
                     Output::refused(ErrorCode::NotAllowed, text)
                 }
-                ClientChange::Fold { job, fold, file, segment_count, stored_round, .. } => {
+                ClientChange::Merge { job, merge, file, segment_count, stored_round, .. } => {
                     if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
                         return refusal;
                     }
-                    let output = self.end_merge(job, fold, file, segment_count, index, log_time_us);
+                    let output =
+                        self.end_merge(job, merge, file, segment_count, index, log_time_us);
                     self.begin_merges(&[job], index, log_time_us);
                     output
                 }
-                ClientChange::Mark { round, pages, .. } => self.store_live_set(round, pages, index),
+                ClientChange::LiveSet { round, pages, .. } => {
+                    self.store_live_set(round, pages, index)
+                }
                 ClientChange::ForgetNode { node, incarnation } => {
                     let removal_blocker = self.rings.removal_blocker(node);
                     let output = self.nodes.forget(node, incarnation, removal_blocker, index);
@@ -348,15 +351,15 @@ impl Cluster {
                     self.grant_more_of_all(index);
                     output
                 }
-                ClientChange::Ring { change: RingChange::Sweep, .. }
+                ClientChange::Ring { change: RingChange::Collection, .. }
                     if self.format >= 2 && self.is_deletion_paused() =>
                 {
                     let text =
                         "deletion is paused since a restore: `remuda cluster resume-deletion`";
                     Output::refused(ErrorCode::NotAllowed, text)
                 }
-                ClientChange::Ring { change: RingChange::Sweep, .. } => {
-                    self.sweeps.ask();
+                ClientChange::Ring { change: RingChange::Collection, .. } => {
+                    self.collections.ask();
                     Output::RingChanged { version: self.rings.newest(), index }
                 }
                 ClientChange::Ring { change, is_forced } => {
@@ -402,7 +405,7 @@ impl Cluster {
         let lets_go = writes.iter().any(is_name);
         let output = self.keyspace.transact(compares, writes, index);
         if lets_go && matches!(output, Output::Transaction { is_applied: true, .. }) {
-            self.sweeps.note_released();
+            self.collections.note_released();
         }
         output
     }
@@ -519,7 +522,7 @@ impl Cluster {
                 self.leave_feed(run.job, index);
                 if self.merges.is_task(run.job) {
                     self.merge_task_ended(run.job, log_time_us);
-                } else if self.sweeps.is_task(run.job) {
+                } else if self.collections.is_task(run.job) {
                     self.mark_task_ended(run.job, log_time_us);
                 }
                 again.retain(|other: &AnsweredRun| other.job != run.job);
@@ -535,7 +538,7 @@ impl Cluster {
     fn add_segments(&mut self, segments: Vec<ReportedSegment>) -> Vec<JobId> {
         let mut changed = Vec::new();
         for segment in segments {
-            if self.sweeps.is_stamp_expired(segment.stored_round) {
+            if self.collections.is_stamp_expired(segment.stored_round) {
                 // The segment may have been collected. It holds only the accounting of a worker
                 // that was disconnected for a long time.
                 continue;
@@ -565,14 +568,14 @@ impl Cluster {
             let has_place = !self.is_internal(*id);
             assert_eq!(place == Some(id), has_place, "every job of a user has its place");
         }
-        let marking = self.jobs.keys().filter(|id| self.sweeps.is_task(**id)).count();
-        let placed = self.jobs.len() - self.merges.task_count() - marking;
+        let building = self.jobs.keys().filter(|id| self.collections.is_task(**id)).count();
+        let placed = self.jobs.len() - self.merges.task_count() - building;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
         assert_eq!(self.open_jobs, self.count_open_jobs(), "the unfinished jobs of each owner");
         self.check_grants();
         self.check_dependencies();
         self.check_merges();
-        self.check_sweeps();
+        self.check_collections();
         assert_eq!(self.changed.len(), changed, "no change of a job without the job");
         self.retention.check_invariants(finished);
         self.nodes.check_invariants();

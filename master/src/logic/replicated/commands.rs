@@ -84,11 +84,11 @@ pub enum ClientChange {
         stored_round: u64,
     },
     /// Replaces segments with a merged segment that holds their accepted results.
-    Fold {
+    Merge {
         /// The job that owns the segments.
         job: JobId,
         /// The number of the merge.
-        fold: u64,
+        merge: u64,
         /// The merged segment, or nil if the segments held no accepted results.
         file: proto::ids::FileId,
         /// The number of segments that `file` replaces, counted from the first segment of the
@@ -116,7 +116,7 @@ pub enum ClientChange {
         is_forced: bool,
     },
     /// Delivers the live set for a garbage collection round.
-    Mark {
+    LiveSet {
         /// The round.
         round: u64,
         /// The pages of the live set.
@@ -160,7 +160,7 @@ pub enum RingChange {
     /// Makes every node verify the digests of all its blocks now.
     Scrub,
     /// Starts garbage collection now.
-    Sweep,
+    Collection,
 }
 
 /// A change to a job.
@@ -281,7 +281,7 @@ pub enum Command {
         moves: Vec<ShardMove>,
     },
     /// Starts a garbage collection round, or retries building its live set.
-    Sweep {
+    Collection {
         /// The round.
         round: u64,
     },

@@ -19,7 +19,7 @@ use super::output::Output;
 impl Nodes {
     /// Returns true if the slots of this worker incarnation count towards `group`.
     pub(crate) fn counts(&self, group: u64, (id, incarnation): (NodeId, Incarnation)) -> bool {
-        let node = self.nodes.get(&id).filter(|node| node.group == group && !node.is_silent);
+        let node = self.nodes.get(&id).filter(|node| node.group == group && !node.is_unresponsive);
         node.is_some() && self.is_worker(id, incarnation)
     }
 
@@ -34,15 +34,15 @@ impl Nodes {
                 && let Some(node) = self.nodes.get(&worker.0).cloned()
             {
                 self.leave_group(&node);
-                self.nodes.insert(worker.0, Node { is_silent: true, ..node });
+                self.nodes.insert(worker.0, Node { is_unresponsive: true, ..node });
             }
         }
     }
 
     /// Marks a worker as responsive again.
     pub(crate) fn end_silence(&mut self, id: NodeId) {
-        if let Some(node) = self.nodes.get(&id).filter(|node| node.is_silent).cloned() {
-            let node = Node { is_silent: false, ..node };
+        if let Some(node) = self.nodes.get(&id).filter(|node| node.is_unresponsive).cloned() {
+            let node = Node { is_unresponsive: false, ..node };
             self.join_group(&node);
             self.nodes.insert(id, node);
         }
@@ -110,7 +110,7 @@ impl Cluster {
                 continue;
             };
             let is_master = node.registration.role == Role::Master;
-            if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
+            if node.registration.incarnation == incarnation && (is_master || node.is_unresponsive) {
                 let void = key_of(&node.registration.address).filter(|_| is_master);
                 self.nodes.nodes.remove(&id);
                 self.forget_profile(id, index);

@@ -25,8 +25,8 @@ pub struct Group {
     /// The log index of the entry that started the epoch.
     pub epoch_index: LogIndex,
     /// Unused. Release 0.1.0 keeps it in snapshots and digests, so `apply` still maintains it.
-    pub is_all_dealt: bool,
-    /// Unused, like `is_all_dealt`.
+    pub is_all_dispatched: bool,
+    /// Unused, like `is_all_dispatched`.
     in_step: Option<Incarnation>,
     /// The total slots of the group's responsive workers.
     pub slot_count: u64,
@@ -49,7 +49,7 @@ impl Nodes {
         let found = found.map(|(&number, group)| (number, group.clone()));
         let (number, mut group) = found.unwrap_or_else(|| self.new_group());
         if group.primary.is_none() || group.primary == Some(balancer) {
-            group.is_all_dealt = group.primary.is_some();
+            group.is_all_dispatched = group.primary.is_some();
             group.primary = Some(balancer);
             self.next_epoch(&mut group, index);
         } else {
@@ -223,7 +223,7 @@ impl Nodes {
         if group.epoch != epoch || group.auxiliary != Some(node) || !is_meant {
             return false;
         }
-        group.is_all_dealt = group.in_step != Some(incarnation);
+        group.is_all_dispatched = group.in_step != Some(incarnation);
         (group.primary, group.auxiliary) = (group.auxiliary, group.primary);
         self.next_epoch(&mut group, index);
         self.groups.insert(number, group);

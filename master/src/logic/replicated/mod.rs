@@ -9,6 +9,7 @@ pub(crate) mod arrivals;
 pub(crate) mod attempt_logs;
 pub(crate) mod changes;
 pub mod cluster;
+pub mod collections;
 pub mod commands;
 pub(crate) mod departures;
 pub(crate) mod dependencies;
@@ -38,7 +39,6 @@ pub mod segments;
 pub mod sessions;
 pub(crate) mod state;
 pub mod submissions;
-pub mod sweeps;
 pub mod tasks;
 #[cfg(test)]
 pub(crate) mod test_cluster;

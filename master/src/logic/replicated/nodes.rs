@@ -25,7 +25,7 @@ pub struct Node {
     pub frame_reply: Option<Output>,
     /// True for a worker that its primary reported as unresponsive and that has not registered
     /// since.
-    pub is_silent: bool,
+    pub is_unresponsive: bool,
 }
 
 impl Node {
@@ -39,7 +39,7 @@ impl Node {
     #[must_use]
     pub fn slot_count(&self) -> u64 {
         match self.registration.role {
-            Role::Worker if !self.is_silent => u64::from(self.registration.slot_count),
+            Role::Worker if !self.is_unresponsive => u64::from(self.registration.slot_count),
             _ => 0,
         }
     }
@@ -110,8 +110,14 @@ impl Nodes {
             }
             _ => 0,
         };
-        let node =
-            Node { registration, index, group, last_frame: 0, frame_reply: None, is_silent: false };
+        let node = Node {
+            registration,
+            index,
+            group,
+            last_frame: 0,
+            frame_reply: None,
+            is_unresponsive: false,
+        };
         if let Some(before) = &known {
             self.leave_group(before);
         }

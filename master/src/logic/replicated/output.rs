@@ -74,7 +74,7 @@ pub enum Output {
         index: LogIndex,
     },
     /// The result of a merge.
-    Folded {
+    Merged {
         /// The log index of the entry.
         index: LogIndex,
         /// True if the merged segment is listed.
@@ -94,7 +94,7 @@ pub enum Output {
         index: LogIndex,
     },
     /// The round has a live set, or has already ended.
-    Marked {
+    LiveSetPublished {
         /// The log index of the entry.
         index: LogIndex,
     },

@@ -43,7 +43,7 @@ impl Cluster {
             ClientChange::Transaction { writes, .. } => {
                 writes.iter().try_for_each(|write| self.authorize_write(actor, write))
             }
-            ClientChange::Fold { worker, .. } | ClientChange::Mark { worker, .. }
+            ClientChange::Merge { worker, .. } | ClientChange::LiveSet { worker, .. }
                 if *worker != actor.permit.node =>
             {
                 Err(not_allowed("a worker reports only in its own name"))
@@ -63,8 +63,8 @@ impl Cluster {
             ClientChange::Ring { .. } => needs(RingChange::TYPE),
             ClientChange::Message { record } => needs(Record::first(record)?.message_type()),
             ClientChange::Submit { .. }
-            | ClientChange::Fold { .. }
-            | ClientChange::Mark { .. }
+            | ClientChange::Merge { .. }
+            | ClientChange::LiveSet { .. }
             | ClientChange::ForgetNode { .. } => Ok(()),
         }
     }

@@ -47,8 +47,8 @@ impl Cluster {
             }
         }
         self.rings.leap(leap);
-        self.sweeps.begun += leap;
-        self.sweeps.mark = [].into();
+        self.collections.begun += leap;
+        self.collections.live_set = [].into();
         let pause = Write { key: PAUSED_KEY.to_vec(), value: Some(b"1".to_vec()) };
         self.keyspace.transact(&[], vec![pause], index);
         if let Some((key, node)) = master {

@@ -72,7 +72,7 @@ pub enum Membership {
     /// A user removed the node.
     Removed,
     /// The node was removed as unresponsive, and rejoins when it reports again.
-    Silent,
+    Unresponsive,
 }
 
 /// The ring state of a storage node.
@@ -182,7 +182,7 @@ impl Rings {
             Some(Membership::Member | Membership::Spare) | None => RingState::Spare,
             Some(Membership::Draining) => RingState::Draining,
             Some(Membership::Drained) => RingState::Drained,
-            Some(Membership::Removed | Membership::Silent) => RingState::Removed,
+            Some(Membership::Removed | Membership::Unresponsive) => RingState::Removed,
         }
     }
 
@@ -202,9 +202,9 @@ impl Rings {
     pub fn may_remove(&self, node: NodeId, store: StoreId) -> bool {
         let is_it = |it: &NodeRingState| it.is_member() && it.place.store == store;
         let is_member = self.standing(node).is_some_and(is_it);
-        let has_room =
+        let has_space =
             self.undrained_count() < VERSIONS && self.absent.len() < limits::RING_VERSIONS;
-        is_member && has_room && !self.is_last(node)
+        is_member && has_space && !self.is_last(node)
     }
 
     /// Iterates over the nodes that must report: the members, and the nodes that wait for a
@@ -216,8 +216,9 @@ impl Rings {
     /// Returns true if this store was removed as unresponsive and rejoins when it reports.
     #[must_use]
     pub fn should_readmit(&self, node: NodeId, store: StoreId) -> bool {
-        let is_it =
-            |it: &NodeRingState| it.membership == Membership::Silent && it.place.store == store;
+        let is_it = |it: &NodeRingState| {
+            it.membership == Membership::Unresponsive && it.place.store == store
+        };
         self.standing(node).is_some_and(is_it)
     }
 
@@ -234,9 +235,9 @@ impl Rings {
             zone: new.zone.clone(),
         };
         let Some(known) = self.standings.get(&new.node).cloned() else {
-            let has_room = self.wanted_members().len() < limits::RING_MEMBERS;
+            let has_space = self.wanted_members().len() < limits::RING_MEMBERS;
             let membership = match new.weight {
-                1.. if has_room => Membership::Member,
+                1.. if has_space => Membership::Member,
                 _ => Membership::Spare,
             };
             let standing = NodeRingState { place, membership, passed: RingVersion(0) };
@@ -244,7 +245,7 @@ impl Rings {
             return self.settle();
         };
         let mut standing = known;
-        if standing.membership == Membership::Silent {
+        if standing.membership == Membership::Unresponsive {
             standing.membership = Membership::Member;
         }
         if standing.place.store != new.store {
@@ -304,7 +305,7 @@ impl Rings {
             if self.may_remove(node, store)
                 && let Some(standing) = self.standings.get_mut(&node)
             {
-                standing.membership = Membership::Silent;
+                standing.membership = Membership::Unresponsive;
             }
         }
         self.announce(VERSIONS);

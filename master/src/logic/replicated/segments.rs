@@ -31,7 +31,7 @@ pub struct Segment {
     pub level: u8,
     /// The merge that has reserved the segment, or 0 for none. The ranges of a reserved segment do
     /// not change.
-    pub fold: u64,
+    pub merge: u64,
     /// The tasks whose recorded results the segment holds, sorted.
     pub tasks: Vec<Range<u64>>,
 }
@@ -63,12 +63,12 @@ impl SegmentList {
         self.segments.iter()
     }
 
-    /// Iterates over the segments after position `number`. A nonzero `fold` selects only the
+    /// Iterates over the segments after position `number`. A nonzero `merge` selects only the
     /// segments of that merge.
-    pub fn behind(&self, number: u64, fold: u64) -> impl Iterator<Item = &Segment> {
+    pub fn behind(&self, number: u64, merge: u64) -> impl Iterator<Item = &Segment> {
         let from = self.segments.partition_point(|segment| segment.number <= number);
         let behind = self.segments.get(from..).unwrap_or_default();
-        behind.iter().filter(move |segment| fold == 0 || segment.fold == fold)
+        behind.iter().filter(move |segment| merge == 0 || segment.merge == merge)
     }
 
     /// Iterates over the segments up to position `number` that may have gained tasks since a reader
@@ -92,7 +92,7 @@ impl SegmentList {
     /// Records that `file` holds the results of `tasks`.
     pub fn add(&mut self, file: FileId, tasks: Vec<Range<u64>>) {
         let mut recent = self.segments.iter_mut().rev().take(RECENT);
-        let known = recent.find(|it| it.file == file && it.fold == 0 && it.level == 0);
+        let known = recent.find(|it| it.file == file && it.merge == 0 && it.level == 0);
         match known {
             Some(segment) => {
                 segment.tasks.extend(tasks);
@@ -106,7 +106,7 @@ impl SegmentList {
         join(&mut tasks);
         self.last_number += 1;
         let number = self.last_number;
-        self.segments.push(Segment { number, file, level, fold: 0, tasks });
+        self.segments.push(Segment { number, file, level, merge: 0, tasks });
         *self.free.entry(level).or_default() += 1;
     }
 
@@ -115,14 +115,14 @@ impl SegmentList {
     ///
     /// A file that appears several times among them is combined at its last position, so that a
     /// reader between those positions still sees all its ranges.
-    pub fn begin_merge(&mut self, fold: u64, level: u8, limit: u64) -> u64 {
+    pub fn begin_merge(&mut self, merge: u64, level: u8, limit: u64) -> u64 {
         // The last position and all ranges of each file.
         let mut files: BTreeMap<FileId, (u64, Vec<Range<u64>>)> = BTreeMap::new();
         let mut taken = 0;
         for segment in &mut self.segments {
-            if segment.level == level && segment.fold == 0 && taken < limit {
+            if segment.level == level && segment.merge == 0 && taken < limit {
                 taken += 1;
-                segment.fold = fold;
+                segment.merge = merge;
                 let (last, tasks) = files.entry(segment.file).or_default();
                 *last = segment.number;
                 tasks.append(&mut segment.tasks);
@@ -130,7 +130,7 @@ impl SegmentList {
         }
         let count = files.len() as u64;
         self.segments.retain_mut(|segment| {
-            if segment.fold != fold {
+            if segment.merge != merge {
                 return true;
             }
             let last = files.get_mut(&segment.file).filter(|(last, _)| *last == segment.number);
@@ -145,16 +145,16 @@ impl SegmentList {
 
     /// Replaces the first `count` segments of a merge with `file`, and releases the others. `file`
     /// is nil if the segments held no accepted results.
-    pub fn end_merge(&mut self, fold: u64, count: u64, file: FileId, level: u8) {
+    pub fn end_merge(&mut self, merge: u64, count: u64, file: FileId, level: u8) {
         let mut left = count;
         let mut tasks = Vec::new();
         let free = &mut self.free;
         self.segments.retain_mut(|segment| {
-            if segment.fold != fold {
+            if segment.merge != merge {
                 return true;
             }
             if left == 0 {
-                segment.fold = 0;
+                segment.merge = 0;
                 *free.entry(segment.level).or_default() += 1;
                 return true;
             }
@@ -178,8 +178,8 @@ impl SegmentList {
 
     /// Returns the number of segments that a merge has reserved.
     #[must_use]
-    pub fn count_of(&self, fold: u64) -> u64 {
-        self.segments.iter().filter(|segment| segment.fold == fold).count() as u64
+    pub fn count_of(&self, merge: u64) -> u64 {
+        self.segments.iter().filter(|segment| segment.merge == merge).count() as u64
     }
 
     /// Panics if the list is inconsistent.
@@ -189,7 +189,7 @@ impl SegmentList {
         for segment in &self.segments {
             assert!(segment.number > before, "positions ascend");
             before = segment.number;
-            if segment.fold == 0 {
+            if segment.merge == 0 {
                 *free.entry(segment.level).or_default() += 1;
             }
             assert!(segment.tasks.is_sorted_by(|a, b| a.end < b.start), "ranges are joined");
@@ -242,8 +242,8 @@ mod tests {
         list.end_merge(9, 4, FileId(77), 1);
         list.check_invariants();
         assert_eq!(numbers(&list), [5, 6, 7]);
-        let folded = list.behind(6, 0).next().unwrap();
-        assert_eq!((folded.file, folded.level, &folded.tasks), (FileId(77), 1, &one(0, 40)));
+        let merged = list.behind(6, 0).next().unwrap();
+        assert_eq!((merged.file, merged.level, &merged.tasks), (FileId(77), 1, &one(0, 40)));
         assert_eq!(list.free_levels().collect::<Vec<_>>(), [(0, 2), (1, 1)]);
     }
 

@@ -133,15 +133,15 @@ fn explain_groups(
 /// Returns a reason if no responsive worker in the roster is large enough for a task of the job.
 fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
     let needs = needs_of(job);
-    let room = |node: &Node| Capacity {
+    let space = |node: &Node| Capacity {
         cpu_milli: node.registration.cpu_milli,
         memory_bytes: node.registration.capacity_bytes,
     };
-    let holds = |room: &Capacity| {
-        needs.cpu_milli <= room.cpu_milli && needs.memory_bytes <= room.memory_bytes
+    let holds = |space: &Capacity| {
+        needs.cpu_milli <= space.cpu_milli && needs.memory_bytes <= space.memory_bytes
     };
-    let workers = || cluster.nodes.workers().filter(|node| !node.is_silent);
-    if workers().any(|node| holds(&room(node))) {
+    let workers = || cluster.nodes.workers().filter(|node| !node.is_unresponsive);
+    if workers().any(|node| holds(&space(node))) {
         return None;
     }
     let key = |node: &&Node| (node.registration.cpu_milli, node.registration.capacity_bytes);
@@ -152,7 +152,7 @@ fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Opti
     Some(TaskReason {
         subject: largest.registration.node,
         number: largest.registration.cpu_milli,
-        text: room(largest).to_string(),
+        text: space(largest).to_string(),
         ..too_large
     })
 }

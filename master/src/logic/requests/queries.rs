@@ -94,12 +94,12 @@ pub(crate) fn answer(
         AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
         OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
         NodeList::TYPE => nodes(cluster, around),
-        RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.sweeps.round())],
+        RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.collections.round())],
         RingStatusQuery::TYPE => {
             let text = "how the ring stands is known to the leader alone";
             let refusal = || Output::refused(ErrorCode::NotLeader, text);
             let watch = around.storage.ok_or_else(refusal)?;
-            vec![cluster.rings.status(&cluster.sweeps, |node, store| watch.news(node, store))]
+            vec![cluster.rings.status(&cluster.collections, |node, store| watch.news(node, store))]
         }
         message_type => return Err(RecordError::UnknownType { message_type }.into()),
     }))
@@ -230,10 +230,10 @@ fn task_outcomes(cluster: &Cluster, id: JobId, job: &Job, first: u64, limit: usi
     encode(&reply, &[bytes_of(&outcomes)])
 }
 
-fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, fold: u64) -> Vec<u8> {
+fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, merge: u64) -> Vec<u8> {
     let mut ranges = Vec::new();
     let mut next = 0;
-    let mut listed = job.segments.behind(after, fold).peekable();
+    let mut listed = job.segments.behind(after, merge).peekable();
     for _ in 0..ANSWER_RECORDS {
         let Some(segment) = listed.next() else { break };
         ranges.extend(ranges_of(segment));

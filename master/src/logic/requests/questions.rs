@@ -78,11 +78,11 @@ impl Master {
             self.windows.closed(asked.peer);
             self.ask(seen, asked, effects);
         }
-        let told = std::mem::replace(&mut self.questions.told, applied);
+        let reported = std::mem::replace(&mut self.questions.reported, applied);
         if self.questions.parked.is_empty() {
             return;
         }
-        let keys: Vec<Key> = match self.cluster().ended_since(told) {
+        let keys: Vec<Key> = match self.cluster().ended_since(reported) {
             Some(ended) => ended.into_iter().flat_map(|job| self.questions.of_job(job)).collect(),
             None => self.questions.parked.keys().copied().collect(),
         };

@@ -35,7 +35,7 @@ const RETRY_MS: u32 = 50;
 const SEGMENTS_RETRY_MS: u32 = 1_000;
 
 /// The error text for a full disk when no other master has room either.
-const NO_ROOM: &str = "the masters' disk is full: free space on the leading master's, or forget \
+const NO_SPACE: &str = "the masters' disk is full: free space on the leading master's, or forget \
                        finished jobs (remuda forget)";
 
 impl Master {
@@ -61,8 +61,8 @@ impl Master {
             ReplyTarget::Group(group, serial) => {
                 return self.leases.settled(group, serial, ProposalOutcome::Applied);
             }
-            ReplyTarget::Sweep => {
-                self.is_sweeping = false;
+            ReplyTarget::Collection => {
+                self.is_collecting = false;
                 return;
             }
             ReplyTarget::Retention => {
@@ -105,17 +105,17 @@ impl Master {
                 };
                 send(peer, request, encode(&result, &[]), effects);
             }
-            (_, Output::Folded { index, is_listed }) => {
-                let folded = SegmentFolded {
+            (_, Output::Merged { index, is_listed }) => {
+                let merged = SegmentFolded {
                     index: index.0,
                     is_listed: u8::from(is_listed),
                     ..SegmentFolded::default()
                 };
-                send(peer, request, encode(&folded, &[]), effects);
+                send(peer, request, encode(&merged, &[]), effects);
             }
-            (_, Output::Marked { index }) => {
-                let marked = SweepMarked { index: index.0, ..SweepMarked::default() };
-                send(peer, request, encode(&marked, &[]), effects);
+            (_, Output::LiveSetPublished { index }) => {
+                let published = SweepMarked { index: index.0, ..SweepMarked::default() };
+                send(peer, request, encode(&published, &[]), effects);
             }
             (_, Output::NodeForgotten { index }) => {
                 let forgotten = NodeForgotten { index: index.0, ..NodeForgotten::default() };
@@ -176,7 +176,7 @@ impl Master {
             ReplyTarget::Promotion => self.members.promotion_ended(),
             ReplyTarget::OwnRegistration
             | ReplyTarget::Retention
-            | ReplyTarget::Sweep
+            | ReplyTarget::Collection
             | ReplyTarget::Discard
             | ReplyTarget::Storage(_)
             | ReplyTarget::Group(..) => {}
@@ -210,8 +210,8 @@ impl Master {
                 self.is_retaining = false;
                 return;
             }
-            ReplyTarget::Sweep => {
-                self.is_sweeping = false;
+            ReplyTarget::Collection => {
+                self.is_collecting = false;
                 return;
             }
         };
@@ -222,11 +222,11 @@ impl Master {
             Failure::TooLarge => ErrorCode::TooLarge,
             Failure::Refused => ErrorCode::Invalid,
             // On `Busy`, a worker keeps its outcomes and retries with the same master.
-            Failure::NoRoom if matches!(wanted, ExpectedReply::Frame { .. }) => ErrorCode::Busy,
-            Failure::NoRoom => ErrorCode::DiskFull,
+            Failure::NoSpace if matches!(wanted, ExpectedReply::Frame { .. }) => ErrorCode::Busy,
+            Failure::NoSpace => ErrorCode::DiskFull,
         };
         let text = match failure {
-            Failure::NoRoom => NO_ROOM.to_owned(),
+            Failure::NoSpace => NO_SPACE.to_owned(),
             _ => failure.to_string(),
         };
         let refusal = Output::refused(code, text);
@@ -383,7 +383,7 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         let listed = self.cluster().merges.listed();
-        let text = format!("{listed} segments are listed: wait until some are folded into one");
+        let text = format!("{listed} segments are listed: wait until some are merged into one");
         let refusal = Output::refused(ErrorCode::Busy, text);
         self.send_refusal_for(SEGMENTS_RETRY_MS, peer, request, 0, &refusal, effects);
     }

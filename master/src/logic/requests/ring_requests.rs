@@ -99,7 +99,7 @@ impl Master {
         }
         let (pass_round, scrub_round) = cluster.rings.rounds();
         let lease = self.storage.lease_of(wanted.node, wanted.store, &cluster.rings);
-        let told = StorageTold {
+        let reported = StorageTold {
             ring_version: cluster.rings.newest().0,
             lease_ms: if wanted.is_of_use { lease.as_millis() } else { 0 },
             fewer_after_ms: self.setting.fewer_replicas_after.map_or(0, |after| {
@@ -108,16 +108,17 @@ impl Master {
             }),
             pass_round,
             scrub_round,
-            sweep_round: cluster.sweeps.round(),
+            sweep_round: cluster.collections.round(),
             ..StorageTold::default()
         };
-        let has_swept = self.storage.has_swept(wanted.node, wanted.store, cluster.sweeps.round());
-        let mark = if has_swept { &[] } else { cluster.sweeps.mark() };
-        let mark: Vec<WireUuid> = mark.iter().map(|page| page.to_wire()).collect();
+        let has_collected =
+            self.storage.has_collected(wanted.node, wanted.store, cluster.collections.round());
+        let live_set = if has_collected { &[] } else { cluster.collections.live_set() };
+        let live_set: Vec<WireUuid> = live_set.iter().map(|page| page.to_wire()).collect();
         send(
             peer,
             request,
-            encode(&told, &[bytes_of(&mark), wanted.hindrance.as_bytes()]),
+            encode(&reported, &[bytes_of(&live_set), wanted.hindrance.as_bytes()]),
             effects,
         );
     }
@@ -146,7 +147,7 @@ impl Master {
             RingAction::Remove => commands::RingChange::Remove { node },
             RingAction::Rebalance => commands::RingChange::Rebalance,
             RingAction::Scrub => commands::RingChange::Scrub,
-            RingAction::Sweep => commands::RingChange::Sweep,
+            RingAction::Sweep => commands::RingChange::Collection,
         };
         let is_forced = asked.is_forced == 1;
         if action == RingAction::Remove

@@ -23,9 +23,10 @@ impl Master {
         query: &RootQuery,
         effects: &mut Vec<Effect>,
     ) {
-        let round = self.cluster().sweeps.round();
+        let round = self.cluster().collections.round();
         if query.sweep_round > round {
-            let text = format!("this master is behind: it knows sweep round {round}");
+            let text =
+                format!("this master is behind: it knows round {round} of garbage collection");
             let refusal = Output::refused(ErrorCode::Busy, text);
             return self.send_refusal(peer, request, 0, &refusal, effects);
         }
@@ -53,8 +54,9 @@ impl Master {
 
     /// Drops the list once its round has a live set or has ended.
     pub(crate) fn drop_roots(&mut self) {
-        let sweeps = &self.member.state().sweeps;
-        let is_needed = |roots: &Roots| roots.round == sweeps.round() && sweeps.mark().is_empty();
+        let collections = &self.member.state().collections;
+        let is_needed =
+            |roots: &Roots| roots.round == collections.round() && collections.live_set().is_empty();
         if self.roots.as_ref().is_some_and(|roots| !is_needed(roots)) {
             self.roots = None;
         }

@@ -88,6 +88,6 @@ impl Roots {
             kind,
         };
         let roots = found.0.into_iter().map(root).collect();
-        Roots { round: cluster.sweeps.round(), owner, index: cluster.applied, roots }
+        Roots { round: cluster.collections.round(), owner, index: cluster.applied, roots }
     }
 }

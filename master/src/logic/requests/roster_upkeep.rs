@@ -24,12 +24,13 @@ impl Master {
             return;
         }
         let (roster, members) = (&self.member.state().nodes, self.member.members());
-        let since = |node| self.roster_watch.silent.get(&node).copied().unwrap_or(now);
-        let silent = || roster.workers().filter(|it| it.is_silent).map(|it| &it.registration);
-        let watched = silent().map(|it| (it.node, since(it.node))).collect();
+        let since = |node| self.roster_watch.unresponsive.get(&node).copied().unwrap_or(now);
+        let unresponsive =
+            || roster.workers().filter(|it| it.is_unresponsive).map(|it| &it.registration);
+        let watched = unresponsive().map(|it| (it.node, since(it.node))).collect();
         let is_temporary = |node| self.cluster().profiles.is_temporary(node);
         let limit = |node| if is_temporary(node) { TEMPORARY_SILENCE } else { SILENCE };
-        let workers = silent().filter(|it| now.since(since(it.node)) >= limit(it.node));
+        let workers = unresponsive().filter(|it| now.since(since(it.node)) >= limit(it.node));
         // A master that lost only its log joins again as a new member, with its old key.
         let is_back = |address: &str| {
             key_of(address)
@@ -42,7 +43,7 @@ impl Master {
         let left = self.cluster().profiles.temporary().filter(|it| !roster.nodes.contains_key(it));
         let left = left.map(|node| (node, Incarnation(0)));
         let nodes: Vec<_> = listed.chain(left).take(1_000).collect();
-        self.roster_watch = RosterWatch { silent: watched, due: now + CHECK_INTERVAL };
+        self.roster_watch = RosterWatch { unresponsive: watched, due: now + CHECK_INTERVAL };
         if self.leads() && !nodes.is_empty() {
             tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
             self.invoke(now, Command::NodesGone { nodes }, None, ReplyTarget::Discard, effects);

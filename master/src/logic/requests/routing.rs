@@ -76,7 +76,7 @@ impl Master {
             RaftMessage::TYPE => self.on_raft(now, sender, record, effects)?,
             RunningCounts::TYPE => {
                 let (counts, [running]) = record.open::<RunningCounts, 1>()?;
-                self.running.told(now, counts.group, items_of(running).unwrap_or_default());
+                self.running.reported(now, counts.group, items_of(running).unwrap_or_default());
                 self.questions.note_progress();
             }
             JobSubmit::TYPE => self.on_submit(sender, record, effects)?,
@@ -91,7 +91,7 @@ impl Master {
                 let query = record.read::<RootQuery>()?;
                 self.list_roots(sender.peer, record.request_id(), &query, effects);
             }
-            SweepMark::TYPE => self.on_mark(sender, record, effects)?,
+            SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
             RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
             StorageReport::TYPE => self.on_storage_report(now, sender, record, effects)?,
             RegisterActivate::TYPE => self.on_activate(now, sender, record, effects)?,
@@ -105,7 +105,7 @@ impl Master {
                 self.answer_feeds(effects);
             }
             RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
-            WorkersSilent::TYPE => self.on_silent(now, sender, record, effects)?,
+            WorkersSilent::TYPE => self.on_unresponsive(now, sender, record, effects)?,
             WorkerStatus::TYPE | WorkerSegment::TYPE => {
                 self.on_outcomes(now, sender, record, effects)?
             }
@@ -226,28 +226,29 @@ impl Master {
         Ok(())
     }
 
-    fn on_mark(
+    fn on_live_set(
         &mut self,
         sender: &Sender,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        let (mark, [pages]) = record.open::<SweepMark, 1>()?;
-        let (round, pages) = (mark.sweep_round, items_of::<WireUuid>(pages).unwrap_or_default());
-        if pages.len() > limits::MARK_PAGES {
-            let text = format!("a mark has at most {} pages", limits::MARK_PAGES);
+        let (live_set, [pages]) = record.open::<SweepMark, 1>()?;
+        let (round, pages) =
+            (live_set.sweep_round, items_of::<WireUuid>(pages).unwrap_or_default());
+        if pages.len() > limits::LIVE_SET_PAGES {
+            let text = format!("a live set has at most {} pages", limits::LIVE_SET_PAGES);
             self.refuse(sender, record, &Output::refused(ErrorCode::TooLarge, text), effects);
         } else if !self.leads() {
             self.refuse_follower(sender.peer, record.request_id(), SweepMark::TYPE, effects);
-        } else if !self.cluster().sweeps.is_marking(round) {
-            let text = format!("no mark task is open for sweep round {round}");
+        } else if !self.cluster().collections.is_building_live_set(round) {
+            let text = format!("no task builds the live set of round {round}");
             self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
         } else {
-            let change = ClientChange::Mark {
+            let change = ClientChange::LiveSet {
                 round,
                 pages: pages.iter().map(|&page| page.into()).collect(),
-                worker: mark.worker_uuid.into(),
-                incarnation: Incarnation(mark.worker_incarnation),
+                worker: live_set.worker_uuid.into(),
+                incarnation: Incarnation(live_set.worker_incarnation),
             };
             self.propose(sender, record, change, effects);
         }
@@ -340,7 +341,7 @@ impl Master {
         let known = self.cluster().nodes.nodes.get(&node);
         let is_away = self.cluster().rings.should_readmit(node, registration.store);
         let is_same = |known: &Node| {
-            let is_there = !known.has_lost_group() && !known.is_silent && !is_away;
+            let is_there = !known.has_lost_group() && !known.is_unresponsive && !is_away;
             known.registration == registration && is_there
         };
         let is_new = |it| self.cluster().awaits_introduction(node, it);
@@ -397,7 +398,7 @@ impl Master {
         let epoch = Epoch(renew.epoch);
         let group = nodes.groups.get(&number);
         if group.is_some_and(|group| group.primary == Some(sender.node) && group.epoch == epoch)
-            && self.running.told(now, number, items_of(running).unwrap_or_default())
+            && self.running.reported(now, number, items_of(running).unwrap_or_default())
         {
             self.questions.note_progress();
             let counts = RunningCounts { group: number, ..RunningCounts::default() };
@@ -447,16 +448,16 @@ impl Master {
 
     /// Handles a primary's report of unresponsive workers. Sends no reply, because the primary
     /// repeats the report.
-    fn on_silent(
+    fn on_unresponsive(
         &mut self,
         now: Instant,
         sender: &Sender,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        let (silent, [workers]) = record.open::<WorkersSilent, 1>()?;
+        let (unresponsive, [workers]) = record.open::<WorkersSilent, 1>()?;
         let nodes = &self.member.state().nodes;
-        let (number, epoch) = (silent.group, Epoch(silent.epoch));
+        let (number, epoch) = (unresponsive.group, Epoch(unresponsive.epoch));
         let is_primary = |it: &Group| it.epoch == epoch && it.primary == Some(sender.node);
         if !self.leads() || !nodes.groups.get(&number).is_some_and(is_primary) {
             return Ok(());
@@ -581,9 +582,9 @@ fn client_change(record: &Record<'_>) -> Result<ClientChange, RecordError> {
         }
         SegmentFold::TYPE => {
             let merged = record.read::<SegmentFold>()?;
-            ClientChange::Fold {
+            ClientChange::Merge {
                 job: merged.job_uuid.into(),
-                fold: merged.fold,
+                merge: merged.fold,
                 file: merged.segment_uuid.into(),
                 segment_count: merged.segment_count,
                 worker: merged.worker_uuid.into(),

@@ -88,7 +88,7 @@ impl Master {
                 new.weight = 0
             }
             // The registration would make the node a member.
-            (Some(hindrance), None | Some(Membership::Silent)) => {
+            (Some(hindrance), None | Some(Membership::Unresponsive)) => {
                 return Err(Output::refused(ErrorCode::Unavailable, hindrance.into_text()));
             }
             _ => {}

@@ -339,10 +339,10 @@ impl Sessions {
             return *inbound;
         }
         while self.inbound.len() >= self.limits.peers.max(1)
-            && let Some(longest_silent) = self.next_to_evict()
+            && let Some(longest_unresponsive) = self.next_to_evict()
         {
             self.counters.forgotten += 1;
-            self.forget_inbound(longest_silent, deliver);
+            self.forget_inbound(longest_unresponsive, deliver);
         }
         self.last_inbound += 1;
         let inbound = Inbound(self.last_inbound);

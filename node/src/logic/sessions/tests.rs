@@ -224,14 +224,14 @@ fn records_share_the_frame_of_the_hello_and_arrive_in_order() {
 
     let (route, frame) = pair.server.take_frame().unwrap();
     assert!(matches!(route, Route::Bound(_, id) if id == RoutingId::of(NodeId(1))));
-    let mut told = None;
+    let mut reported = None;
     let generation = pair.generation();
     pair.client.receive(pair.now, Source::Link(LINK, generation), &frame, &mut |event| {
         if let NetworkEvent::Connected { applied_index, window, masters, cluster, .. } = event {
-            told = Some((applied_index, window, masters, cluster));
+            reported = Some((applied_index, window, masters, cluster));
         }
     });
-    assert_eq!(told, Some((LogIndex(9), 64, "tcp://a:1,tcp://b:2".into(), CLUSTER)));
+    assert_eq!(reported, Some((LogIndex(9), 64, "tcp://a:1,tcp://b:2".into(), CLUSTER)));
 }
 
 #[test]
@@ -254,9 +254,9 @@ fn connected_peers_learn_of_a_new_master() {
     while pair.server.take_frame().is_some() {}
     let greeting = Greeting { masters: "b,c,d".into(), ..Greeting::default() };
     pair.server.set_greeting(greeting);
-    let told: Vec<Route> =
+    let reported: Vec<Route> =
         std::iter::from_fn(|| pair.server.take_frame()).map(|(route, _)| route).collect();
-    assert!(matches!(&told[..], [Route::Bound(_, id)] if *id == RoutingId::of(NodeId(1))));
+    assert!(matches!(&reported[..], [Route::Bound(_, id)] if *id == RoutingId::of(NodeId(1))));
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub(in crate::logic) struct ReconcileContext<'a> {
     pub(in crate::logic) own: NodeId,
     pub(in crate::logic) rings: &'a Rings,
     /// The last garbage collection round that this node has finished.
-    pub(in crate::logic) swept_round: u64,
+    pub(in crate::logic) collected_round: u64,
     pub(in crate::logic) works: &'a mut PendingEffects,
     pub(in crate::logic) peers: &'a mut Peers,
     pub(in crate::logic) effects: &'a mut Vec<Effect>,

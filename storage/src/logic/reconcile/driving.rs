@@ -92,7 +92,7 @@ impl Reconcile {
         }
         let offer = BlockOffer {
             ring_version: self.version.0,
-            swept_round: context.swept_round,
+            swept_round: context.collected_round,
             ..BlockOffer::default()
         };
         let mut record = record::encode(&offer, &[bytes_of(&items)]);
@@ -104,7 +104,7 @@ impl Reconcile {
 
     fn send_wanted(&mut self, context: &mut ReconcileContext<'_>, node: NodeId) {
         while self.throttle.ready_at() <= context.now
-            && self.peers.has_room()
+            && self.peers.has_space()
             && self.peers.get(node).takes_blocks()
             && let Some(block) = self.peers.get(node).wanted.pop_front()
         {

@@ -12,8 +12,8 @@ const NAMED: usize = 4_096;
 impl Reconcile {
     /// Returns true if the block is under-replicated and no earlier owner counts it.
     pub(super) fn counts_as_lacking(&self, item: &Item) -> bool {
-        let is_silent = || item.missing.iter().any(|&node| self.peers.is_silent(node));
-        let is_lacking = !item.is_counted_elsewhere && (item.is_lacking || is_silent());
+        let is_unresponsive = || item.missing.iter().any(|&node| self.peers.is_unresponsive(node));
+        let is_lacking = !item.is_counted_elsewhere && (item.is_lacking || is_unresponsive());
         is_lacking && !item.missing.is_empty()
     }
 

@@ -77,7 +77,7 @@ pub(super) struct Recipient {
     sending: BTreeMap<RequestId, Sending>,
     failures: u32,
     /// True if the node is unresponsive.
-    pub(super) is_silent: bool,
+    pub(super) is_unresponsive: bool,
     /// True if the node responds but refused the last block, because its disk is full or has
     /// failed.
     is_unable: bool,
@@ -163,7 +163,7 @@ pub(super) struct Recipients {
 
 impl Recipients {
     /// Returns true if another block may be put in flight.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         self.bytes_in_flight < BYTES_IN_FLIGHT
     }
 
@@ -177,8 +177,8 @@ impl Recipients {
     }
 
     /// Returns true if the node is unresponsive.
-    pub(super) fn is_silent(&self, node: NodeId) -> bool {
-        self.by_node.get(&node).is_some_and(|peer| peer.is_silent)
+    pub(super) fn is_unresponsive(&self, node: NodeId) -> bool {
+        self.by_node.get(&node).is_some_and(|peer| peer.is_unresponsive)
     }
 
     /// Returns true if any node is stuck.
@@ -188,7 +188,7 @@ impl Recipients {
 
     /// Returns true if the node is unresponsive or unable to store blocks.
     pub(super) fn is_stuck(&self, node: NodeId) -> bool {
-        self.by_node.get(&node).is_some_and(|peer| peer.is_silent || peer.is_unable)
+        self.by_node.get(&node).is_some_and(|peer| peer.is_unresponsive || peer.is_unable)
     }
 
     /// Marks the node as unable to store blocks.
@@ -262,7 +262,7 @@ impl Recipients {
         if let Some(link) = peer.link.take() {
             context.peers.close(link, context.effects);
         }
-        peer.is_silent = true;
+        peer.is_unresponsive = true;
         peer.pause(context.now);
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(peer.requeue());
     }
@@ -345,13 +345,13 @@ impl Recipients {
     /// Clears a node's failure state after it replied at the same ring version.
     pub(super) fn agrees(&mut self, node: NodeId) {
         let peer = self.get(node);
-        (peer.failures, peer.is_silent, peer.not_before) = (0, false, Instant(0));
+        (peer.failures, peer.is_unresponsive, peer.not_before) = (0, false, Instant(0));
     }
 
     /// Backs off from a node that responded with a refusal.
     pub(super) fn refuses(&mut self, now: Instant, node: NodeId) {
         let peer = self.get(node);
-        peer.is_silent = false;
+        peer.is_unresponsive = false;
         peer.pause(now);
     }
 
@@ -394,7 +394,7 @@ impl Recipients {
 
     /// Returns the next deadline. `ready_at` is when the throttle allows the next block.
     pub(super) fn next_deadline(&self, ready_at: Instant) -> Option<Instant> {
-        let sends_at = self.has_room().then_some(ready_at);
+        let sends_at = self.has_space().then_some(ready_at);
         self.by_node.values().filter_map(|peer| peer.next_deadline(sends_at)).min()
     }
 

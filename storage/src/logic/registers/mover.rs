@@ -97,7 +97,7 @@ enum Step {
 struct Finished {
     from: RingVersion,
     to: RingVersion,
-    is_told: bool,
+    is_reported: bool,
 }
 
 /// The shard moves of this node.
@@ -166,9 +166,9 @@ impl Mover {
         let late = self.moves.iter().filter(|(_, it)| it.give_up <= now);
         let late: Vec<Part> = late.map(|(&part, _)| part).collect();
         late.into_iter().for_each(|part| self.postpone(now, part));
-        let silent = self.moves.iter().filter(|(_, it)| it.again <= now);
-        let silent: Vec<Part> = silent.map(|(&part, _)| part).collect();
-        silent.into_iter().for_each(|part| self.ask(now, part, parts));
+        let unresponsive = self.moves.iter().filter(|(_, it)| it.again <= now);
+        let unresponsive: Vec<Part> = unresponsive.map(|(&part, _)| part).collect();
+        unresponsive.into_iter().for_each(|part| self.ask(now, part, parts));
         while self.moves.len() < MOVES_AT_ONCE {
             // Take the most overdue shard first, so that stuck shards cannot starve the others.
             let due = self.waiting.iter().min_by_key(|(_, due)| due.at);
@@ -181,8 +181,8 @@ impl Mover {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let moves = self.moves.values().map(|it| it.again.min(it.give_up));
-        let has_room = self.moves.len() < MOVES_AT_ONCE;
-        let waiting = self.waiting.values().filter(|_| has_room).map(|due| due.at);
+        let has_space = self.moves.len() < MOVES_AT_ONCE;
+        let waiting = self.waiting.values().filter(|_| has_space).map(|due| due.at);
         let tell = (!self.finished.is_empty()).then_some(self.tell_again);
         moves.chain(waiting).chain(tell).min()
     }
@@ -195,24 +195,24 @@ impl Mover {
     /// Returns the moves that the leader should activate now, if any. Moves accumulate while a
     /// request is pending, so hundreds of shards need only a few requests.
     pub(super) fn take_finished(&mut self, now: Instant) -> Vec<RegisterMove> {
-        let is_new = self.finished.values().any(|finished| !finished.is_told);
+        let is_new = self.finished.values().any(|finished| !finished.is_reported);
         if self.finished.is_empty() || !(self.tell_again <= now || (is_new && !self.is_activating))
         {
             return Vec::new();
         }
         self.is_activating = true;
         self.tell_again = now + AGAIN;
-        let mut told = Vec::with_capacity(self.finished.len());
+        let mut reported = Vec::with_capacity(self.finished.len());
         for (part, finished) in &mut self.finished {
-            finished.is_told = true;
+            finished.is_reported = true;
             let (from_version, to_version) = (finished.from.0, finished.to.0);
-            told.push(RegisterMove { part: part.0, from_version, to_version });
+            reported.push(RegisterMove { part: part.0, from_version, to_version });
         }
-        told
+        reported
     }
 
     /// Notes the leader's reply. The result shows in the next ring.
-    pub(super) fn told(&mut self) {
+    pub(super) fn reported(&mut self) {
         self.is_activating = false;
     }
 
@@ -324,7 +324,7 @@ impl Mover {
     fn finish(&mut self, part: Part) {
         self.asked.retain(|_, (of, _)| *of != part);
         if let Some(it) = self.moves.remove(&part) {
-            let finished = Finished { from: it.from, to: it.to, is_told: false };
+            let finished = Finished { from: it.from, to: it.to, is_reported: false };
             self.finished.insert(part, finished);
         }
     }

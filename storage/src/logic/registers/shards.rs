@@ -52,8 +52,8 @@ impl Shards {
         }
         (self.newest, self.part_count) = (newest.version(), part_count);
         self.active.resize(active.len(), RingVersion(0));
-        for (known, &told) in self.active.iter_mut().zip(active) {
-            *known = told.max(*known);
+        for (known, &reported) in self.active.iter_mut().zip(active) {
+            *known = reported.max(*known);
         }
         let is_listed = |version| rings.iter().any(|ring| ring.version() == version);
         self.versions.retain(|&version, _| is_listed(version));

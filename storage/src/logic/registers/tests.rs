@@ -204,7 +204,7 @@ fn two_overlapping_ring_changes_end_at_the_last_version() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
     assert!(world.write(&it));
-    world.are_masters_silent = true;
+    world.are_masters_unresponsive = true;
     world.announce(&[2, 3, 4]);
     world.run(SECOND);
     assert!(!world.held_activations.is_empty(), "everything is copied to the second version");
@@ -214,7 +214,7 @@ fn two_overlapping_ring_changes_end_at_the_last_version() {
     // The masters receive the activations in reverse order.
     held.reverse();
     held.iter().for_each(|record| world.activate(record));
-    world.are_masters_silent = false;
+    world.are_masters_unresponsive = false;
     world.run(SECOND.times(20));
     assert!(world.is_moved());
     assert_eq!(world.read(5), Some((it.tag, b"kept".to_vec())));
@@ -249,7 +249,7 @@ fn a_shard_that_returns_during_its_deletion_keeps_its_values() {
 #[test]
 fn a_write_between_two_activations_is_not_lost() {
     let mut world = three();
-    world.are_masters_silent = true;
+    world.are_masters_unresponsive = true;
     world.announce(&[2, 3, 4]);
     world.run(SECOND);
     let held = std::mem::take(&mut world.held_activations);
@@ -260,7 +260,7 @@ fn a_write_between_two_activations_is_not_lost() {
     world.tell_all();
     let it = register(5, tag(1, 1), "between");
     let written = (2..=4).filter(|&to| world.write_at(to, 2, &it) == ReplicaReply::Written).count();
-    world.are_masters_silent = false;
+    world.are_masters_unresponsive = false;
     world.run(SECOND.times(20));
     assert!(world.is_moved());
     let expected = if written >= 2 { Some((it.tag, b"between".to_vec())) } else { world.read(5) };
@@ -272,12 +272,12 @@ fn two_movers_at_once_do_no_harm() {
     let mut world = three();
     let it = register(5, tag(3, 1), "once");
     assert!(world.write(&it));
-    world.are_masters_silent = true;
+    world.are_masters_unresponsive = true;
     world.announce(&[2, 3, 4, 5]);
     world.run(SECOND.times(8));
     let held = std::mem::take(&mut world.held_activations);
     assert!(held.len() > 8, "all three replicas asked: {}", held.len());
-    world.are_masters_silent = false;
+    world.are_masters_unresponsive = false;
     world.activate(&held[0]);
     world.tell_all();
     let later = register(5, tag(4, 1), "later");

@@ -192,7 +192,7 @@ impl Storage {
                     self.repair_failed(now, block, error);
                     continue;
                 }
-                Some(Pending::MarkPage { .. }) => {
+                Some(Pending::LiveSetPage { .. }) => {
                     self.page_failed(now, ticket);
                     continue;
                 }
@@ -249,7 +249,7 @@ impl Storage {
         if let Some(&Pending::Repair { block }) = self.works.get(ticket) {
             return self.store_replacement(ticket, block, rest, kind, content, effects);
         }
-        if let Some(Pending::MarkPage { .. }) = self.works.get(ticket) {
+        if let Some(Pending::LiveSetPage { .. }) = self.works.get(ticket) {
             return effects.push(Effect::Keep { ticket, block, kind, content: content.to_vec() });
         }
         if let Some(&Pending::Piece { assembly }) = self.works.get(ticket)

@@ -48,7 +48,7 @@ impl Storage {
         let offered = |item: &Touch| Offered {
             block: item.block,
             replica_count: item.replica_count,
-            may_be_garbage: self.sweep.may_be_garbage(item.stamp, offer.swept_round),
+            may_be_garbage: self.collection.may_be_garbage(item.stamp, offer.swept_round),
         };
         let blocks = items.iter().map(offered).collect();
         let ticket = self.works.begin(Pending::Offer { requester, version, blocks });

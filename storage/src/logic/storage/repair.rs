@@ -107,7 +107,7 @@ impl Storage {
         self.works.end(ticket);
         let Some(damage) = self.repairs.damaged.get(&block) else { return };
         // A touch that raised the stamp may have been lost together with the block.
-        let stamp = damage.stamp.max(self.sweep.round());
+        let stamp = damage.stamp.max(self.collection.round());
         let replica_count = self.wanted_replicas(damage.replica_count);
         let ticket = self.works.begin(Pending::RepairPut { block, rest });
         let content = content.to_vec();

@@ -62,8 +62,8 @@ fn the_last_storage_node_cannot_leave_and_wrong_nodes_are_refused() {
     for change in [&["drain"][..], &["remove"], &["drain", "--force"], &["remove", "--force"]] {
         let said = ring(&cluster, &[change, &[&*storage.node]].concat());
         assert_eq!(said.exit, 1, "{change:?}: {said:?}");
-        let is_told = ["the last one", "answers"].iter().any(|it| said.stderr.contains(it));
-        assert!(is_told, "{change:?}: {said:?}");
+        let is_reported = ["the last one", "answers"].iter().any(|it| said.stderr.contains(it));
+        assert!(is_reported, "{change:?}: {said:?}");
     }
     is_refused(&ring(&cluster, &["remove", "--force", &storage.node]), 1, "the last one");
     is_refused(&ring(&cluster, &["drain", &worker.address]), 2, "is not a storage node");

@@ -37,8 +37,9 @@ fn is_found(mistake: InjectedBug) {
 #[test]
 fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
     let again = "a task began again while its worker was waited for";
-    let told = takeover::the_new_primary_cannot_reach_a_worker(Some(InjectedBug::HastyTakeover));
-    assert!(told.count(again) > 0, "{}", told.notes);
+    let reported =
+        takeover::the_new_primary_cannot_reach_a_worker(Some(InjectedBug::HastyTakeover));
+    assert!(reported.count(again) > 0, "{}", reported.notes);
 }
 
 #[test]
@@ -57,8 +58,8 @@ fn bugs_about_long_tasks_and_bad_machines_are_found_by_their_stories() {
         (elder, machines::a_worker_returns_to_a_younger_attempt(second.times(5), Some(elder))),
         (blind, machines::one_worker_fails_everything(&[4, 1], (8, second), Some(blind))),
     ];
-    for (mistake, told) in stories {
-        let failure = told.outcome.failure.unwrap_or_default();
+    for (mistake, reported) in stories {
+        let failure = reported.outcome.failure.unwrap_or_default();
         assert!(failure.contains(mistake.broken()), "{}: {failure:?}", mistake.name());
     }
 }

@@ -76,8 +76,8 @@ fn an_older_assignment_is_refused_regardless_of_its_epoch() {
 fn the_old_group_gets_reports_until_its_tasks_are_settled() {
     let mut fixture = moved();
     for link in [PRIMARY, AUXILIARY] {
-        let told = (ASSIGNMENT, EPOCH, 1, 3, 0);
-        assert!(said(&mut fixture, link).contains(&told), "it was moved");
+        let reported = (ASSIGNMENT, EPOCH, 1, 3, 0);
+        assert!(said(&mut fixture, link).contains(&reported), "it was moved");
     }
     // The old group controls only the tasks that it dispatched.
     let order = task_run(JOB, &(1..2), EPOCH << 32 | 1, Order::Kill.to_wire());

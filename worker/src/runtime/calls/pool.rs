@@ -36,7 +36,7 @@ struct Shared {
 struct State {
     /// The idle interpreters, the most recently used last.
     idle: Vec<(Instant, Interpreter)>,
-    room: usize,
+    space: usize,
     refused: Vec<(Instant, JobId, RunError)>,
     /// The readers of items, keyed by their text and offsets files.
     items: BTreeMap<(FileId, FileId), Weak<LineReader>>,
@@ -45,7 +45,7 @@ struct State {
 impl Pool {
     /// Makes room for the idle interpreters of one more slot.
     pub(crate) fn add_slot(&self) {
-        self.state().room += 2;
+        self.state().space += 2;
     }
 
     /// Returns a unique number for a new interpreter.
@@ -64,7 +64,7 @@ impl Pool {
     pub(super) fn keep(&self, now: Instant, interpreter: Interpreter) {
         let mut state = self.state();
         state.idle.push((now, interpreter));
-        let surplus = (state.idle.len() > state.room).then(|| state.idle.remove(0));
+        let surplus = (state.idle.len() > state.space).then(|| state.idle.remove(0));
         // Stopping a process takes time, and other slots need the lock.
         drop(state);
         drop(surplus);

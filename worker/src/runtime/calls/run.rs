@@ -221,7 +221,7 @@ impl<'a> Run<'a> {
                     Step::Return(ending) => return Ok(ending),
                 }
             }
-            let has_told = self.tell();
+            let has_reported = self.tell();
             if !is_drained {
                 continue;
             }
@@ -241,7 +241,7 @@ impl<'a> Run<'a> {
             if let Some(cause) = cause.or(limit.filter(|it| *it <= now).map(|_| Cause::TimeLimit)) {
                 return self.abort(interpreter, cause, wake);
             }
-            if has_told && self.claimed >= MANY {
+            if has_reported && self.claimed >= MANY {
                 std::thread::park_timeout(GATHERING);
             }
             let to_deadline = Duration(self.deadline_ns.saturating_sub(monotonic_ns()) / 1_000 + 1);

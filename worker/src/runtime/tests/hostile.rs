@@ -72,13 +72,13 @@ fn a_task_traced_by_its_own_child_can_be_cancelled() {
     let script = "setsid perl -e \"$1\" $$ \"$2\" & wait";
     let spec = named("sh", &["-c", script, "sh", &perl, marker.to_str().unwrap()]);
     let (cancel, thread) = fixture.start(spec);
-    let told = line_of(&marker);
-    if !told.ends_with(" 1") {
+    let reported = line_of(&marker);
+    if !reported.ends_with(" 1") {
         eprintln!("skipped: a process may not trace its parent here");
     }
     cancel.cancel();
     assert_eq!(how(&joined(thread)), (TaskState::Lost, -9, Cause::Cancelled));
-    expect_end(told.split(' ').next().unwrap());
+    expect_end(reported.split(' ').next().unwrap());
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn streams_are_bounded_and_waiting_for_storage_can_be_cancelled() {
     assert_eq!((end.state, end.cause), (TaskState::Lost, Cause::Cancelled));
     let stdout = fs::read(fixture.kept(0).join("stdout")).unwrap();
     assert!(stdout.starts_with(&[0; 4096]) && stdout.ends_with(&[0; 4096]));
-    let room = fs::metadata(fixture.kept(0).join("stdout")).unwrap();
-    assert!(std::os::unix::fs::MetadataExt::blocks(&room) * 512 < 18 << 20);
+    let space = fs::metadata(fixture.kept(0).join("stdout")).unwrap();
+    assert!(std::os::unix::fs::MetadataExt::blocks(&space) * 512 < 18 << 20);
     assert_eq!(fs::read(fixture.kept(0).join("stderr")).unwrap(), b"few\n");
 }

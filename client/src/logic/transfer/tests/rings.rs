@@ -286,9 +286,9 @@ fn a_file_gets_the_requested_replicas_up_to_the_number_of_nodes() {
         let report = cluster.stored[&put].clone().unwrap();
         let block = block_of(&content);
         assert_eq!((report.replica_count, cluster.replicas_of(block)), (stored, stored));
-        let told = |node: &super::cluster::FakeNode| node.wanted.get(&block).copied();
-        let told: Vec<u8> = cluster.nodes.values().filter_map(told).collect();
-        assert!(told.len() == stored && told.iter().all(|it| *it == asked), "{told:?}");
+        let reported = |node: &super::cluster::FakeNode| node.wanted.get(&block).copied();
+        let reported: Vec<u8> = cluster.nodes.values().filter_map(reported).collect();
+        assert!(reported.len() == stored && reported.iter().all(|it| *it == asked), "{reported:?}");
     }
     // Request more replicas for a block that is already stored.
     let terms = PutTerms { replica_count: 3, ..PutTerms::default() };

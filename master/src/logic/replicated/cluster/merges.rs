@@ -51,8 +51,8 @@ impl Cluster {
     ///
     /// Waiting is useless if no merge is running. `MergeBackpressure` limits the wait.
     #[must_use]
-    pub fn has_room_for_segments(&self) -> bool {
-        let is_merging = || self.merges.merges.values().any(|fold| fold.task.is_some());
+    pub fn has_space_for_segments(&self) -> bool {
+        let is_merging = || self.merges.merges.values().any(|merge| merge.task.is_some());
         self.merges.listed < self.listed_limit() || !is_merging()
     }
 
@@ -112,22 +112,22 @@ impl Cluster {
         let job = Arc::make_mut(job);
         let segment_count = job.segments.begin_merge(number, level, limit);
         self.merges.add(id, job);
-        let fold = Merge { level, segment_count, failures: 0, task: None, backoff_until_us: 0 };
-        self.merges.merges.insert((id, number), fold);
+        let merge = Merge { level, segment_count, failures: 0, task: None, backoff_until_us: 0 };
+        self.merges.merges.insert((id, number), merge);
         self.begin_task(id, number, index, log_time_us);
     }
 
     /// Creates the internal job of a merge.
     fn begin_task(&mut self, id: JobId, number: u64, index: LogIndex, log_time_us: u64) {
-        let Some(fold) = self.merges.merges.get_mut(&(id, number)) else { return };
+        let Some(merge) = self.merges.merges.get_mut(&(id, number)) else { return };
         let name = format!("fold {number} of job {id}");
         let runtime = Runtime::Fold { job: id, fold: number };
-        let (task, resolved) = internal_job(&name, fold.failures, runtime, &Options::default());
+        let (task, resolved) = internal_job(&name, merge.failures, runtime, &Options::default());
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
             return self.rest(id, number, log_time_us);
         }
-        fold.task = Some(task);
+        merge.task = Some(task);
         self.merges.tasks.insert(task, (id, number));
         let submitted = digest(&resolved.record);
         self.jobs.insert(task, Arc::new(Job::new(resolved, submitted, index, log_time_us)));
@@ -135,12 +135,12 @@ impl Cluster {
     }
 
     fn rest(&mut self, id: JobId, number: u64, log_time_us: u64) {
-        let Some(fold) = self.merges.merges.get_mut(&(id, number)) else { return };
-        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << fold.failures.min(16));
+        let Some(merge) = self.merges.merges.get_mut(&(id, number)) else { return };
+        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << merge.failures.min(16));
         let until_us = log_time_us.saturating_add(rest_us.min(MAX_BACKOFF_US));
-        fold.failures = fold.failures.saturating_add(1);
-        fold.task = None;
-        fold.backoff_until_us = until_us;
+        merge.failures = merge.failures.saturating_add(1);
+        merge.task = None;
+        merge.backoff_until_us = until_us;
         self.merges.resting.insert((until_us, id, number), ());
     }
 
@@ -149,8 +149,8 @@ impl Cluster {
     pub(crate) fn merge_task_ended(&mut self, task: JobId, log_time_us: u64) {
         self.jobs.remove(&task);
         let Some((id, number)) = self.merges.tasks.remove(&task) else { return };
-        let fold = self.merges.merges.get(&(id, number));
-        if fold.is_some_and(|fold| fold.task == Some(task)) {
+        let merge = self.merges.merges.get(&(id, number));
+        if merge.is_some_and(|merge| merge.task == Some(task)) {
             self.rest(id, number, log_time_us);
         }
     }
@@ -172,33 +172,33 @@ impl Cluster {
         let Some(job) = self.jobs.get_mut(&id) else {
             return Output::refused(ErrorCode::NotFound, format!("there is no job {id}"));
         };
-        let Some(fold) = self.merges.merges.get(&(id, number)) else {
+        let Some(merge) = self.merges.merges.get(&(id, number)) else {
             // This is a repeated request, or another worker has already finished the merge.
             let is_listed = job.segments.iter().any(|segment| segment.file == file);
-            return Output::Folded { index, is_listed };
+            return Output::Merged { index, is_listed };
         };
         if segment_count == 0 && file.is_nil() {
-            if fold.task.is_some() {
+            if merge.task.is_some() {
                 self.rest(id, number, log_time_us);
             }
-            return Output::Folded { index, is_listed: false };
+            return Output::Merged { index, is_listed: false };
         }
-        if segment_count == 0 || segment_count > fold.segment_count {
-            let text = format!("fold {number} has {} segments", fold.segment_count);
+        if segment_count == 0 || segment_count > merge.segment_count {
+            let text = format!("fold {number} has {} segments", merge.segment_count);
             return Output::refused(ErrorCode::Invalid, text);
         }
-        let is_whole = segment_count == fold.segment_count;
-        let level = if is_whole { fold.level.saturating_add(1) } else { FULL };
-        if fold.task.is_none() {
-            self.merges.resting.remove(&(fold.backoff_until_us, id, number));
+        let is_whole = segment_count == merge.segment_count;
+        let level = if is_whole { merge.level.saturating_add(1) } else { FULL };
+        if merge.task.is_none() {
+            self.merges.resting.remove(&(merge.backoff_until_us, id, number));
         }
         self.merges.merges.remove(&(id, number));
         self.merges.remove(id, job);
         let job = Arc::make_mut(job);
         job.segments.end_merge(number, segment_count, file, level);
         self.merges.add(id, job);
-        self.sweeps.note_released();
-        Output::Folded { index, is_listed: true }
+        self.collections.note_released();
+        Output::Merged { index, is_listed: true }
     }
 
     /// Drops the segments and merges of a job that is being forgotten. The job must still be
@@ -207,11 +207,11 @@ impl Cluster {
         let Some(job) = self.jobs.get(&id) else { return };
         self.merges.remove(id, job);
         let of_job = self.merges.merges.range((id, 0)..=(id, u64::MAX));
-        let over: Vec<(u64, Merge)> = of_job.map(|((_, it), fold)| (*it, fold.clone())).collect();
-        for (number, fold) in over {
+        let over: Vec<(u64, Merge)> = of_job.map(|((_, it), merge)| (*it, merge.clone())).collect();
+        for (number, merge) in over {
             self.merges.merges.remove(&(id, number));
-            self.merges.resting.remove(&(fold.backoff_until_us, id, number));
-            if let Some(task) = fold.task {
+            self.merges.resting.remove(&(merge.backoff_until_us, id, number));
+            if let Some(task) = merge.task {
                 self.leave_feed(task, index);
                 self.merges.tasks.remove(&task);
                 self.jobs.remove(&task);
@@ -224,13 +224,13 @@ impl Cluster {
         let merges = &self.merges;
         let listed: usize = self.jobs.values().map(|job| job.segments.len()).sum();
         assert_eq!(listed as u64, merges.listed, "the count of listed segments");
-        for (&(id, number), fold) in &merges.merges {
-            let job = self.jobs.get(&id).expect("a fold has a job");
-            assert_eq!(job.segments.count_of(number), fold.segment_count, "all are still listed");
-            match fold.task {
+        for (&(id, number), merge) in &merges.merges {
+            let job = self.jobs.get(&id).expect("a merge has a job");
+            assert_eq!(job.segments.count_of(number), merge.segment_count, "all are still listed");
+            match merge.task {
                 Some(task) => assert_eq!(merges.tasks.get(&task), Some(&(id, number))),
                 None => {
-                    let rests = (fold.backoff_until_us, id, number);
+                    let rests = (merge.backoff_until_us, id, number);
                     assert!(merges.resting.contains_key(&rests), "a fold without a task rests");
                 }
             }

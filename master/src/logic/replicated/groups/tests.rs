@@ -34,7 +34,7 @@ fn an_auxiliary_in_sync_is_promoted_with_its_state() {
     let group = nodes.groups[&1].clone();
     assert_eq!((group.primary, group.auxiliary), (Some(SECOND), Some(FIRST)));
     assert_eq!((group.epoch, group.epoch_index), (Epoch(2), LogIndex(9)));
-    assert!(!group.is_all_dealt);
+    assert!(!group.is_all_dispatched);
     assert_eq!(nodes.auxiliary_of(&group), Some((FIRST, Incarnation(1))));
     // A leader that did not know of the first entry proposes it again.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(10)));
@@ -47,7 +47,7 @@ fn promoting_an_auxiliary_out_of_sync_puts_all_tasks_in_doubt() {
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), false);
     assert!(nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(9)));
-    assert!(nodes.groups[&1].is_all_dealt);
+    assert!(nodes.groups[&1].is_all_dispatched);
 }
 
 #[test]
@@ -61,17 +61,20 @@ fn a_restarted_auxiliary_is_out_of_sync() {
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
     assert!(nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(2)), LogIndex(9)));
-    assert!(nodes.groups[&1].is_all_dealt);
+    assert!(nodes.groups[&1].is_all_dispatched);
 }
 
 #[test]
 fn a_restarted_primary_gets_a_new_epoch_with_all_tasks_in_doubt() {
     let mut nodes = pair();
-    assert!(!nodes.groups[&1].is_all_dealt, "nobody dispatched before the first");
+    assert!(!nodes.groups[&1].is_all_dispatched, "nobody dispatched before the first");
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     register(&mut nodes, FIRST, 2, 7);
     let group = nodes.groups[&1].clone();
-    assert_eq!((group.primary, group.epoch, group.is_all_dealt), (Some(FIRST), Epoch(2), true));
+    assert_eq!(
+        (group.primary, group.epoch, group.is_all_dispatched),
+        (Some(FIRST), Epoch(2), true)
+    );
     assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1))));
 }
 
@@ -128,7 +131,7 @@ fn a_restarted_balancer_keeps_its_role() {
         assert_eq!(roles(&nodes), before);
     }
     assert_eq!(nodes.groups[&2].epoch, Epoch(4), "a primary has a new epoch");
-    assert!(nodes.groups[&2].is_all_dealt);
+    assert!(nodes.groups[&2].is_all_dispatched);
     assert_eq!(nodes.last_epoch, Epoch(6), "an auxiliary has none");
     // Registering the same incarnation again changes nothing.
     let same = nodes.clone();
@@ -195,7 +198,7 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     register(&mut nodes, NodeId(3), 1, 33);
     assert_eq!(roles(&nodes), [(1, 1, 2), (3, 5, 4), (4, 3, 0)], "no number is given twice");
     let group = &nodes.groups[&4];
-    assert_eq!((group.epoch, group.is_all_dealt), (Epoch(5), false));
+    assert_eq!((group.epoch, group.is_all_dispatched), (Epoch(5), false));
     assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(34)), None, "that was another one");
 }
 

@@ -214,7 +214,7 @@ fn the_attempts_before_an_outcome_are_remembered() {
     report(&mut job, 4, 1, TaskState::Lost);
     // The attempt that was presumed lost succeeds, so it does not count as an earlier attempt.
     report(&mut job, 4, 1, TaskState::Done);
-    let told = |job: &Job| {
+    let pieces_of = |job: &Job| {
         let mut pieces = Vec::new();
         let mut at = 0;
         while at < TASKS {
@@ -224,7 +224,7 @@ fn the_attempts_before_an_outcome_are_remembered() {
         }
         pieces
     };
-    assert_eq!(told(&job), [(1, 0), (3, 1), (4, 2), (TASKS, 0)]);
+    assert_eq!(pieces_of(&job), [(1, 0), (3, 1), (4, 2), (TASKS, 0)]);
     job.end(JobState::Cancelled, 7);
-    assert_eq!(told(&job), [(1, 0), (3, 1), (4, 2), (TASKS, 0)], "also of cancelled tasks");
+    assert_eq!(pieces_of(&job), [(1, 0), (3, 1), (4, 2), (TASKS, 0)], "also of cancelled tasks");
 }

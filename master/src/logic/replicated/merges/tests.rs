@@ -47,8 +47,8 @@ impl TestCluster {
         );
     }
 
-    fn fold(&mut self, job: JobId, fold: u64, file: u128, segment_count: u64) -> Output {
-        self.merge_as((WORKER, Incarnation(1)), job, fold, file, segment_count)
+    fn merge(&mut self, job: JobId, merge: u64, file: u128, segment_count: u64) -> Output {
+        self.merge_as((WORKER, Incarnation(1)), job, merge, file, segment_count)
     }
 
     /// Reports the result of a merge on behalf of the given node.
@@ -56,14 +56,14 @@ impl TestCluster {
         &mut self,
         (worker, incarnation): (NodeId, Incarnation),
         job: JobId,
-        fold: u64,
+        merge: u64,
         file: u128,
         segment_count: u64,
     ) -> Output {
         let file = FileId(file);
-        self.change(ClientChange::Fold {
+        self.change(ClientChange::Merge {
             job,
-            fold,
+            merge,
             file,
             segment_count,
             worker,
@@ -75,19 +75,19 @@ impl TestCluster {
     /// Returns the granted internal jobs, as `(internal job, merged job, merge number)`.
     fn tasks(&self) -> Vec<(JobId, JobId, u64)> {
         let feed = self.cluster.complete_feed(GROUP, (JobId(0), 0), 100).0;
-        let told = feed.iter().filter_map(|entry| match entry {
+        let reported = feed.iter().filter_map(|entry| match entry {
             FeedEntry::Grant { job, task_count: 1, .. } => Some(*job),
             _ => None,
         });
-        let told = told.filter_map(|task| {
+        let reported = reported.filter_map(|task| {
             let record = Records::of(&self.cluster.jobs[&task].record).next()?.ok()?;
             let (_, [_, _, description]) = record.open::<JobSubmit, 3>().ok()?;
             match JobDescription::decode(description).ok()?.runtime {
-                Runtime::Fold { job, fold } => Some((task, job, fold)),
+                Runtime::Fold { job, fold: merge } => Some((task, job, merge)),
                 _ => None,
             }
         });
-        told.collect()
+        reported.collect()
     }
 
     fn numbers(&self, job: JobId) -> Vec<u64> {
@@ -97,7 +97,7 @@ impl TestCluster {
 
 fn is_listed(output: &Output) -> bool {
     match output {
-        Output::Folded { is_listed, .. } => *is_listed,
+        Output::Merged { is_listed, .. } => *is_listed,
         other => panic!("a fold is answered by what became of it, not {other:?}"),
     }
 }
@@ -110,20 +110,20 @@ fn only_a_registered_worker_can_complete_a_merge() {
     for number in 0..4 {
         driven.segment(JOB, number);
     }
-    let [(_, _, fold)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(_, _, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
     let before = driven.numbers(JOB);
     let strangers = [(NodeId(0), 0), (NodeId(9), 1), (balancer, 1), (WORKER, 0), (WORKER, 2)];
     for (node, incarnation) in strangers {
         for (file, segment_count) in [(99, 4), (0, 0)] {
             let who = (node, Incarnation(incarnation));
-            let refused = driven.merge_as(who, JOB, fold, file, segment_count);
+            let refused = driven.merge_as(who, JOB, merge, file, segment_count);
             let code = ErrorCode::NotAllowed;
             assert!(matches!(refused, Output::Refused { code: it, .. } if it == code), "{who:?}");
         }
     }
     assert_eq!(driven.numbers(JOB), before);
-    assert!(driven.cluster.merges.get(JOB, fold).is_some_and(|it| it.task.is_some()));
-    assert!(is_listed(&driven.fold(JOB, fold, 99, 4)));
+    assert!(driven.cluster.merges.get(JOB, merge).is_some_and(|it| it.task.is_some()));
+    assert!(is_listed(&driven.merge(JOB, merge, 99, 4)));
     assert_ne!(driven.numbers(JOB), before);
 }
 
@@ -135,31 +135,31 @@ fn enough_segments_of_one_level_are_merged_into_one_of_the_next() {
     }
     assert!(driven.tasks().is_empty());
     driven.segment(JOB, 3);
-    let [(task, of, fold)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
     assert_eq!((of, driven.cluster.jobs[&task].priority), (JOB, i32::MAX));
     // Segments that arrive during the merge stay listed.
     driven.segment(JOB, 4);
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
     assert_eq!(driven.numbers(JOB), [5, 6]);
-    let folded = driven.cluster.jobs[&JOB].segments.behind(5, 0).next().unwrap().clone();
-    assert_eq!((folded.file, folded.level), (FileId(1_000), 1));
-    assert!(folded.tasks.into_iter().flatten().eq(0..40));
+    let merged = driven.cluster.jobs[&JOB].segments.behind(5, 0).next().unwrap().clone();
+    assert_eq!((merged.file, merged.level), (FileId(1_000), 1));
+    assert!(merged.tasks.into_iter().flatten().eq(0..40));
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Done)], vec![]);
     assert!(driven.tasks().is_empty() && !driven.cluster.jobs.contains_key(&task));
 
     // Four segments of level 1 become one of level 2. Level 0 is counted separately.
     for number in 5..17 {
         driven.segment(JOB, number);
-        if let Some(&(task, _, fold)) = driven.tasks().last() {
-            assert!(is_listed(&driven.fold(JOB, fold, 1_000 + u128::from(number), 4)));
+        if let Some(&(task, _, merge)) = driven.tasks().last() {
+            assert!(is_listed(&driven.merge(JOB, merge, 1_000 + u128::from(number), 4)));
             driven.complete(vec![reported(task, 0..1, 1, TaskState::Done)], vec![]);
         }
     }
     let left: Vec<_> =
         driven.cluster.jobs[&JOB].segments.iter().map(|it| (it.level, it.tasks.clone())).collect();
-    let [(0, first), (2, folded)] = &left[..] else { panic!("{left:?}") };
+    let [(0, first), (2, merged)] = &left[..] else { panic!("{left:?}") };
     assert!(first.iter().cloned().flatten().eq(160..170));
-    assert!(folded.iter().cloned().flatten().eq(0..160));
+    assert!(merged.iter().cloned().flatten().eq(0..160));
     assert_eq!(driven.cluster.merges.listed(), 2);
 }
 
@@ -180,13 +180,13 @@ fn late_accounting_segments_are_merged_too() {
 fn only_the_first_result_of_a_merge_takes_effect() {
     let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
-    let fold = driven.tasks()[0].2;
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
+    let merge = driven.tasks()[0].2;
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
     let before = driven.numbers(JOB);
     // Send the same result again, then results that are too late.
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
-    assert!(!is_listed(&driven.fold(JOB, fold, 1_001, 4)));
-    assert!(!is_listed(&driven.fold(JOB, fold + 1, 1_002, 4)));
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
+    assert!(!is_listed(&driven.merge(JOB, merge, 1_001, 4)));
+    assert!(!is_listed(&driven.merge(JOB, merge + 1, 1_002, 4)));
     assert_eq!(driven.numbers(JOB), before);
 }
 
@@ -194,16 +194,16 @@ fn only_the_first_result_of_a_merge_takes_effect() {
 fn a_merge_replaces_only_its_own_segments() {
     let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
-    let fold = driven.tasks()[0].2;
+    let merge = driven.tasks()[0].2;
     for count in [0, 5] {
-        let output = driven.fold(JOB, fold, 1_000, count);
+        let output = driven.merge(JOB, merge, 1_000, count);
         assert!(matches!(output, Output::Refused { code: ErrorCode::Invalid, .. }), "{output:?}");
     }
-    let output = driven.fold(JobId(55), fold, 1_000, 4);
+    let output = driven.merge(JobId(55), merge, 1_000, 4);
     assert!(matches!(output, Output::Refused { code: ErrorCode::NotFound, .. }), "{output:?}");
     assert_eq!(driven.numbers(JOB), [1, 2, 3, 4]);
     // The segment that did not fit is released, and the merged segment counts as full.
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 3)));
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 3)));
     let left: Vec<_> =
         driven.cluster.jobs[&JOB].segments.iter().map(|it| (it.number, it.level)).collect();
     assert_eq!(left, [(4, 0), (5, FULL)]);
@@ -213,7 +213,7 @@ fn a_merge_replaces_only_its_own_segments() {
 fn a_failed_merge_backs_off_and_is_retried() {
     let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
-    let (first, _, fold) = driven.tasks()[0];
+    let (first, _, merge) = driven.tasks()[0];
     driven.complete(vec![reported(first, 0..1, 1, TaskState::Failed)], vec![]);
     assert!(driven.tasks().is_empty());
     driven.segment(JOB, 4);
@@ -221,10 +221,10 @@ fn a_failed_merge_backs_off_and_is_retried() {
     driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 5);
     let [(second, _, again)] = driven.tasks()[..] else { panic!("it is tried again") };
-    assert!(second != first && again == fold);
+    assert!(second != first && again == merge);
     // A worker that was disconnected delivers its result during the second backoff.
     driven.complete(vec![reported(second, 0..1, 1, TaskState::Failed)], vec![]);
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
     driven.log_time_us += MAX_BACKOFF_US;
     driven.segment(JOB, 6);
     assert!(driven.tasks().is_empty());
@@ -248,14 +248,14 @@ fn a_merge_whose_worker_is_lost_is_dispatched_again() {
 fn a_merge_continues_after_its_job_ends_until_the_job_is_forgotten() {
     let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
-    let (task, _, fold) = driven.tasks()[0];
+    let (task, _, merge) = driven.tasks()[0];
     driven.change(ClientChange::Cancel { job: JOB });
     assert_eq!(driven.cluster.jobs[&JOB].state, JobState::Cancelled);
     assert_eq!(driven.tasks().len(), 1);
     driven.change(ClientChange::Change { job: JOB, change: JobChange::Forget });
     assert!(driven.tasks().is_empty() && driven.cluster.jobs.is_empty());
     assert_eq!(driven.cluster.merges, SegmentMerges { last_number: 1, ..SegmentMerges::default() });
-    let output = driven.fold(JOB, fold, 1_000, 4);
+    let output = driven.merge(JOB, merge, 1_000, 4);
     assert!(matches!(output, Output::Refused { .. }), "{output:?}");
     // The feed informs the balancer that the internal job ended.
     let feed = driven.cluster.feed(GROUP, LogIndex(1));
@@ -290,16 +290,16 @@ fn a_long_segment_list_triggers_early_merges_and_backpressure() {
     assert!(driven.tasks().is_empty());
     // At half the limit, the job with the most segments is merged.
     driven.segment(JobId(2), 0);
-    let [(task, of, fold)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
     assert_eq!(of, JOB);
     for number in 1..31 {
-        assert!(driven.cluster.has_room_for_segments(), "{number}");
+        assert!(driven.cluster.has_space_for_segments(), "{number}");
         driven.segment(JobId(2), number);
     }
     assert_eq!(driven.cluster.merges.listed(), 60);
-    assert!(!driven.cluster.has_room_for_segments());
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 29)));
-    assert!(driven.cluster.has_room_for_segments());
+    assert!(!driven.cluster.has_space_for_segments());
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 29)));
+    assert!(driven.cluster.has_space_for_segments());
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Done)], vec![]);
 
     // Workers do not wait if no merge is running.
@@ -307,7 +307,7 @@ fn a_long_segment_list_triggers_early_merges_and_backpressure() {
     for (task, ..) in driven.tasks() {
         driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
     }
-    assert!(driven.tasks().is_empty() && driven.cluster.has_room_for_segments());
+    assert!(driven.tasks().is_empty() && driven.cluster.has_space_for_segments());
 }
 
 /// Creates a cluster that is at its segment limit and has a running merge.
@@ -315,51 +315,51 @@ fn full() -> (TestCluster, JobId, u64) {
     let mut driven = TestCluster::with_job();
     driven.set(LISTED_KEY, "4");
     (0..4).for_each(|number| driven.segment(JOB, number));
-    let (task, _, fold) = driven.tasks()[0];
-    assert!(!driven.cluster.has_room_for_segments());
-    (driven, task, fold)
+    let (task, _, merge) = driven.tasks()[0];
+    assert!(!driven.cluster.has_space_for_segments());
+    (driven, task, merge)
 }
 
 #[test]
 fn a_failed_merge_ends_backpressure_before_its_task_has_an_outcome() {
-    let (mut driven, task, fold) = full();
-    assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
-    assert!(driven.cluster.has_room_for_segments());
+    let (mut driven, task, merge) = full();
+    assert!(!is_listed(&driven.merge(JOB, merge, 0, 0)));
+    assert!(driven.cluster.has_space_for_segments());
     assert_eq!(driven.numbers(JOB), [1, 2, 3, 4]);
-    let rests = driven.cluster.merges.get(JOB, fold).unwrap().clone();
+    let rests = driven.cluster.merges.get(JOB, merge).unwrap().clone();
     assert_eq!((rests.failures, rests.task), (1, None));
     // Neither a repeated failure report nor the task's outcome extends the backoff.
-    assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
+    assert!(!is_listed(&driven.merge(JOB, merge, 0, 0)));
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
-    assert_eq!(driven.cluster.merges.get(JOB, fold), Some(&rests));
+    assert_eq!(driven.cluster.merges.get(JOB, merge), Some(&rests));
     assert!(driven.tasks().is_empty() && !driven.cluster.jobs.contains_key(&task));
 
     driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 4);
     let (second, _, again) = driven.tasks()[0];
-    assert!(second != task && again == fold);
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
+    assert!(second != task && again == merge);
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
 }
 
 #[test]
 fn a_late_outcome_of_a_merge_task_does_not_end_its_retry() {
-    let (mut driven, task, fold) = full();
-    driven.fold(JOB, fold, 0, 0);
+    let (mut driven, task, merge) = full();
+    driven.merge(JOB, merge, 0, 0);
     driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 4);
-    let told = driven.tasks();
-    let second = told.iter().map(|it| it.0).find(|it| *it != task).expect("it is tried again");
+    let tasks = driven.tasks();
+    let second = tasks.iter().map(|it| it.0).find(|it| *it != task).expect("it is tried again");
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
-    let left = driven.cluster.merges.get(JOB, fold).unwrap();
+    let left = driven.cluster.merges.get(JOB, merge).unwrap();
     assert_eq!((left.failures, left.task), (1, Some(second)));
     driven.complete(vec![reported(second, 0..1, 1, TaskState::Failed)], vec![]);
-    let left = driven.cluster.merges.get(JOB, fold).unwrap();
+    let left = driven.cluster.merges.get(JOB, merge).unwrap();
     assert_eq!((left.failures, left.task), (2, None));
 }
 
 #[test]
 fn waiting_for_a_running_merge_is_bounded() {
-    let (mut driven, _, fold) = full();
+    let (mut driven, _, merge) = full();
     let mut backpressure = MergeBackpressure::default();
     let at = |seconds| Instant(0) + Duration::from_secs(seconds);
     assert!(backpressure.must_wait(at(100), &driven.cluster));
@@ -370,7 +370,7 @@ fn waiting_for_a_running_merge_is_bounded() {
     (5..8).for_each(|number| driven.segment(JOB, number));
     // One of two merges succeeds, which restarts the full waiting time.
     assert!(!backpressure.must_wait(at(140), &driven.cluster));
-    assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
+    assert!(is_listed(&driven.merge(JOB, merge, 1_000, 4)));
     assert!(backpressure.must_wait(at(141), &driven.cluster));
     assert!(backpressure.must_wait(at(170), &driven.cluster));
     assert!(!backpressure.must_wait(at(171), &driven.cluster));
@@ -386,7 +386,7 @@ fn masters_with_the_same_log_have_the_same_merges() {
     let (mut one, mut other) = (TestCluster::with_job(), TestCluster::with_job());
     for driven in [&mut one, &mut other] {
         (0..9).for_each(|number| driven.segment(JOB, number));
-        driven.fold(JOB, 1, 1_000, 4);
+        driven.merge(JOB, 1, 1_000, 4);
     }
     assert_eq!(one.tasks(), other.tasks());
     assert_eq!(one.cluster, other.cluster);

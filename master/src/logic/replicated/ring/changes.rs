@@ -30,7 +30,7 @@ impl Rings {
                 return Ok(());
             }
             // The caller handles garbage collection, which does not affect the ring.
-            RingChange::Sweep => return Ok(()),
+            RingChange::Collection => return Ok(()),
             RingChange::Add { node, weight, zone } => {
                 self.added(*node, *weight, zone.as_deref())?
             }
@@ -41,7 +41,7 @@ impl Rings {
         if self.standing(node) == Some(&standing) {
             return Ok(());
         }
-        self.check_room(is_forced)?;
+        self.check_space(is_forced)?;
         self.standings.insert(node, standing);
         self.announce(CHANGE_VERSIONS);
         self.settle();
@@ -95,9 +95,9 @@ impl Rings {
 
     fn removed(&self, node: NodeId) -> Result<NodeRingState, Refusal> {
         let known = self.known(node)?;
-        let is_silent = known.membership == Membership::Silent;
+        let is_unresponsive = known.membership == Membership::Unresponsive;
         // Removing an unresponsive node gives up the blocks that only it has.
-        let mut standing = if is_silent { known } else { self.leaving(node, "be removed")? };
+        let mut standing = if is_unresponsive { known } else { self.leaving(node, "be removed")? };
         standing.membership = Membership::Removed;
         Ok(standing)
     }
@@ -123,7 +123,7 @@ impl Rings {
 
     /// Refuses a change if too many versions are undrained, or if an earlier change is in progress
     /// and this one is not forced.
-    fn check_room(&self, is_forced: bool) -> Result<(), Refusal> {
+    fn check_space(&self, is_forced: bool) -> Result<(), Refusal> {
         let count = self.undrained_count();
         let text = if count >= CHANGE_VERSIONS {
             format!(

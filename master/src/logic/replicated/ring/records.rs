@@ -14,9 +14,9 @@ use proto::time::Duration;
 use proto::wire::bytes_of;
 
 use super::{Rings, VersionMember};
+use crate::logic::replicated::collections::Collections;
 use crate::logic::replicated::nodes::{Node, Nodes};
 use crate::logic::replicated::registration::Registration;
-use crate::logic::replicated::sweeps::Sweeps;
 
 /// The number of replicas of a file if there are enough storage nodes.
 pub const REPLICAS: u32 = 2;
@@ -54,7 +54,7 @@ impl Rings {
     }
 
     /// Encodes all versions of the ring as a `ring_reply`.
-    pub(crate) fn reply(&self, nodes: &Nodes, sweep_round: u64) -> Vec<u8> {
+    pub(crate) fn reply(&self, nodes: &Nodes, collection_round: u64) -> Vec<u8> {
         let zones = self.zones();
         let reached = reached(nodes);
         let mut addresses = String::new();
@@ -82,7 +82,7 @@ impl Rings {
             // Not limited to the current number of nodes, so that a file stored now gets its other
             // replicas when more nodes join.
             replica_count: REPLICAS,
-            sweep_round,
+            sweep_round: collection_round,
             ..RingReply::default()
         };
         let parts = [
@@ -98,7 +98,7 @@ impl Rings {
     /// Encodes the state of the ring and the nodes' reports as a `ring_status`.
     pub(crate) fn status(
         &self,
-        sweeps: &Sweeps,
+        collections: &Collections,
         news_of: impl Fn(NodeId, StoreId) -> StorageNews,
     ) -> Vec<u8> {
         let zones = self.zones();
@@ -128,9 +128,9 @@ impl Rings {
             partition_count: PARTITION_COUNT,
             pass_round: self.pass_round,
             scrub_round: self.scrub_round,
-            sweep_round: sweeps.round(),
-            sweep_target: sweeps.target(),
-            is_marked: u8::from(!sweeps.mark().is_empty()),
+            sweep_round: collections.round(),
+            sweep_target: collections.target(),
+            is_marked: u8::from(!collections.live_set().is_empty()),
             missed_count: self.missed().len() as u64,
             ..RingStatus::default()
         };

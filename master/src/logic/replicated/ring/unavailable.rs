@@ -39,7 +39,7 @@ impl Rings {
     #[must_use]
     pub fn missed(&self) -> BTreeSet<NodeId> {
         let places = self.absent.iter().flat_map(|version| self.members(*version));
-        places.filter(|place| self.is_silent(place)).map(|place| place.node).collect()
+        places.filter(|place| self.is_unresponsive(place)).map(|place| place.node).collect()
     }
 
     /// Returns true if all owners of some block may be gone, and at least one of them is only
@@ -49,7 +49,7 @@ impl Rings {
         let gone: Vec<&VersionMember> =
             owners.clone().filter(|place| !self.has_stayed(place)).collect();
         let replicas = owners.count().min(REPLICAS as usize);
-        gone.len() >= replicas && gone.iter().any(|place| self.is_silent(place))
+        gone.len() >= replicas && gone.iter().any(|place| self.is_unresponsive(place))
     }
 
     /// Returns the state of a member's node, unless the node has a new store.
@@ -57,8 +57,8 @@ impl Rings {
         self.standing(place.node).filter(|standing| standing.place.store == place.store)
     }
 
-    fn is_silent(&self, place: &VersionMember) -> bool {
-        self.standing_of(place).is_some_and(|it| it.membership == Membership::Silent)
+    fn is_unresponsive(&self, place: &VersionMember) -> bool {
+        self.standing_of(place).is_some_and(|it| it.membership == Membership::Unresponsive)
     }
 
     /// Returns true if the member's data is still in the ring, on this node or handed over.

@@ -91,7 +91,7 @@ pub(super) struct World {
     partition_count: u64,
     pub(super) replicas: BTreeMap<u32, Replica>,
     mails: VecDeque<Mail>,
-    pub(super) are_masters_silent: bool,
+    pub(super) are_masters_unresponsive: bool,
     pub(super) held_activations: Vec<Vec<u8>>,
     pub(super) activations: usize,
     answers: BTreeMap<(u32, RequestId), ReplicaReply>,
@@ -115,7 +115,7 @@ impl World {
             partition_count,
             replicas: BTreeMap::new(),
             mails: VecDeque::new(),
-            are_masters_silent: false,
+            are_masters_unresponsive: false,
             held_activations: Vec::new(),
             activations: 0,
             answers: BTreeMap::new(),
@@ -229,7 +229,7 @@ impl World {
                     self.answer(number, requester, refusal.to_record(requester.request_id));
                 }
                 RegisterEffect::Ask(node, record) => self.post(number, number_of(node), record),
-                RegisterEffect::AskLeader(record) if self.are_masters_silent => {
+                RegisterEffect::AskLeader(record) if self.are_masters_unresponsive => {
                     self.held_activations.push(record);
                 }
                 RegisterEffect::AskLeader(record) => {

@@ -151,7 +151,7 @@ fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
         runs: vec![reported(JOB, 0..6, 1, TaskState::Done)],
         segments: Vec::new(),
     });
-    let silent = |group, epoch, node, incarnation| Command::WorkersSilent {
+    let unresponsive = |group, epoch, node, incarnation| Command::WorkersSilent {
         group,
         epoch: Epoch(epoch),
         workers: vec![(node, Incarnation(incarnation))],
@@ -159,21 +159,21 @@ fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
     let meant_for_others = [(2, 1, WORKER, 1), (1, 0, WORKER, 1), (1, 1, WORKER, 2)];
     let nobody = [(1, 1, NodeId(7), 1), (1, 1, PRIMARY, 1)];
     for (group, epoch, node, incarnation) in meant_for_others.into_iter().chain(nobody) {
-        driven.apply(silent(group, epoch, node, incarnation));
+        driven.apply(unresponsive(group, epoch, node, incarnation));
         assert_eq!(driven.slot_count(), 8);
     }
     for _ in 0..2 {
-        driven.apply(silent(1, 1, WORKER, 1));
+        driven.apply(unresponsive(1, 1, WORKER, 1));
         assert_eq!(driven.slot_count(), 4);
     }
     // The worker was only disconnected. It keeps its incarnation and its last frame number.
     assert_eq!(driven.worker(WORKER, 1), Output::Registered { index });
     assert_eq!(driven.slot_count(), 8);
     assert_eq!(driven.cluster.nodes.nodes[&WORKER].last_frame, 7);
-    driven.apply(silent(1, 1, WORKER, 1));
+    driven.apply(unresponsive(1, 1, WORKER, 1));
     driven.worker(WORKER, 2);
     assert_eq!(driven.slot_count(), 8, "it was started again");
-    driven.apply(silent(1, 1, WORKER, 2));
+    driven.apply(unresponsive(1, 1, WORKER, 2));
     driven.forget_node(WORKER, 2);
     assert_eq!(driven.slot_count(), 4);
 }

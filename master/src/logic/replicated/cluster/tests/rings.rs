@@ -118,7 +118,7 @@ impl AppliedCluster {
         self.cluster.rings.state(NodeId(node))
     }
 
-    fn told(&self) -> DecodedRing {
+    fn reported(&self) -> DecodedRing {
         let bytes = self.cluster.rings.reply(&self.cluster.nodes, 1);
         let record = Records::of(&bytes).next().unwrap().unwrap();
         let (reply, [members, addresses, older, older_members, runs]) =
@@ -150,7 +150,7 @@ impl AppliedCluster {
     /// Moves all register shards to the newest version.
     fn move_parts(&mut self) {
         let to = self.cluster.rings.newest();
-        let active = self.told().parts;
+        let active = self.reported().parts;
         let part = |(part, from)| ShardMove { part, from, to };
         let moves = (0..).zip(active).map(part).collect();
         self.apply(Command::RegistersActivated { moves });
@@ -159,7 +159,7 @@ impl AppliedCluster {
 
 /// Returns the older versions, each with the reason why it is kept.
 fn uses(driven: &AppliedCluster) -> Vec<(u64, RingUse)> {
-    driven.told().older.iter().map(|(ring, by_it)| (ring.version().0, *by_it)).collect()
+    driven.reported().older.iter().map(|(ring, by_it)| (ring.version().0, *by_it)).collect()
 }
 
 fn add(node: u128) -> RingChange {
@@ -178,7 +178,7 @@ fn remove(node: u128) -> RingChange {
 fn nodes_join_automatically_and_a_spare_waits_to_be_added() {
     let mut driven = AppliedCluster::new();
     assert_eq!(driven.versions(), (0, 0));
-    assert_eq!(driven.told().newest.members(), []);
+    assert_eq!(driven.reported().newest.members(), []);
     driven.storage(1, 1, 100, "");
     assert_eq!((driven.versions(), driven.members()), ((1, 1), vec![(1, 100)]));
     driven.storage(2, 2, 0, "");
@@ -195,7 +195,7 @@ fn nodes_join_automatically_and_a_spare_waits_to_be_added() {
     };
     driven.apply(Command::Register(moved));
     assert_eq!(driven.versions(), (1, 1));
-    assert_eq!(driven.told().addresses, "tcp://elsewhere");
+    assert_eq!(driven.reported().addresses, "tcp://elsewhere");
     let (code, text) = driven.no_change(add(2), false);
     assert_eq!(code, ErrorCode::Invalid);
     assert!(text.contains("--weight"), "{text}");
@@ -222,7 +222,7 @@ fn a_version_is_dropped_only_after_all_replica_checks() {
     assert_eq!(driven.versions(), (before, newest), "a version that there is not");
     driven.pass(&[(4, newest)]);
     assert_eq!(driven.versions(), (newest, newest));
-    assert!(driven.told().older.iter().all(|(_, by_it)| *by_it == RingUse::Registers));
+    assert!(driven.reported().older.iter().all(|(_, by_it)| *by_it == RingUse::Registers));
 }
 
 #[test]
@@ -575,9 +575,9 @@ fn zones_have_the_same_numbers_in_all_versions_of_a_reply() {
     for (node, zone) in [(1, "m"), (2, "z"), (3, "a"), (4, "m")] {
         driven.storage(node, node, 100, zone);
     }
-    let told = driven.told();
-    assert_eq!(told.older.len(), 3);
-    let all = told.older.iter().map(|(ring, _)| ring).chain([&told.newest]);
+    let reported = driven.reported();
+    assert_eq!(reported.older.len(), 3);
+    let all = reported.older.iter().map(|(ring, _)| ring).chain([&reported.newest]);
     for member in all.flat_map(Ring::members) {
         let zone = [1, 2, 0, 1][member.node.0 as usize - 1];
         assert_eq!(member.zone, zone, "{member:?}");
@@ -585,38 +585,38 @@ fn zones_have_the_same_numbers_in_all_versions_of_a_reply() {
     // The reply has an address for each member of each version, newest version first.
     let newest = "tcp://1/tcp://2/tcp://3/tcp://4/";
     let older = "tcp://1/tcp://2/tcp://3/tcp://1/tcp://2/tcp://1/";
-    assert_eq!(told.addresses, format!("{newest}{older}"));
+    assert_eq!(reported.addresses, format!("{newest}{older}"));
 }
 
 #[test]
 fn only_shards_with_unchanged_replicas_switch_version_at_once() {
     let mut driven = AppliedCluster::with_storage(3);
     driven.move_parts();
-    let before = driven.told();
+    let before = driven.reported();
     assert!(before.parts.iter().all(|version| *version == before.newest.version()));
     driven.storage(4, 4, 100, "");
-    let told = driven.told();
+    let reported = driven.reported();
     let mut stays = 0;
-    for (part, active) in (0..).map(Part).zip(&told.parts) {
+    for (part, active) in (0..).map(Part).zip(&reported.parts) {
         let replicas = |ring: &Ring| {
             let mut nodes = register::replicas(ring, part);
             nodes.sort_unstable();
             nodes
         };
-        let is_same = replicas(&before.newest) == replicas(&told.newest);
-        let expected = if is_same { &told.newest } else { &before.newest };
+        let is_same = replicas(&before.newest) == replicas(&reported.newest);
+        let expected = if is_same { &reported.newest } else { &before.newest };
         assert_eq!(*active, expected.version(), "{part:?}");
         stays += usize::from(is_same);
     }
-    assert!((1..told.parts.len()).contains(&stays), "{stays} stay");
+    assert!((1..reported.parts.len()).contains(&stays), "{stays} stay");
     let elsewhere = driven.cluster.rings.unmoved_shard_count();
-    assert_eq!(elsewhere, (told.parts.len() - stays) as u64);
+    assert_eq!(elsewhere, (reported.parts.len() - stays) as u64);
 
     // The nodes are the same, but one has lost its store.
     driven.pass_all();
     driven.move_parts();
     driven.storage(1, 11, 100, "");
-    let lost = driven.told();
+    let lost = driven.reported();
     for (part, active) in (0..).map(Part).zip(&lost.parts) {
         let has_lost = register::replicas(&lost.newest, part).contains(&NodeId(1));
         assert_eq!(*active < lost.newest.version(), has_lost, "{part:?}");
@@ -629,7 +629,7 @@ fn a_stale_activation_is_refused() {
     driven.move_parts();
     driven.storage(4, 4, 100, "");
     driven.storage(5, 5, 100, "");
-    let parts = driven.told().parts;
+    let parts = driven.reported().parts;
     let (first, newest) = (RingVersion(3), RingVersion(5));
     assert_eq!((parts.iter().min(), driven.versions()), (Some(&first), (3, 5)));
     let part = parts.iter().position(|version| *version == first).unwrap();
@@ -642,7 +642,7 @@ fn a_stale_activation_is_refused() {
         ];
         let output = driven.apply(Command::RegistersActivated { moves });
         assert_eq!(output, Output::RegistersActivated { index: LogIndex(driven.index) });
-        driven.told().parts[part]
+        driven.reported().parts[part]
     };
     for (from, to) in [(2, 5), (4, 5), (3, 2), (3, 3), (3, 6), (3, 1)] {
         assert_eq!(activate(from, to), first, "{from} to {to}");
@@ -662,7 +662,7 @@ fn a_version_is_kept_while_register_shards_use_it() {
     driven.pass_all();
     assert_eq!(uses(&driven), [(3, RingUse::Registers)]);
     driven.move_parts();
-    assert_eq!(driven.told().older.len(), 0);
+    assert_eq!(driven.reported().older.len(), 0);
     assert_eq!(driven.cluster.rings.unmoved_shard_count(), 0);
 }
 
@@ -722,7 +722,7 @@ proptest! {
         }
         let (oldest, newest) = driven.versions();
         prop_assert_eq!(oldest, newest);
-        prop_assert_eq!(driven.told().older.len(), 0);
+        prop_assert_eq!(driven.reported().older.len(), 0);
         let rings = &driven.cluster.rings;
         prop_assert!(rings.standings().all(|it| rings.state(it.place.node) != RingState::Draining));
     }

@@ -119,17 +119,17 @@ fn unreferenced_data_is_deleted_and_all_other_data_stays() {
 #[test]
 fn nothing_is_deleted_that_jobs_are_about_to_refer_to() {
     /// The number of `ring sweep` runs, each of which takes two rounds.
-    const SWEEPS: usize = 3;
+    const COLLECTIONS: usize = 3;
     let cluster = Cluster::start(SHAPE);
     until_three_members(&cluster);
     std::thread::scope(|scope| {
-        let sweeps = scope.spawn(|| {
-            for _ in 0..SWEEPS {
+        let collections = scope.spawn(|| {
+            for _ in 0..COLLECTIONS {
                 cluster.run(&["ring", "sweep", "--wait"]).ok();
             }
         });
         let mut number = 0;
-        while number == 0 || !sweeps.is_finished() {
+        while number == 0 || !collections.is_finished() {
             number += 1;
             let name = format!("input-{number}");
             write(&cluster.place().join(&name), format!("only of {number}\n").as_bytes());

@@ -39,7 +39,7 @@ pub const PERIOD_KEY: &[u8] = b"setting/sweep_period_s";
 
 /// The state of garbage collection. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sweeps {
+pub struct Collections {
     /// The number of rounds started.
     pub(crate) begun: u64,
     /// The log time at which the last round started.
@@ -49,7 +49,7 @@ pub struct Sweeps {
     /// The last round in which a reference was released, or 0 if none was.
     pub(crate) released: u64,
     /// The pages of this round's live set. Empty until it is built.
-    pub(crate) mark: Arc<[FileId]>,
+    pub(crate) live_set: Arc<[FileId]>,
     /// The internal job that builds the live set, while it is unfinished.
     pub(crate) task: Option<JobId>,
     /// The number of internal jobs that failed in this round.
@@ -58,7 +58,7 @@ pub struct Sweeps {
     pub(crate) backoff_until_us: u64,
 }
 
-impl Sweeps {
+impl Collections {
     /// Returns the current round, which is 1 before the first collection.
     #[must_use]
     pub fn round(&self) -> u64 {
@@ -73,14 +73,14 @@ impl Sweeps {
 
     /// Returns true while the task that builds the live set of `round` is unfinished.
     #[must_use]
-    pub fn is_marking(&self, round: u64) -> bool {
+    pub fn is_building_live_set(&self, round: u64) -> bool {
         self.task.is_some() && round == self.round()
     }
 
     /// Returns the pages of this round's live set. The list is empty until it is built.
     #[must_use]
-    pub fn mark(&self) -> &[FileId] {
-        &self.mark
+    pub fn live_set(&self) -> &[FileId] {
+        &self.live_set
     }
 
     /// Returns true if `job` is the internal job that builds the live set.
@@ -118,7 +118,7 @@ impl Sweeps {
         if self.task.is_some() {
             return None;
         }
-        if self.begun > 0 && self.mark.is_empty() {
+        if self.begun > 0 && self.live_set.is_empty() {
             return Some((round, self.backoff_until_us));
         }
         let due_us = if self.target() > round {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proto::digest::Digest;
 use proto::ids::BlockId;
-use proto::mark::{MarkWriter, prefix};
+use proto::live_set::{LiveSetWriter, prefix};
 use proto::messages::file::{BlockPresence, BlockQuery};
 use proto::record::encode;
 use proto::status::BlockKind;
@@ -24,13 +24,13 @@ fn ballast() -> impl Iterator<Item = Vec<u8>> {
 
 impl World {
     /// Starts a round and publishes a live set with these blocks.
-    fn mark(&mut self, round: u64, blocks: &[BlockId]) {
+    fn live_set(&mut self, round: u64, blocks: &[BlockId]) {
         let ballast = ballast().map(|it| Digest::of(BlockKind::Content, &it).block_id());
         let prefixes: BTreeSet<u64> = blocks.iter().copied().chain(ballast).map(prefix).collect();
-        let mut writer = MarkWriter::default();
+        let mut writer = LiveSetWriter::default();
         assert!(prefixes.into_iter().all(|prefix| writer.add(prefix).is_none()), "one page");
-        self.sweep_round = round;
-        self.mark.clear();
+        self.collection_round = round;
+        self.live_set.clear();
         // Nodes learn of a round before its live set exists.
         self.pass(Duration::from_secs(2));
         let page = writer.finish();
@@ -40,17 +40,17 @@ impl World {
                 self.put(at, BlockKind::Content, &page);
             }
         }
-        self.mark = vec![block];
+        self.live_set = vec![block];
     }
 
-    fn is_swept(&self) -> bool {
-        self.reports.values().all(|report| { report.swept_round } == self.sweep_round)
+    fn is_collected(&self) -> bool {
+        self.reports.values().all(|report| { report.swept_round } == self.collection_round)
     }
 
     /// Runs a whole round.
-    fn sweep(&mut self, round: u64, blocks: &[BlockId]) {
-        self.mark(round, blocks);
-        self.pass_to("all nodes have swept", World::is_swept);
+    fn collect_garbage(&mut self, round: u64, blocks: &[BlockId]) {
+        self.live_set(round, blocks);
+        self.pass_to("all nodes have swept", World::is_collected);
     }
 
     /// Queries a block as a client does before referring to it. Returns its presence and stamp.
@@ -77,16 +77,16 @@ fn an_unreferenced_block_is_deleted_two_rounds_after_it_was_stored() {
     let kept = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let large = world.put_replicas(BlockKind::Content, &bytes(400_000, 2));
     let small = world.put_replicas(BlockKind::Content, &bytes(5_000, 3));
-    world.sweep(2, &[kept]);
+    world.collect_garbage(2, &[kept]);
     assert_eq!((world.holders(large).len(), world.holders(small).len()), (2, 2));
-    world.sweep(3, &[kept]);
+    world.collect_garbage(3, &[kept]);
     assert!(world.holders(large).is_empty() && world.holders(small).is_empty());
     assert_eq!(world.holders(kept).len(), 2);
     let count: u64 = world.reports.values().map(|report| report.swept_count).sum();
     assert_eq!(count, 4, "two blocks on two nodes each");
     // The pages of old live sets are collected like any other garbage.
     for round in 4..8 {
-        world.sweep(round, &[kept]);
+        world.collect_garbage(round, &[kept]);
     }
     assert!(
         world.nodes.iter().map(|node| node.block_count()).sum::<usize>() <= 2 * (BALLAST + 1 + 3)
@@ -100,18 +100,18 @@ fn a_block_reported_present_during_a_round_is_kept() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
-    world.sweep(2, &[]);
-    world.mark(3, &[]);
+    world.collect_garbage(2, &[]);
+    world.live_set(3, &[]);
     let (is_present, stamp) = world.find(owners[0], block);
     assert_eq!((is_present, stamp), (true, 3), "from now on it counts as stored in this round");
-    world.pass_to("all nodes have swept", World::is_swept);
+    world.pass_to("all nodes have swept", World::is_collected);
     assert_eq!(world.holders(block), [owners[0]], "the other one had not been asked");
     // The owner that kept the block restores it on the other owner, with its stamp.
     world.pass_round += 1;
     world.pass_to("it has two replicas", |world| world.holders(block).len() == 2);
-    world.sweep(4, &[]);
+    world.collect_garbage(4, &[]);
     assert_eq!(world.holders(block).len(), 2);
-    world.sweep(5, &[]);
+    world.collect_garbage(5, &[]);
     assert!(world.holders(block).is_empty());
 }
 
@@ -121,15 +121,15 @@ fn garbage_is_not_copied_back_to_an_owner_that_deleted_it() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
-    world.sweep(2, &[]);
+    world.collect_garbage(2, &[]);
     world.unheard.insert(owners[1]);
-    world.mark(3, &[]);
+    world.live_set(3, &[]);
     world.pass_to("one has swept", |world| world.holders(block) == [owners[1]]);
     world.pass_round += 1;
     world.pass(Duration::from_secs(20));
     assert_eq!(world.holders(block), [owners[1]], "it is not taken again");
     world.unheard.clear();
-    world.pass_to("all nodes have swept", World::is_swept);
+    world.pass_to("all nodes have swept", World::is_collected);
     assert!(world.holders(block).is_empty());
     world.pass_to("the pass has ended", |world| {
         world.reports.values().all(|report| { report.pass_round } == 1)
@@ -143,7 +143,7 @@ fn a_missing_live_block_is_accepted_from_a_node_that_finished_the_round() {
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
     for round in 2..5 {
-        world.sweep(round, &[block]);
+        world.collect_garbage(round, &[block]);
     }
     assert_eq!(world.nodes[owners[0]].disk.delete(&[block]), Ok(1));
     world.pass_round += 1;
@@ -157,7 +157,7 @@ fn a_returning_node_with_old_stamps_keeps_blocks_referenced_meanwhile() {
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
     world.nodes[owners[1]].is_dead = true;
-    world.mark(5, &[]);
+    world.live_set(5, &[]);
     assert!(world.find(owners[0], block).0);
     world.pass(Duration::from_secs(10));
     assert_eq!(world.holders(block).len(), 2);
@@ -167,7 +167,7 @@ fn a_returning_node_with_old_stamps_keeps_blocks_referenced_meanwhile() {
     world.pass_round += 1;
     world.pass(Duration::from_secs(20));
     world.unheard.clear();
-    world.pass_to("all nodes have swept", World::is_swept);
+    world.pass_to("all nodes have swept", World::is_collected);
     assert_eq!(world.holders(block).len(), 2);
 }
 
@@ -176,16 +176,16 @@ fn a_round_without_a_readable_live_set_deletes_nothing() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let no_page = world.put_replicas(BlockKind::Content, b"no page of a mark at all");
-    world.sweep(2, &[]);
-    for mark in [BlockId(77), no_page] {
-        world.sweep_round += 1;
-        world.mark = vec![mark];
+    world.collect_garbage(2, &[]);
+    for live_set in [BlockId(77), no_page] {
+        world.collection_round += 1;
+        world.live_set = vec![live_set];
         world.pass(Duration::from_secs(60));
         assert_eq!(world.holders(block).len(), 2);
-        assert!(!world.is_swept());
+        assert!(!world.is_collected());
     }
-    let round = world.sweep_round + 1;
-    world.sweep(round, &[]);
+    let round = world.collection_round + 1;
+    world.collect_garbage(round, &[]);
     assert!(world.holders(block).is_empty());
 }
 
@@ -196,10 +196,10 @@ fn after_disk_damage_a_node_keeps_blocks_whose_stamps_may_be_lost() {
     world.nodes.iter_mut().for_each(|node| node.logic.distrust_stamps());
     // A lost stamp may have been as high as the first round that the nodes learn of.
     for round in 2..4 {
-        world.sweep(round, &[]);
+        world.collect_garbage(round, &[]);
         assert_eq!(world.holders(block).len(), 2);
     }
-    world.sweep(4, &[]);
+    world.collect_garbage(4, &[]);
     assert!(world.holders(block).is_empty());
 }
 
@@ -209,13 +209,13 @@ fn a_mass_deletion_needs_two_live_sets_in_a_row() {
     let put = |seed| world.put_replicas(BlockKind::Content, &bytes(500, seed));
     let blocks: Vec<BlockId> = (0..40).map(put).collect();
     let replicas = |world: &World| blocks.iter().map(|it| world.holders(*it).len()).sum::<usize>();
-    world.sweep(2, &blocks);
-    world.sweep(3, &[]);
+    world.collect_garbage(2, &blocks);
+    world.collect_garbage(3, &[]);
     assert_eq!(replicas(&world), 80);
     assert!(world.nodes.iter_mut().all(|node| node.logic.take_alert().is_some()));
-    world.sweep(4, &blocks);
-    world.sweep(5, &[]);
+    world.collect_garbage(4, &blocks);
+    world.collect_garbage(5, &[]);
     assert_eq!(replicas(&world), 80, "a true mark came between");
-    world.sweep(6, &[]);
+    world.collect_garbage(6, &[]);
     assert_eq!(replicas(&world), 0);
 }

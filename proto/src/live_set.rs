@@ -26,13 +26,13 @@ pub const fn prefix(block: BlockId) -> u64 {
 
 /// A builder that turns ascending prefixes into pages.
 #[derive(Clone, Debug, Default)]
-pub struct MarkWriter {
+pub struct LiveSetWriter {
     first: u64,
     last: Option<u64>,
     body: Vec<u8>,
 }
 
-impl MarkWriter {
+impl LiveSetWriter {
     /// Adds a prefix. If the current page is full, returns that page and starts a new one.
     ///
     /// # Panics
@@ -67,21 +67,21 @@ fn page(first: u64, last: u64, body: &[u8]) -> Vec<u8> {
 
 /// A parsed page of a live set.
 #[derive(Clone, Copy, Debug)]
-pub struct MarkPage<'a> {
+pub struct LiveSetPage<'a> {
     first: u64,
     last: u64,
     prefixes: &'a [[u8; 8]],
 }
 
-impl<'a> MarkPage<'a> {
+impl<'a> LiveSetPage<'a> {
     /// Parses a page. Returns `None` if the bytes are not a valid page of a known version.
     #[must_use]
-    pub fn read(bytes: &'a [u8]) -> Option<MarkPage<'a>> {
+    pub fn read(bytes: &'a [u8]) -> Option<LiveSetPage<'a>> {
         let (words, []) = bytes.as_chunks::<8>() else { return None };
         let [magic, first, last, prefixes @ ..] = words else { return None };
         let (first, last) = (u64::from_le_bytes(*first), u64::from_le_bytes(*last));
         let is_page = *magic == MAGIC && first <= last && prefixes.is_sorted_by_key(|it| key(*it));
-        is_page.then_some(MarkPage { first, last, prefixes })
+        is_page.then_some(LiveSetPage { first, last, prefixes })
     }
 
     /// Returns the first prefix of the range that the page covers.
@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn pages_cover_all_prefixes_and_list_the_live_ones() {
-        let mut writer = MarkWriter::default();
+        let mut writer = LiveSetWriter::default();
         let count = PAGE_PREFIXES as u64 + 5;
         let pages: Vec<Vec<u8>> = (1..=count).filter_map(|it| writer.add(it * 3)).collect();
         assert_eq!(pages.len(), 1);
         assert_eq!(pages[0].len(), HEAD_BYTES + PAGE_PREFIXES * 8);
         let (last, first) = (writer.finish(), &pages[0]);
-        let (first, last) = (MarkPage::read(first).unwrap(), MarkPage::read(&last).unwrap());
+        let (first, last) = (LiveSetPage::read(first).unwrap(), LiveSetPage::read(&last).unwrap());
         assert_eq!((first.first(), last.last()), (0, u64::MAX));
         assert_eq!(first.last() + 1, last.first());
         for prefix in [3, 6, count * 3] {
@@ -130,12 +130,12 @@ mod tests {
 
     #[test]
     fn an_empty_live_set_has_a_page_and_malformed_pages_are_refused() {
-        let page = MarkWriter::default().finish();
-        let read = MarkPage::read(&page).unwrap();
+        let page = LiveSetWriter::default().finish();
+        let read = LiveSetPage::read(&page).unwrap();
         assert_eq!((read.first(), read.last(), read.has(0)), (0, u64::MAX, false));
-        assert!(MarkPage::read(&page[..16]).is_none());
-        assert!(MarkPage::read(&[&page[..], b"1"].concat()).is_none());
+        assert!(LiveSetPage::read(&page[..16]).is_none());
+        assert!(LiveSetPage::read(&[&page[..], b"1"].concat()).is_none());
         let unordered = [&page[..], &9u64.to_le_bytes(), &7u64.to_le_bytes()].concat();
-        assert!(MarkPage::read(&unordered).is_none());
+        assert!(LiveSetPage::read(&unordered).is_none());
     }
 }

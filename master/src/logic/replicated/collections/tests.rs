@@ -31,36 +31,39 @@ impl TestCluster {
     }
 
     fn begin(&mut self, round: u64) -> JobId {
-        self.apply(&Command::Sweep { round });
-        assert_eq!(self.cluster.sweeps.round(), round);
-        self.cluster.sweeps.task.expect("somebody is to mark")
+        self.apply(&Command::Collection { round });
+        assert_eq!(self.cluster.collections.round(), round);
+        self.cluster.collections.task.expect("somebody is to mark")
     }
 
-    fn mark(&mut self, round: u64) -> Output {
+    fn live_set(&mut self, round: u64) -> Output {
         let (worker, incarnation) = (WORKER, Incarnation(1));
-        self.change(ClientChange::Mark { round, pages: vec![PAGE], worker, incarnation })
+        self.change(ClientChange::LiveSet { round, pages: vec![PAGE], worker, incarnation })
     }
 
     /// Runs a complete round.
-    fn sweep(&mut self, round: u64) {
+    fn collect_garbage(&mut self, round: u64) {
         let task = self.begin(round);
-        assert!(matches!(self.mark(round), Output::Marked { .. }));
+        assert!(matches!(self.live_set(round), Output::LiveSetPublished { .. }));
         self.done(task, 0, FileId(0), 0);
-        assert_eq!((self.cluster.sweeps.mark(), self.cluster.sweeps.task), (&[PAGE][..], None));
+        assert_eq!(
+            (self.cluster.collections.live_set(), self.cluster.collections.task),
+            (&[PAGE][..], None)
+        );
     }
 }
 
 #[test]
 fn rounds_run_after_a_release_until_the_garbage_is_deleted() {
     let mut driven = TestCluster::with_worker();
-    let next = |driven: &TestCluster| driven.cluster.sweeps.next(60 * SECOND_US).unwrap();
+    let next = |driven: &TestCluster| driven.cluster.collections.next(60 * SECOND_US).unwrap();
     assert_eq!(next(&driven), (2, IDLE_PERIOD_US), "nothing is known to be garbage");
     driven.name("data", 5, 0);
     assert_eq!(next(&driven).1, IDLE_PERIOD_US, "a new name lets go of nothing");
     driven.name("data", 6, 0);
     assert_eq!(next(&driven), (2, 60 * SECOND_US));
     for round in 2..=4 {
-        driven.sweep(round);
+        driven.collect_garbage(round);
     }
     assert!(next(&driven).1 > IDLE_PERIOD_US, "file 5 is deleted by now");
     driven.submit(JOB, 2, 0);
@@ -74,35 +77,38 @@ fn rounds_run_after_a_release_until_the_garbage_is_deleted() {
 #[test]
 fn requested_rounds_start_without_delay() {
     let mut driven = TestCluster::with_worker();
-    let ask = ClientChange::Ring { change: RingChange::Sweep, is_forced: false };
+    let ask = ClientChange::Ring { change: RingChange::Collection, is_forced: false };
     driven.change(ask);
-    assert_eq!(driven.cluster.sweeps.target(), 4);
+    assert_eq!(driven.cluster.collections.target(), 4);
     for round in 2..=4 {
-        assert_eq!(driven.cluster.sweeps.next(60 * SECOND_US), Some((round, 0)));
-        driven.sweep(round);
+        assert_eq!(driven.cluster.collections.next(60 * SECOND_US), Some((round, 0)));
+        driven.collect_garbage(round);
     }
-    assert!(driven.cluster.sweeps.next(60 * SECOND_US).unwrap().1 > 0);
+    assert!(driven.cluster.collections.next(60 * SECOND_US).unwrap().1 > 0);
 }
 
 #[test]
 fn a_failed_live_set_job_is_retried_under_a_new_uuid() {
     let mut driven = TestCluster::with_worker();
     let task = driven.begin(2);
-    assert_eq!(driven.cluster.sweeps.next(0), None, "somebody marks");
+    assert_eq!(driven.cluster.collections.next(0), None, "somebody marks");
     assert!(matches!(driven.change(ClientChange::Cancel { job: task }), Output::Refused { .. }));
     driven.done(task, 0, FileId(0), 0);
-    let (round, due_us) = driven.cluster.sweeps.next(0).unwrap();
+    let (round, due_us) = driven.cluster.collections.next(0).unwrap();
     assert_eq!((round, due_us), (2, driven.log_time_us + FIRST_BACKOFF_US));
     let second = driven.begin(2);
     assert_ne!(task, second);
-    driven.apply(&Command::Sweep { round: 2 });
-    assert_eq!(driven.cluster.sweeps.task, Some(second), "proposed twice, it is begun once");
-    driven.mark(2);
+    driven.apply(&Command::Collection { round: 2 });
+    assert_eq!(driven.cluster.collections.task, Some(second), "proposed twice, it is begun once");
+    driven.live_set(2);
     driven.done(second, 0, FileId(0), 0);
-    assert_eq!(driven.cluster.sweeps.mark(), [PAGE]);
+    assert_eq!(driven.cluster.collections.live_set(), [PAGE]);
     driven.begin(3);
-    assert!(matches!(driven.mark(2), Output::Marked { .. }), "late, and without effect");
-    assert!(driven.cluster.sweeps.mark().is_empty());
+    assert!(
+        matches!(driven.live_set(2), Output::LiveSetPublished { .. }),
+        "late, and without effect"
+    );
+    assert!(driven.cluster.collections.live_set().is_empty());
 }
 
 #[test]
@@ -110,8 +116,8 @@ fn only_a_registered_worker_can_deliver_a_live_set() {
     let mut driven = TestCluster::with_worker();
     driven.begin(2);
     let (worker, incarnation) = (WORKER, Incarnation(2));
-    let mark = ClientChange::Mark { round: 2, pages: vec![PAGE], worker, incarnation };
-    let refused = driven.change(mark);
+    let live_set = ClientChange::LiveSet { round: 2, pages: vec![PAGE], worker, incarnation };
+    let refused = driven.change(live_set);
     assert!(matches!(refused, Output::Refused { code: ErrorCode::NotAllowed, .. }), "{refused:?}");
 }
 
@@ -121,9 +127,9 @@ fn files_with_an_expired_stamp_are_refused() {
     let mut driven = TestCluster::with_worker();
     let is_lapsed = |output: &Output| matches!(output, Output::Refused { code, .. } if *code == ErrorCode::Lapsed);
     driven.submit(JOB, 2, 1);
-    driven.sweep(2);
+    driven.collect_garbage(2);
     assert!(matches!(driven.submit(JobId(2), 2, 1), Output::Accepted { .. }), "one round is fine");
-    driven.sweep(3);
+    driven.collect_garbage(3);
     assert!(is_lapsed(&driven.submit(JobId(3), 2, 1)));
     assert!(matches!(driven.submit(JobId(3), 2, 2), Output::Accepted { .. }));
     assert!(matches!(driven.submit(JOB, 2, 1), Output::Accepted { .. }), "it was accepted before");

@@ -7,12 +7,14 @@ use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
+use crate::logic::replicated::collections::{
+    Collections, FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US,
+};
 use crate::logic::replicated::commands::ReportedRun;
 use crate::logic::replicated::jobs::Job;
 use crate::logic::replicated::merges::internal_job;
 use crate::logic::replicated::output::Output;
 use crate::logic::replicated::submissions::digest;
-use crate::logic::replicated::sweeps::{FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US, Sweeps};
 
 /// The maximum backoff.
 const MAX_BACKOFF_US: u64 = 600 * SECOND_US;
@@ -20,28 +22,29 @@ const MAX_BACKOFF_US: u64 = 600 * SECOND_US;
 impl Cluster {
     /// Returns the interval between rounds, in microseconds.
     #[must_use]
-    pub fn sweep_period_us(&self) -> u64 {
+    pub fn collection_period_us(&self) -> u64 {
         self.setting(PERIOD_KEY, PERIOD_S).saturating_mul(SECOND_US)
     }
 
     /// Returns true for an internal job, which users cannot see.
     pub(crate) fn is_internal(&self, job: JobId) -> bool {
-        self.merges.is_task(job) || self.sweeps.is_task(job)
+        self.merges.is_task(job) || self.collections.is_task(job)
     }
 
     /// Starts a round, or retries building the live set of the current round. A repeated command
     /// has no effect.
-    pub(crate) fn sweep(&mut self, round: u64, index: LogIndex, log_time_us: u64) {
-        if self.sweeps.next(0).is_none_or(|(next, _)| next != round) {
+    pub(crate) fn collect_garbage(&mut self, round: u64, index: LogIndex, log_time_us: u64) {
+        if self.collections.next(0).is_none_or(|(next, _)| next != round) {
             return;
         }
-        if round > self.sweeps.round() {
-            let Sweeps { target, released, .. } = self.sweeps;
+        if round > self.collections.round() {
+            let Collections { target, released, .. } = self.collections;
             let (begun, begun_us) = (round - 1, log_time_us);
-            self.sweeps = Sweeps { begun, begun_us, target, released, ..Sweeps::default() };
+            self.collections =
+                Collections { begun, begun_us, target, released, ..Collections::default() };
         }
         let name = format!("mark for sweep round {round}");
-        let failures = self.sweeps.failures;
+        let failures = self.collections.failures;
         let mut options = Options::default();
         options.follows_output_trees = self.format >= 2;
         let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
@@ -49,24 +52,24 @@ impl Cluster {
             // A user's job already has this UUID.
             return self.back_off_live_set(log_time_us);
         }
-        self.sweeps.task = Some(task);
+        self.collections.task = Some(task);
         let submitted = digest(&resolved.record);
         self.jobs.insert(task, Arc::new(Job::new(resolved, submitted, index, log_time_us)));
         self.grant_more(task, index);
     }
 
     fn back_off_live_set(&mut self, log_time_us: u64) {
-        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << self.sweeps.failures.min(16));
-        self.sweeps.backoff_until_us = log_time_us.saturating_add(rest_us.min(MAX_BACKOFF_US));
-        self.sweeps.failures = self.sweeps.failures.saturating_add(1);
+        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << self.collections.failures.min(16));
+        self.collections.backoff_until_us = log_time_us.saturating_add(rest_us.min(MAX_BACKOFF_US));
+        self.collections.failures = self.collections.failures.saturating_add(1);
     }
 
     /// Removes the internal job that has finished. If it produced no live set, the round backs off
     /// and retries.
     pub(crate) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
         self.jobs.remove(&task);
-        self.sweeps.task = None;
-        if self.sweeps.mark.is_empty() {
+        self.collections.task = None;
+        if self.collections.live_set.is_empty() {
             self.back_off_live_set(log_time_us);
         }
     }
@@ -81,19 +84,22 @@ impl Cluster {
         if pages.is_empty() {
             return Output::refused(ErrorCode::Invalid, "a mark has one page at least");
         }
-        if round == self.sweeps.round() && self.sweeps.begun > 0 && self.sweeps.mark.is_empty() {
-            self.sweeps.mark = pages.into();
+        if round == self.collections.round()
+            && self.collections.begun > 0
+            && self.collections.live_set.is_empty()
+        {
+            self.collections.live_set = pages.into();
         }
-        Output::Marked { index }
+        Output::LiveSetPublished { index }
     }
 
     /// Refuses a request whose files may have been deleted since they were stored.
     pub(crate) fn refuse_expired_stamp(&self, stored_round: u64) -> Option<Output> {
-        self.sweeps.is_stamp_expired(stored_round).then(|| {
+        self.collections.is_stamp_expired(stored_round).then(|| {
             let text = format!(
                 "what it names was stored in sweep round {stored_round}, and this is round {}: some \
                  of it may have been deleted meanwhile, store it again",
-                self.sweeps.round()
+                self.collections.round()
             );
             Output::refused(ErrorCode::Lapsed, text)
         })
@@ -101,16 +107,20 @@ impl Cluster {
 
     /// Returns the run as a lost attempt if its output may have been deleted, and `None` otherwise.
     pub(crate) fn lost_if_expired(&self, run: &ReportedRun) -> Option<ReportedRun> {
-        let is_lapsed = !run.segment.is_nil() && self.sweeps.is_stamp_expired(run.stored_round);
+        let is_lapsed =
+            !run.segment.is_nil() && self.collections.is_stamp_expired(run.stored_round);
         is_lapsed.then(|| run.as_lost())
     }
 
     /// Panics if the state of garbage collection is inconsistent.
-    pub(crate) fn check_sweeps(&self) {
-        if let Some(task) = self.sweeps.task {
-            let job = self.jobs.get(&task).expect("the job that marks is a job");
+    pub(crate) fn check_collections(&self) {
+        if let Some(task) = self.collections.task {
+            let job = self.jobs.get(&task).expect("the job that builds the live set exists");
             assert!(!self.jobs_by_index.contains_key(&job.index) || !job.state.is_final());
         }
-        assert!(self.sweeps.released <= self.sweeps.round(), "let go of in a round to come");
+        assert!(
+            self.collections.released <= self.collections.round(),
+            "let go of in a round to come"
+        );
     }
 }

@@ -28,8 +28,8 @@ fn batch(number: u64, length: usize) -> Batch {
     Batch { id: BatchId(number), reset: None, hard, entries: vec![entry] }
 }
 
-fn no_room(cluster: &mut Cluster, member: MemberId, room: LogSpace) {
-    cluster.give(member, Event::Disk(Done::Room { room, text: "no room".to_owned() }));
+fn no_space(cluster: &mut Cluster, member: MemberId, space: LogSpace) {
+    cluster.give(member, Event::Disk(Done::DiskSpace { space, text: "no room".to_owned() }));
 }
 
 #[test]
@@ -39,19 +39,19 @@ fn a_batch_waits_for_disk_space_and_then_becomes_durable() {
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
     memory.leave_free(Some(MIB as u64));
     let (disk, _) = Disk::open(&files, folder()).unwrap();
-    let (tell, told) = mpsc::channel();
+    let (tell, reported) = mpsc::channel();
     let thread = DiskThread::start::<Ledger>(disk, move |done| tell.send(done).unwrap()).unwrap();
     thread.give(Job::Persist(batch(1, 9 * KIB)));
-    assert_eq!(told.recv().unwrap(), Done::Persisted { batch: BatchId(1) });
-    assert!(matches!(told.recv().unwrap(), Done::Room { room: LogSpace::Short, .. }));
+    assert_eq!(reported.recv().unwrap(), Done::Persisted { batch: BatchId(1) });
+    assert!(matches!(reported.recv().unwrap(), Done::DiskSpace { space: LogSpace::Short, .. }));
     thread.give(Job::Persist(batch(2, KIB)));
-    assert_eq!(told.recv().unwrap(), Done::Persisted { batch: BatchId(2) }, "the reserve");
+    assert_eq!(reported.recv().unwrap(), Done::Persisted { batch: BatchId(2) }, "the reserve");
     thread.give(Job::Persist(batch(3, 9 * KIB)));
-    assert!(matches!(told.recv().unwrap(), Done::Room { room: LogSpace::Gone, .. }));
+    assert!(matches!(reported.recv().unwrap(), Done::DiskSpace { space: LogSpace::Gone, .. }));
     assert!(memory.paths().iter().all(|path| !path.ends_with("new-log")), "nothing is half made");
     memory.leave_free(None);
-    assert_eq!(told.recv().unwrap(), Done::Persisted { batch: BatchId(3) });
-    assert!(matches!(told.recv().unwrap(), Done::Room { room: LogSpace::Enough, .. }));
+    assert_eq!(reported.recv().unwrap(), Done::Persisted { batch: BatchId(3) });
+    assert!(matches!(reported.recv().unwrap(), Done::DiskSpace { space: LogSpace::Enough, .. }));
     drop(thread);
     memory.crash();
     let (_, recovered) = Disk::open(&files, folder()).unwrap();
@@ -82,13 +82,13 @@ fn a_snapshot_uses_the_reserve_on_a_full_disk() {
 fn a_leader_without_space_transfers_leadership_and_work_continues() {
     let mut cluster = Cluster::of_three();
     cluster.commit(id(1), b"one");
-    no_room(&mut cluster, id(1), LogSpace::Short);
+    no_space(&mut cluster, id(1), LogSpace::Short);
     cluster.run_until("another leads", |cluster| {
         cluster.leader().is_some_and(|leader| leader != id(1))
     });
     cluster.run(Duration::from_secs(1));
     cluster.commit(id(1), b"two");
-    no_room(&mut cluster, id(2), LogSpace::Short);
+    no_space(&mut cluster, id(2), LogSpace::Short);
     cluster.run_until("the one with room leads", |cluster| cluster.leader() == Some(id(3)));
     cluster.run(Duration::from_secs(1));
     cluster.commit(id(2), b"three");
@@ -100,12 +100,12 @@ fn a_leader_without_space_transfers_leadership_and_work_continues() {
 #[test]
 fn a_leader_waiting_for_space_offers_leadership_to_all_in_turn() {
     let mut cluster = Cluster::of_three();
-    no_room(&mut cluster, id(3), LogSpace::Short);
+    no_space(&mut cluster, id(3), LogSpace::Short);
     cluster.nodes.get_mut(&id(1)).unwrap().disk_stands = true;
     cluster.ask(id(1), b"one");
     // Wait long enough for the leader to consider its disk stalled.
     cluster.run(Duration::from_secs(3));
-    no_room(&mut cluster, id(1), LogSpace::Gone);
+    no_space(&mut cluster, id(1), LogSpace::Gone);
     cluster.run_until("the one with room leads", |cluster| cluster.leader() == Some(id(2)));
 }
 
@@ -118,7 +118,7 @@ fn leadership_reaches_the_only_member_with_disk_space() {
     cluster.agree();
     // Among equal candidates, the one with the highest id gets the first offer.
     for member in [3, 4, 1] {
-        no_room(&mut cluster, id(member), LogSpace::Short);
+        no_space(&mut cluster, id(member), LogSpace::Short);
     }
     cluster.run_until("the one with room leads", |cluster| cluster.leader() == Some(id(2)));
 }
@@ -130,7 +130,7 @@ fn a_follower_that_waits_long_for_space_keeps_answering_heartbeats() {
     cluster.nodes.get_mut(&id(2)).unwrap().disk_stands = true;
     cluster.commit(id(1), b"it waits for room");
     cluster.run(Duration::from_millis(20));
-    no_room(&mut cluster, id(2), LogSpace::Gone);
+    no_space(&mut cluster, id(2), LogSpace::Gone);
     cluster.run(Duration::from_secs(30));
     assert_eq!(cluster.leader(), Some(id(1)));
     let term = cluster.member(id(1)).term();
@@ -145,21 +145,21 @@ fn a_follower_that_waits_long_for_space_keeps_answering_heartbeats() {
 fn if_all_disks_are_full_only_commands_that_free_space_are_accepted() {
     let mut cluster = Cluster::of_three();
     for member in 1..=3 {
-        no_room(&mut cluster, id(member), LogSpace::Short);
+        no_space(&mut cluster, id(member), LogSpace::Short);
     }
     cluster.run(Duration::from_secs(20));
     let mut taken = 0;
     for _ in 0..20 {
         assert!(matches!(
             cluster.invoke(id(1), b"more"),
-            Outcome::Failed(Failure::NoRoom | Failure::Busy | Failure::NoLeader)
+            Outcome::Failed(Failure::NoSpace | Failure::Busy | Failure::NoLeader)
         ));
         taken += usize::from(matches!(cluster.invoke(id(1), b"make room"), Outcome::Completed(..)));
         cluster.run(Duration::from_millis(700));
     }
     assert!(taken >= 15, "{taken} of 20 were taken");
     for member in 1..=3 {
-        no_room(&mut cluster, id(member), LogSpace::Enough);
+        no_space(&mut cluster, id(member), LogSpace::Enough);
     }
     cluster.run(Duration::from_secs(2));
     cluster.commit(id(1), b"more");
@@ -169,14 +169,14 @@ fn if_all_disks_are_full_only_commands_that_free_space_are_accepted() {
 #[test]
 fn a_follower_without_space_buffers_no_entries_and_catches_up_later() {
     let mut cluster = Cluster::of_three();
-    no_room(&mut cluster, id(2), LogSpace::Gone);
+    no_space(&mut cluster, id(2), LogSpace::Gone);
     let before = cluster.member(id(2)).last_index();
     for number in 0..50 {
         cluster.commit(id(1), &[number]);
     }
     assert_eq!(cluster.member(id(2)).last_index(), before);
     assert_eq!(cluster.member(id(2)).role(), Role::Follower);
-    no_room(&mut cluster, id(2), LogSpace::Enough);
+    no_space(&mut cluster, id(2), LogSpace::Enough);
     cluster.agree();
     assert!(cluster.member(id(2)).last_index() > before);
 }

@@ -4,17 +4,17 @@ use proto::ids::BlockId;
 use proto::time::Instant;
 
 use super::Storage;
+use crate::logic::collection::{RETRY_DELAY, Step};
 use crate::logic::effects::UnusedBlocks;
 use crate::logic::fetches::Via;
 use crate::logic::pending_effects::Pending;
-use crate::logic::sweep::{RETRY_DELAY, Step};
 use crate::logic::{Effect, Ticket};
 
 impl Storage {
     /// Suspends garbage collection for a few rounds. Call this if recovery skipped damaged records,
     /// which may have held stamps.
     pub fn distrust_stamps(&mut self) {
-        self.sweep.distrusts_stamps = true;
+        self.collection.distrusts_stamps = true;
     }
 
     /// Handles the result of reading or verifying a live set page. On failure, fetches the page
@@ -29,7 +29,7 @@ impl Storage {
     ) {
         if is_there {
             self.works.end(ticket);
-            return self.sweep.page_came(ticket, &mut self.works, effects);
+            return self.collection.on_page(ticket, &mut self.works, effects);
         }
         let sources = self.membership.others_with(block);
         let version = self.membership.version();
@@ -47,8 +47,8 @@ impl Storage {
     /// Schedules a retry for a page that no node could provide.
     pub(in crate::logic) fn page_failed(&mut self, now: Instant, ticket: Ticket) {
         self.works.end(ticket);
-        if self.sweep.step == Step::Reads(ticket) {
-            self.sweep.step = Step::Rests(now + RETRY_DELAY);
+        if self.collection.step == Step::Reading(ticket) {
+            self.collection.step = Step::Waiting(now + RETRY_DELAY);
         }
     }
 
@@ -63,11 +63,11 @@ impl Storage {
         let Some(Pending::FindUnused { page }) = self.works.end(ticket) else {
             panic!("the edge searched what nobody asked for");
         };
-        self.sweep.unused_found(now, page, ticket, found, &mut self.works, effects);
+        self.collection.unused_found(now, page, ticket, found, &mut self.works, effects);
     }
 
     /// Takes the alert for operators that is raised when the node withholds a mass deletion.
     pub fn take_alert(&mut self) -> Option<String> {
-        self.sweep.brake.take_alert()
+        self.collection.brake.take_alert()
     }
 }

@@ -34,23 +34,23 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Waiting until this time.
-    Rests(Instant),
+    Waiting(Instant),
     /// Reading a live set page, locally or from another node.
-    Reads(Ticket),
+    Reading(Ticket),
     /// Searching for blocks that a page does not list. The edge keeps the page under the ticket
     /// `page`.
-    Sifts { page: Ticket, ticket: Ticket },
+    Searching { page: Ticket, ticket: Ticket },
     /// Deleting the last blocks of `garbage`.
-    Deletes(Ticket),
+    Deleting(Ticket),
 }
 
 /// The state of garbage collection.
 #[derive(Debug)]
-pub(super) struct Sweep {
+pub(super) struct Collection {
     /// The newest round that the masters announced, or 0 before the first.
     round: u64,
     /// The pages of the round's live set.
-    mark: Vec<BlockId>,
+    live_set: Vec<BlockId>,
     /// The number of finished pages.
     done: usize,
     /// The deletable blocks that the finished pages do not list.
@@ -60,7 +60,7 @@ pub(super) struct Sweep {
     pub(super) brake: Brake,
     pub(super) step: Step,
     /// The last finished round.
-    swept_round: u64,
+    collected_round: u64,
     swept_count: u64,
     /// True if stamps may have been lost with damaged records. The node then deletes nothing for as
     /// many rounds as those stamps could have protected blocks.
@@ -68,17 +68,17 @@ pub(super) struct Sweep {
     first_trusted: u64,
 }
 
-impl Default for Sweep {
-    fn default() -> Sweep {
-        Sweep {
+impl Default for Collection {
+    fn default() -> Collection {
+        Collection {
             round: 0,
-            mark: Vec::new(),
+            live_set: Vec::new(),
             done: 0,
             unmarked: BTreeSet::new(),
             garbage: Vec::new(),
             brake: Brake::default(),
-            step: Step::Rests(Instant(0)),
-            swept_round: 0,
+            step: Step::Waiting(Instant(0)),
+            collected_round: 0,
             swept_count: 0,
             distrusts_stamps: false,
             first_trusted: 0,
@@ -86,7 +86,7 @@ impl Default for Sweep {
     }
 }
 
-impl Sweep {
+impl Collection {
     /// Returns the round with which blocks are stamped.
     pub(super) fn round(&self) -> u64 {
         self.round
@@ -94,34 +94,34 @@ impl Sweep {
 
     /// Returns the last finished round, and the number of blocks deleted since startup.
     pub(super) fn progress(&self) -> (u64, u64) {
-        (self.swept_round, self.swept_count)
+        (self.collected_round, self.swept_count)
     }
 
     /// Returns true if an offered block may be garbage that this node has deleted and the offering
     /// node has not yet. Such a block is accepted only after that node has finished the same round.
-    pub(super) fn may_be_garbage(&self, stamp: u64, swept_round: u64) -> bool {
-        swept_round < self.swept_round && stamp + KEPT_ROUNDS <= self.swept_round
+    pub(super) fn may_be_garbage(&self, stamp: u64, collected_round: u64) -> bool {
+        collected_round < self.collected_round && stamp + KEPT_ROUNDS <= self.collected_round
     }
 
     /// Updates the round and the pages of its live set from the masters.
-    pub(super) fn told(&mut self, round: u64, mark: &[BlockId]) {
+    pub(super) fn reported(&mut self, round: u64, live_set: &[BlockId]) {
         if round > self.round {
             if std::mem::take(&mut self.distrusts_stamps) {
                 self.first_trusted = round + KEPT_ROUNDS;
             }
             self.abandon();
             self.round = round;
-            self.mark.clear();
+            self.live_set.clear();
         }
-        if round == self.round && self.mark.is_empty() && self.swept_round < round {
-            self.mark.extend_from_slice(mark);
+        if round == self.round && self.live_set.is_empty() && self.collected_round < round {
+            self.live_set.extend_from_slice(live_set);
         }
     }
 
     /// Abandons a round that ended before this node finished it.
     fn abandon(&mut self) {
         // A page that is being read or searched is discarded when that completes.
-        self.step = Step::Rests(Instant(0));
+        self.step = Step::Waiting(Instant(0));
         self.unmarked.clear();
         self.garbage = Vec::new();
         self.done = 0;
@@ -134,38 +134,38 @@ impl Sweep {
         works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let Step::Rests(until) = self.step else { return false };
-        if until > now || self.mark.is_empty() {
+        let Step::Waiting(until) = self.step else { return false };
+        if until > now || self.live_set.is_empty() {
             return false;
         }
         if !self.garbage.is_empty() {
-            let ticket = works.begin(Pending::Sweep);
-            self.step = Step::Deletes(ticket);
+            let ticket = works.begin(Pending::Collection);
+            self.step = Step::Deleting(ticket);
             let blocks = self.garbage[self.garbage.len().saturating_sub(BLOCKS)..].to_vec();
             effects.push(Effect::Delete { ticket, blocks, below: self.below() });
             return false;
         }
         let is_trusted = self.round >= self.first_trusted;
-        let Some(&page) = self.mark.get(self.done).filter(|_| is_trusted) else {
-            self.swept_round = self.round;
-            self.mark.clear();
+        let Some(&page) = self.live_set.get(self.done).filter(|_| is_trusted) else {
+            self.collected_round = self.round;
+            self.live_set.clear();
             self.done = 0;
             return true;
         };
-        let ticket = works.begin(Pending::MarkPage { block: page });
-        self.step = Step::Reads(ticket);
+        let ticket = works.begin(Pending::LiveSetPage { block: page });
+        self.step = Step::Reading(ticket);
         effects.push(Effect::Read { ticket, block: page, form: Form::Kept });
         false
     }
 
     /// Starts searching a page that has been read.
-    pub(super) fn page_came(
+    pub(super) fn on_page(
         &mut self,
         page: Ticket,
         works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) {
-        if self.step == Step::Reads(page) {
+        if self.step == Step::Reading(page) {
             self.find_unused(page, None, works, effects);
         } else {
             effects.push(Effect::Discard { ticket: page });
@@ -180,7 +180,7 @@ impl Sweep {
         effects: &mut Vec<Effect>,
     ) {
         let ticket = works.begin(Pending::FindUnused { page });
-        self.step = Step::Sifts { page, ticket };
+        self.step = Step::Searching { page, ticket };
         effects.push(Effect::FindUnused {
             ticket,
             page,
@@ -205,12 +205,12 @@ impl Sweep {
         works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) {
-        if self.step != (Step::Sifts { page, ticket }) {
+        if self.step != (Step::Searching { page, ticket }) {
             return effects.push(Effect::Discard { ticket: page });
         }
         let Some(UnusedBlocks { blocks, held_count, after }) = found else {
-            tracing::error!(round = self.round, "a mark is none that this version reads");
-            self.step = Step::Rests(now + RETRY_DELAY);
+            tracing::error!(round = self.round, "this version cannot read the live set");
+            self.step = Step::Waiting(now + RETRY_DELAY);
             return effects.push(Effect::Discard { ticket: page });
         };
         self.unmarked.extend(blocks);
@@ -218,35 +218,35 @@ impl Sweep {
             return self.find_unused(page, after, works, effects);
         }
         self.done += 1;
-        if self.done == self.mark.len() {
+        if self.done == self.live_set.len() {
             let unmarked = std::mem::take(&mut self.unmarked);
             self.garbage = self.brake.allow(self.round, unmarked, held_count);
         }
-        self.step = Step::Rests(now);
+        self.step = Step::Waiting(now);
         effects.push(Effect::Discard { ticket: page });
     }
 
     /// Handles the result of a delete.
     pub(super) fn deleted(&mut self, now: Instant, ticket: Ticket, result: Result<u64, PutError>) {
         self.swept_count += result.unwrap_or(0);
-        if self.step != Step::Deletes(ticket) {
+        if self.step != Step::Deleting(ticket) {
             return;
         }
         if result.is_ok() {
             self.garbage.truncate(self.garbage.len().saturating_sub(BLOCKS));
         }
-        self.step = Step::Rests(if result.is_ok() { now } else { now + RETRY_DELAY });
+        self.step = Step::Waiting(if result.is_ok() { now } else { now + RETRY_DELAY });
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self.step {
-            Step::Rests(until) => (!self.mark.is_empty()).then_some(until),
+            Step::Waiting(until) => (!self.live_set.is_empty()).then_some(until),
             _ => None,
         }
     }
 
     pub(super) fn check_invariants(&self) {
-        assert!(self.done <= self.mark.len(), "more pages done than there are");
-        assert!(self.swept_round <= self.round, "a round done that was not told");
+        assert!(self.done <= self.live_set.len(), "more pages done than there are");
+        assert!(self.collected_round <= self.round, "a round done that was not told");
     }
 }
