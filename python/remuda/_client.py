@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
 from . import _commands, _notebook, _resume, _task
 from ._call import Call
-from ._connection import Connection, Connector
+from ._connection import Connection, Connector, HasConnector
 from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound
 from ._future import Future, gather
@@ -29,8 +29,6 @@ from ._upstream import Source
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
-
-    from ._local import LocalCluster
 
 T = TypeVar("T")
 
@@ -60,7 +58,7 @@ class Client:
     """
 
     def __init__(
-        self, cluster: StrPath | LocalCluster | None = None, *, connect_timeout: float = 10
+        self, cluster: StrPath | HasConnector | None = None, *, connect_timeout: float = 10
     ) -> None:
         if not connect_timeout > 0:
             raise ValueError(
@@ -94,7 +92,7 @@ class Client:
 
     def _overview(self) -> str:
         jobs = self._connection().jobs
-        active = [it for it in jobs.newest(1000) if it[2] in ("queued", "running")]
+        active = [it for it in jobs.newest(1000) if it.is_active]
         return _notebook.table(
             {
                 "cluster": self._connector.cluster,
@@ -313,8 +311,8 @@ class Client:
             inside = os.path.basename(path)
             stored = Stored.by(connection, lambda files: files.put_files([(inside, path)]))
             file = File(connection, stored, inside)
-            (_, _, length, content), _ = connection.files.look(stored.pointer, inside)
-            named = (content, length, False)
+            found, _ = connection.files.look(stored.pointer, inside)
+            named = (found.uuid, found.length, False)
         if name is not None:
             connection.files.set_name(name, named, stored.round or 0, None)
         return file
@@ -345,17 +343,18 @@ class Client:
     def job(self, job: str | uuid.UUID) -> Job[Any]:
         """Returns a job by its UUID, its name (the newest of that name) or "last"."""
         connection = self._connection()
-        found, name, _, count, *_ = connection.jobs.status(str(job))
-        program, _ = connection.jobs.describe(found)
-        parts, key = _resume.parts_of(connection, found, program)
-        handle = Job[Any](self, parts or [Part.of(found, [(0, count)])], name, program is not None)
-        handle._key = key or found
+        found = connection.jobs.status(str(job))
+        program, _ = connection.jobs.describe(found.id)
+        parts, key = _resume.parts_of(connection, found.id, program)
+        parts = parts or [Part.of(found.id, [(0, found.total)])]
+        handle = Job[Any](self, parts, found.name, program is not None)
+        handle._key = key or found.id
         return handle
 
     def jobs(self, limit: int = 100) -> list[Job[Any]]:
         """Returns the cluster's jobs, the newest first."""
         newest = self._connection().jobs.newest(limit)
-        return [Job(self, [Part.of(it[0], [(0, it[3])])], it[1]) for it in newest]
+        return [Job(self, [Part.of(it.id, [(0, it.total)])], it.name) for it in newest]
 
 
 def _with(fn: Callable[..., T], kwargs: dict[str, Any]) -> Callable[..., T]:

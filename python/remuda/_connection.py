@@ -8,17 +8,29 @@ import subprocess
 import sysconfig
 import threading
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from . import _native
 from ._errors import ClusterError, ClusterNotFound
 
-if TYPE_CHECKING:
-    from ._dispatcher import Dispatcher
-
 # The environment that each open LocalCluster has inherited, by its address; the newest last.
 # It is None if another process began the cluster.
 local_clusters: dict[str, dict[str, str] | None] = {}
+
+
+class Sender(Protocol):
+    """What a connection needs of the dispatcher that sends its calls."""
+
+    def flush(self) -> None: ...
+    def interrupt(self) -> None: ...
+    def abandon(self, reason: str) -> None: ...
+    def drop_unwanted(self) -> None: ...
+
+
+class HasConnector(Protocol):
+    """A cluster that a client can connect to, such as a `LocalCluster`."""
+
+    def _connect(self, connect_timeout: float) -> Connector: ...
 
 
 class Connection:
@@ -31,7 +43,7 @@ class Connection:
         self.jobs = _native.Jobs(self.native)
         # Stored values by a key that each user of the cache chooses; see `_stored.cached`.
         self.cache: dict[Any, Any] = {}
-        self.dispatcher: Dispatcher | None = None
+        self.dispatcher: Sender | None = None
         # Why calls fail, once the dispatcher has given them up.
         self.abandoned = ""
         self.lock = threading.Lock()
@@ -80,7 +92,7 @@ class Connector:
             connection = self._connections.setdefault(key, connection)
         return connection
 
-    def _dispatchers(self) -> list[Dispatcher]:
+    def _dispatchers(self) -> list[Sender]:
         own = (it for (process, _), it in list(self._connections.items()) if process == os.getpid())
         return [dispatcher for it in own if (dispatcher := it.dispatcher)]
 

@@ -101,7 +101,8 @@ class Dispatcher:
     @classmethod
     def of(cls, connection: Connection) -> Dispatcher:
         with connection.lock:
-            connection.dispatcher = connection.dispatcher or cls(connection)
+            if not isinstance(connection.dispatcher, cls):
+                connection.dispatcher = cls(connection)
             return connection.dispatcher
 
     def add(self, call: Call) -> None:

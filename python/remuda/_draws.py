@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import pickle
 import sys
-from typing import Any
-
-from . import _notices
+from typing import Any, Callable
 
 # The most generators that are compared after each call. One comparison takes about 20 µs.
 _WATCHED = 8
@@ -110,19 +108,19 @@ class Watch:
         loaded.clear()
         return self
 
-    def check(self, sets_back: bool = True) -> None:
+    def check(self, warn: Callable[[str], None], sets_back: bool = True) -> None:
         """Warns if the call has drawn. Sets the copies back, so the order of calls has no effect."""
         for generator, before in self._pickles:
             if pickle.dumps(generator) != before:
                 if sets_back:
                     _set_back(generator, before)
-                _notices.note_once(
+                warn(
                     "each call gets its own copy of a random generator of the script, so all calls "
                     f"draw the same random numbers. {_RECIPE}"
                 )
         if any(pickle.dumps(generator) != before for generator, before in self._globals):
             self._globals = []
-            _notices.note_once(
+            warn(
                 "the script seeds the global random generator, but calls draw from that of their "
                 f"worker, so each run gives other numbers. {_RECIPE}"
             )

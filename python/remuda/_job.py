@@ -14,20 +14,28 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Generator, Iterator, Sequence
 from concurrent import futures
-from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, TypeVar, overload
+from typing import Any, Callable, Generic, Literal, Protocol, TypeVar, overload
 
 from . import _lookout, _native, _notebook, _progress, _task
 from ._connection import Connection, Connector
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound, say
+from ._options import Options
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
 from ._parts import Part, joined
 from ._status import Status
 
-if TYPE_CHECKING:
-    from ._client import Client
-
 T = TypeVar("T")
+
+
+class JobClient(Protocol):
+    """What a job needs of its `Client`."""
+
+    _connector: Connector
+    _options: Options
+
+    def _connection(self) -> Connection: ...
+
 
 # The position of the first item, its decoder, its task, and the entries of consecutive items.
 Chunk = tuple[int, Decoder, int, list[Entry]]
@@ -88,7 +96,7 @@ class Job(Generic[T]):
     """
 
     def __init__(
-        self, client: Client, parts: list[Part], name: str | None, has_calls: bool | None = None
+        self, client: JobClient, parts: list[Part], name: str | None, has_calls: bool | None = None
     ) -> None:
         self._client = client
         self._parts = parts
@@ -349,12 +357,14 @@ class Job(Generic[T]):
         """Returns the counts of tasks, and the reasons why some wait."""
         connection = self._connection
         summaries = [connection.jobs.status(part.job) for part in self._parts]
-        states = [summary[2] for summary in summaries]
-        done, failed, running = (sum(it[column] for it in summaries) for column in (4, 5, 6))  # type: ignore[misc]
+        states = [summary.state for summary in summaries]
+        done = sum(it.done for it in summaries)
+        failed = sum(it.failed for it in summaries)
+        running = sum(it.running for it in summaries)
         if len(summaries) > 1:
             parts = (part.in_states(connection, ("failed",)) for part in self._parts)
             failed = sum(count for part in parts for _, count, _ in part.pieces)
-        active = [part.job for part, it in zip(self._parts, states) if it in ("queued", "running")]
+        active = [part.job for part, it in zip(self._parts, summaries) if it.is_active]
         if active:
             state = "queued" if states == ["queued"] else "running"
         else:
@@ -412,7 +422,7 @@ class Job(Generic[T]):
         """Submits the failed tasks again, and returns the new job, which has only those."""
         jobs = self._connection.jobs
         job = jobs.retry(str(self.id)) if self._parts else None
-        parts = [Part.of(job, [(0, jobs.status(job)[3])])] if job else []
+        parts = [Part.of(job, [(0, jobs.status(job).total)])] if job else []
         return Job[T](self._client, parts, self.name, self._known_calls)._own()
 
 

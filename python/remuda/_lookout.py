@@ -88,8 +88,8 @@ class Lookout:
         for job in due[:_QUESTIONS]:
             since = self._questions[job][0]
             self._questions[job] = (since, now + min(now - since, _LONGEST_PAUSE))
-            _, name, state, _, _, _, running, _ = self._connection.jobs.status(job)
-            waits = state in ("queued", "running") and not running
+            summary = self._connection.jobs.status(job)
+            waits = summary.is_active and not summary.running
             if waits and (why := obstacles(self._connection, job)) and why not in self._said:
                 self._said.add(why)
-                say(f"the job {name or job} cannot start: {why}")
+                say(f"the job {summary.name or job} cannot start: {why}")

@@ -21,6 +21,7 @@ from ._connection import Connection
 from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note
 from ._parcels import ERROR, RESULT, Pointer
 from ._rebuild import load_result
+from ._records import Outcome
 from ._stored import File, Stored, read_pieces, read_whole
 
 # The outputs of a task: its result's pickle if it left nothing else, or (path, kind, content) of each.
@@ -93,7 +94,7 @@ class Decoder:
         self._job = job
         self._label = label
         self.has_calls = has_calls
-        self._outcomes: list[tuple[int, int, str, str, int]] = []
+        self._outcomes: list[Outcome] = []
 
     def _outcome(self, task: int, entry: Entry) -> tuple[str, str, int]:
         """The state, the cause and the exit code."""
@@ -103,8 +104,8 @@ class Decoder:
         at = bisect.bisect(self._outcomes, (task + 1,)) - 1
         if (
             at < 0
-            or task >= self._outcomes[at][1]
-            or self._outcomes[at][2] in ("queued", "running")
+            or task >= self._outcomes[at].end
+            or self._outcomes[at].state in ("queued", "running")
         ):
             self._outcomes, at = self.connection.jobs.outcomes(self._job, task), 0
         return self._outcomes[at][2:] if self._outcomes else ("cancelled", "none", 0)

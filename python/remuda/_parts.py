@@ -72,8 +72,8 @@ class Part:
         found: list[Run] = []
         at, end = 0, self.tasks()[-1][1] if self.pieces else 0
         while at < end and (page := connection.jobs.outcomes(self.job, at)):
-            found += [(start, stop) for start, stop, state, _, _ in page if state in states]
-            at = page[-1][1]
+            found += [(it.start, it.end) for it in page if it.state in states]
+            at = page[-1].end
         return self._keep(self.tasks(), found, inside=True)
 
 

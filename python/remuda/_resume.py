@@ -64,7 +64,8 @@ def _history(connection: Connection, key: str, last: int | None = None) -> Histo
     for counter in itertools.count() if last is None else range(last + 1):
         job = _job_id(key, counter)
         try:
-            _, _, _, count, _, _, _, submitted = connection.jobs.status(job)
+            summary = connection.jobs.status(job)
+            count, submitted = summary.total, summary.submitted_us
             program, items = connection.jobs.describe(job)
         except JobNotFound as error:
             if error.code != "forgotten" and last is None:
@@ -101,9 +102,10 @@ class NamedMap:
         # The newest job with this name, with any items, and its mark.
         self._namesake, self._latest = "", Mark()
         try:
-            job, found, *_ = connection.jobs.status(name)
-            if found == name:
-                self._namesake, self._latest = job, _mark(connection.jobs.describe(job)[0])
+            found = connection.jobs.status(name)
+            if found.name == name:
+                program, _ = connection.jobs.describe(found.id)
+                self._namesake, self._latest = found.id, _mark(program)
         except (JobNotFound, ValueError):
             pass
         # The parts that an earlier run has completed.
@@ -178,8 +180,8 @@ class NamedMap:
             if not parts:
                 return [Part.of(job, [(0, len(calls))])]
         summaries = [connection.jobs.status(part.job) for part in parts]
-        self.ended = [it[0] for it in summaries if it[2] in _FINAL]
-        done = sum(it[4] for it in summaries)
+        self.ended = [it.id for it in summaries if it.state in _FINAL]
+        done = sum(it.done for it in summaries)
         again = sum(end - start for start, end in missing)
         counts = {"still to come": len(calls) - done - again, "submitted again": again}
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
@@ -256,6 +258,6 @@ def _listed(changes: list[str], function: str) -> str:
 
 def _missing(connection: Connection, part: Part) -> Part:
     """The tasks that failed, and those that will not run any more."""
-    has_ended = connection.jobs.status(part.job)[2] in _FINAL
+    has_ended = connection.jobs.status(part.job).state in _FINAL
     unfinished = ("cancelled", "queued", "running") if has_ended else ()
     return part.in_states(connection, ("failed", *unfinished))

@@ -183,7 +183,7 @@ class Runner:
         try:
             return _watched(function, args, kwargs)
         finally:
-            script.watch.check()
+            script.watch.check(_notices.note_once)
             if before:
                 _tally.compare(before, _tally.of(script.variables(), function))
             self._is_first, self._function = False, None if script.watch else self._shared
@@ -223,5 +223,5 @@ def _watched(function: Callable[..., Any], args: Any, kwargs: dict[str, Any]) ->
         return _script.awaited(function(*args, **kwargs))
     watch = _draws.Watch().take()
     value = _script.awaited(function(*args, **kwargs))
-    watch.check(sets_back=False)
+    watch.check(_notices.note_once, sets_back=False)
     return value

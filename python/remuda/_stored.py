@@ -293,10 +293,8 @@ class File:
         """The bytes or the pointer of a file; None for anything else."""
         if isinstance(self._content, bytes):
             return self._content
-        (_, kind, length, file), _ = self._connection.files.look(
-            self._content.pointer, self._inside
-        )
-        return (file, length, False) if kind == "file" else None
+        found, _ = self._connection.files.look(self._content.pointer, self._inside)
+        return (found.uuid, found.length, False) if found.kind == "file" else None
 
     def _stored(self) -> Stored:
         if isinstance(self._content, bytes):

@@ -7,18 +7,20 @@ import contextlib
 import itertools
 import uuid
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar
+from typing import Any, Callable, NoReturn, Protocol, TypeVar
 
 from . import _notebook
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
-from ._job import Chunk, Job
+from ._job import Chunk, Job, JobClient
 from ._submission import Arguments, name_of
 
-if TYPE_CHECKING:
-    from ._client import Client
-
 T = TypeVar("T")
+
+
+class _Client(JobClient, Protocol):
+    def _map(self, fn: Callable[..., T], arguments: Arguments, name: str | None) -> Job[T]: ...
+
 
 # The buffer is this many jobs, so that workers have tasks while the oldest job is read.
 _JOBS = 4
@@ -29,7 +31,7 @@ class Stream(Job[T]):
 
     def __init__(
         self,
-        client: Client,
+        client: _Client,
         function: Callable[..., T],
         arguments: Arguments,
         name: str | None,

@@ -17,12 +17,10 @@ use proto::tree::Node;
 use pyo3::prelude::*;
 
 use crate::link::{Connection, Link, id};
+use crate::records::Listed;
 
 /// A pointer as a Python tuple: the UUID, the length, and whether it is a tree.
 pub(crate) type PointerTuple = (String, u64, bool);
-
-/// An entry of a folder: its name, its kind, its length, and its UUID if it is a file.
-type Listed = (OsString, &'static str, u64, String);
 
 /// The number of files of a code tree that are uploaded concurrently.
 const IN_FLIGHT: usize = 256;
@@ -158,7 +156,7 @@ impl Files {
                 Node::Folder(_) | Node::Tree { .. } => ("directory", 0, String::new()),
                 Node::Link { .. } => ("link", 0, String::new()),
             };
-            (OsString::from_vec(name.to_vec()), kind, length, file)
+            Listed { name: OsString::from_vec(name.to_vec()), kind, length, uuid: file }
         };
         let node = match self.0.run(py, move |client| client.resolve(root, &path.into_vec()))? {
             Resolved::File { file, length, .. } => Node::File { file, length: length.unwrap_or(0) },

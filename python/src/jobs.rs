@@ -19,16 +19,10 @@ use pyo3::prelude::*;
 use crate::files::{PointerTuple, pointer};
 use crate::link::{Connection, Link, draft_exception, id, seconds};
 use crate::live::{self, Stream};
+use crate::records::{Outcome, Summary};
 
 /// Runs of tasks as `(start, end)` pairs.
 type Runs = Vec<(u64, u64)>;
-
-/// A job's UUID, name and state, its counts of total, done, failed and running tasks, and its
-/// submission time.
-type Summary = (String, String, &'static str, u64, u64, u64, u64, u64);
-
-/// A run's start, end, state, cause and exit code.
-type Outcome = (u64, u64, &'static str, &'static str, i32);
 
 /// Returns the user and the machine of this process.
 #[pyfunction]
@@ -125,9 +119,16 @@ struct CommandJob {
 }
 
 fn summary(job: JobSummary) -> Summary {
-    let JobSummary { name, task_count, done_count, failed_count, running_count, .. } = job;
-    let (id, state, submitted) = (job.job.to_string(), job.state.name(), job.submitted.as_micros());
-    (id, name, state, task_count, done_count, failed_count, running_count, submitted)
+    Summary {
+        id: job.job.to_string(),
+        name: job.name,
+        state: job.state.name(),
+        total: job.task_count,
+        done: job.done_count,
+        failed: job.failed_count,
+        running: job.running_count,
+        submitted_us: job.submitted.as_micros(),
+    }
 }
 
 /// The jobs of a cluster.
@@ -271,8 +272,12 @@ impl Jobs {
         let page = self.0.run(py, move |client| client.outcomes(job, first, 1_000))?;
         let runs = page.items.into_iter();
         Ok(runs
-            .map(|it| {
-                (it.tasks.start, it.tasks.end, it.state.name(), it.cause.name(), it.exit_code)
+            .map(|it| Outcome {
+                start: it.tasks.start,
+                end: it.tasks.end,
+                state: it.state.name(),
+                cause: it.cause.name(),
+                exit_code: it.exit_code,
             })
             .collect())
     }

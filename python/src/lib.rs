@@ -14,6 +14,7 @@ mod jobs;
 mod link;
 mod live;
 mod lock;
+mod records;
 mod results;
 
 use pyo3::prelude::*;

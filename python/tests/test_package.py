@@ -1,6 +1,7 @@
 """The package as a whole: its import, its stubs, its manual and its benchmarks."""
 
 import ast
+import graphlib
 import json
 import os
 import re
@@ -98,3 +99,14 @@ def test_the_benchmarks_print_their_figures(figure, count):
     done = subprocess.run(command, capture_output=True, text=True, timeout=590)
     lines = [line for line in map(json.loads, done.stdout.splitlines()) if line["bench"] == figure]
     assert len(lines) == count, done.stderr
+
+
+def test_no_modules_import_each_other_in_a_circle():
+    def imported(path):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.ImportFrom) and node.level:
+                yield from [node.module] if node.module else (it.name for it in node.names)
+
+    imports = {path.stem: set(imported(path)) for path in PYTHON.glob("remuda/*.py")}
+    order = list(graphlib.TopologicalSorter(imports).static_order())
+    assert order.index("_connection") < order.index("_client")
