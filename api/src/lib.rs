@@ -49,13 +49,15 @@
 //! Dropping a future loses nothing. A change that has begun, such as a submission, runs to its end.
 //! A dropped wait leaves its job alone, and a dropped [`Feed::next`] takes no item. So timeouts and
 //! `select!` are safe. To repeat a submission whose outcome you have not seen, give it a
-//! [`Command::id`].
+//! [`Command::id`]. When a runtime shuts down, it waits for the requests that have begun.
 //!
 //! # Failures
 //!
 //! Requests survive the failure of any one machine. They fail with [`ErrorKind::Unreachable`] if no
 //! master answers for 30 seconds; see [`Cluster::with_timeout`]. Jobs go on meanwhile, and also
 //! after your program has ended.
+
+#![warn(missing_docs)]
 
 mod background;
 pub mod blocking;

@@ -9,7 +9,6 @@ use proto::ids::{ClusterId, Incarnation, NodeId};
 /// The identity stored in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FolderIdentity {
-    /// The node's UUID.
     pub(crate) node: NodeId,
     /// The node's cluster, or `None` before it has joined one.
     pub(crate) cluster: Option<ClusterId>,

@@ -133,9 +133,6 @@ impl Accounting<'_> {
 
     /// Returns the last entry of the next task that has entries, or `None` after the last task.
     /// Memory use is bounded for jobs of any size.
-    ///
-    /// # Errors
-    /// See [`Accounting::entries_of`].
     pub fn next_entry(&mut self) -> Result<Option<AccountingEntry>, ClientError> {
         self.despite_merges(Accounting::next_listed)
     }

@@ -26,9 +26,6 @@ pub struct Awaited {
 
 impl Client {
     /// Returns the jobs that the given jobs wait for.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn awaited(&self, jobs: &[JobId]) -> Result<Vec<Awaited>, ClientError> {
         let pages: Result<Vec<_>, _> =
             jobs.chunks(JOBS).map(|jobs| self.ask_awaited(jobs, 0)).collect();
@@ -36,9 +33,6 @@ impl Client {
     }
 
     /// Returns the jobs that one job waits for, directly or indirectly.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn awaited_deeply(&self, job: JobId) -> Result<Vec<Awaited>, ClientError> {
         self.ask_awaited(&[job], 1)
     }

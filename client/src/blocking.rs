@@ -43,7 +43,6 @@ pub type PendingResult<T> = Pending<Result<T, ClientError>>;
 /// A page of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T, N> {
-    /// The items.
     pub items: Vec<T>,
     /// The start of the next page, or `None` if this page is the last.
     pub next: Option<N>,
@@ -88,9 +87,6 @@ impl Client {
 
     /// Works like [`Client::connect`], on a machine that the operator has named. The client reads
     /// blocks of storage nodes on the same machine directly from their files.
-    ///
-    /// # Errors
-    /// See [`Client::connect`].
     pub fn connect_from(addresses: Vec<String>, machine: MachineId) -> Result<Client, ClientError> {
         let (addresses, credentials) =
             crate::credentials::resolve(addresses).map_err(ClientError::Start)?;
@@ -98,9 +94,6 @@ impl Client {
     }
 
     /// Works like [`Client::connect_from`], with the given key or without any.
-    ///
-    /// # Errors
-    /// See [`Client::connect`].
     pub fn connect_as(
         addresses: Vec<String>,
         credentials: Option<Credentials>,
@@ -129,9 +122,6 @@ impl Client {
     }
 
     /// Opens another connection to the same cluster, with the same timeout.
-    ///
-    /// # Errors
-    /// See [`Client::connect`].
     pub fn connect_again(&self) -> Result<Client, ClientError> {
         let (contact, credentials) = (Arc::clone(&self.contact), self.credentials.clone());
         let client = Client::start(contact, credentials, node::machine::id(""))?;
@@ -216,27 +206,18 @@ impl Client {
     }
 
     /// Returns the state of a job.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn status(&self, job: JobSelector) -> Result<JobSummary, ClientError> {
         self.job(Request::Job { job, until: Until::Now })
     }
 
     /// Waits without a time limit until the state of a job is final. The wait survives the failure
     /// of masters.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn wait(&self, job: JobSelector) -> Result<JobSummary, ClientError> {
         self.job(Request::Job { job, until: Until::Final })
     }
 
     /// Returns the program, inputs and settings of a job. Names are replaced by their targets at
     /// the time of submission. A description that is stored as a file is not fetched.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn describe(&self, job: JobSelector) -> Result<DescribedJob, ClientError> {
         match self.request(Request::Describe(job))? {
             Answer::Description(described) => Ok(*described),
@@ -245,9 +226,6 @@ impl Client {
     }
 
     /// Cancels a job and returns its new state.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn cancel(&self, job: JobId) -> Result<JobSummary, ClientError> {
         self.job(Request::Cancel(job))
     }
@@ -263,9 +241,6 @@ impl Client {
 
     /// Lists the jobs that were submitted before a log index, newest first. Index 0 starts at the
     /// newest job.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn jobs(
         &self,
         before: LogIndex,
@@ -278,9 +253,6 @@ impl Client {
     }
 
     /// Lists the outcomes of a job's tasks as runs, starting at `first_task`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn outcomes(
         &self,
         job: JobId,
@@ -295,9 +267,6 @@ impl Client {
 
     /// Lists the segments of a job's results after a position. Position 0 starts at the first
     /// segment.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn segments(&self, job: JobId, after: u64) -> Result<Page<SegmentTasks, u64>, ClientError> {
         self.segments_of_merge(job, after, 0)
     }
@@ -317,9 +286,6 @@ impl Client {
     }
 
     /// Lists the nodes of the cluster.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn nodes(&self) -> Result<Vec<NodeSummary>, ClientError> {
         match self.request(Request::Nodes)? {
             Answer::Nodes(nodes) => Ok(nodes),
@@ -331,9 +297,6 @@ impl Client {
     ///
     /// Blocks that are stored from now on are stamped with this round or a later one. Pass the
     /// round along when you ask the masters to refer to those blocks.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn sweep_round(&self) -> Result<u64, ClientError> {
         match self.service.sweep_round() {
             0 => Ok(self.ring()?.sweep_round),
@@ -354,9 +317,6 @@ impl Client {
     }
 
     /// Returns the ring of storage nodes.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn ring(&self) -> Result<RingAnswer, ClientError> {
         match self.request(Request::Ring)? {
             Answer::Ring(ring) => Ok(ring),
@@ -392,9 +352,6 @@ impl Client {
     }
 
     /// Lists the keys that start with `prefix` and sort after `after`, in order.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn keys(
         &self,
         prefix: &[u8],
@@ -454,9 +411,6 @@ impl Client {
 
     /// Starts storing bytes as a file and returns its UUID at once. Small files that are started in
     /// quick succession share their round trips.
-    ///
-    /// # Errors
-    /// [`ClientError::TooLong`].
     pub fn begin_put_bytes(
         &self,
         content: impl Into<Arc<[u8]>>,
@@ -468,9 +422,6 @@ impl Client {
     }
 
     /// Stores bytes as a file. Returns when all replicas are durable.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn put_bytes(&self, content: impl Into<Arc<[u8]>>) -> Result<FileId, ClientError> {
         let (file, begun) = self.begin_put_bytes(content)?;
         begun.wait()??;
@@ -493,9 +444,6 @@ impl Client {
     }
 
     /// Stores a local file; see [`Client::put_bytes`].
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn put_file(&self, path: &Path) -> Result<FileId, ClientError> {
         let (file, _, begun) = self.begin_put_file(path)?;
         begun.wait()??;
@@ -512,25 +460,16 @@ impl Client {
     }
 
     /// Fetches and verifies a whole file of at most [`MEMORY_LIMIT`] bytes.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn get_bytes(&self, file: FileId) -> Result<Vec<u8>, ClientError> {
         self.begin_get(file, 0..u64::MAX, MEMORY_LIMIT).wait()?
     }
 
     /// Fetches and verifies a range of a file. The range is clipped to the file.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn get_range(&self, file: FileId, range: Range<u64>) -> Result<Vec<u8>, ClientError> {
         self.begin_get(file, range, MEMORY_LIMIT).wait()?
     }
 
     /// Fetches and verifies one block of a known kind.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn read_block(&self, block: BlockId, kind: BlockKind) -> Result<Vec<u8>, ClientError> {
         self.begin_read_block(block, kind).wait()?
     }

@@ -34,9 +34,6 @@ pub struct Checked {
 impl Client {
     /// Stores a file of random bytes for the trial tasks of [`Client::check_nodes`], and returns it
     /// with its length.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn put_trial_input(&self) -> Result<(FileId, u64), ClientError> {
         Ok((self.put_bytes(trial_bytes()?)?, TRIAL_BYTES as u64))
     }
@@ -44,9 +41,6 @@ impl Client {
     /// Lets each node check its machine and connect to its addresses. A worker also runs a task that
     /// reads `input`, if there is one. Returns the report of each node, or the reason why there is
     /// none.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn check_nodes(
         &self,
         nodes: &[(&NodeSummary, Vec<&str>)],

@@ -86,9 +86,6 @@ pub struct Pending<T>(Arc<Shared<T>>);
 
 impl<T> Pending<T> {
     /// Blocks until the value arrives.
-    ///
-    /// # Errors
-    /// [`Closed`].
     pub fn wait(self) -> Result<T, Closed> {
         let mut state = self.0.lock();
         loop {
@@ -104,9 +101,6 @@ impl<T> Pending<T> {
     }
 
     /// Waits at most `longest` for the value. After `None`, the caller may wait again.
-    ///
-    /// # Errors
-    /// [`Closed`].
     pub fn wait_for(&mut self, longest: Duration) -> Result<Option<T>, Closed> {
         let mut state = self.0.lock();
         state.is_waited_for = true;
@@ -121,9 +115,6 @@ impl<T> Pending<T> {
     }
 
     /// Returns the value if it has already arrived.
-    ///
-    /// # Errors
-    /// [`Closed`].
     pub fn try_take(&mut self) -> Result<Option<T>, Closed> {
         let mut state = self.0.lock();
         match state.value.take() {

@@ -59,7 +59,6 @@ pub enum ClientError {
     TooLarge {
         /// The number of requested bytes.
         length: u64,
-        /// The limit.
         limit: u64,
     },
     /// An operation on many local files failed for one of them.
@@ -87,7 +86,6 @@ pub enum ClientError {
     /// The file that should contain a job description is not a valid description.
     #[error("cannot read the job description {file}")]
     Description {
-        /// The file.
         file: FileId,
         /// The cause.
         source: NotADescription,
@@ -103,12 +101,7 @@ pub enum ClientError {
     },
     /// The job does not have this task.
     #[error("job {job} has no task {task}")]
-    NoTask {
-        /// The job.
-        job: JobId,
-        /// The task.
-        task: TaskIndex,
-    },
+    NoTask { job: JobId, task: TaskIndex },
     /// The length of a file differs from the length in its tree entry.
     #[error(
         "the file has at least {found} bytes, but its folder listing says \
@@ -134,16 +127,10 @@ pub enum ClientError {
     },
     /// The task does not have an outcome yet.
     #[error("task {task} is {state}; its outputs are available when it has finished")]
-    NotEnded {
-        /// The task.
-        task: u64,
-        /// Its state.
-        state: TaskState,
-    },
+    NotEnded { task: u64, state: TaskState },
     /// The task did not write this output.
     #[error("task {task} has no output {path:?}")]
     NoOutput {
-        /// The task.
         task: u64,
         /// The path, made printable.
         path: String,
@@ -168,16 +155,10 @@ pub enum ClientError {
     Name(#[from] NameError),
     /// The name does not exist.
     #[error("the name {name:?} does not exist")]
-    NoName {
-        /// The name.
-        name: String,
-    },
+    NoName { name: String },
     /// Another client set the name while this client was removing it.
     #[error("the name {name:?} was changed by another client in the meantime")]
-    NameChanged {
-        /// The name.
-        name: String,
-    },
+    NameChanged { name: String },
     /// The client was stopped.
     #[error(transparent)]
     Stopped(#[from] Closed),

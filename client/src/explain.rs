@@ -23,7 +23,6 @@ const WORKERS: usize = 64;
 /// The combined report of all tiers on a task or a whole job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskExplanation {
-    /// The job.
     pub job: JobSummary,
     /// The outcome of the task according to the masters, if the query was for a task.
     pub task: Option<OutcomeRun>,
@@ -90,9 +89,6 @@ impl Client {
     }
 
     /// Queries only the masters for the reasons of the current state of a task or a job.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn explained_by_masters(
         &self,
         job: JobId,

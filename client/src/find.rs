@@ -52,7 +52,6 @@ pub struct ClusterAddresses {
 pub struct Local {
     /// Its UUID as text.
     pub cluster: String,
-    /// Its folder.
     pub folder: PathBuf,
 }
 
@@ -123,9 +122,6 @@ impl ClusterLookup {
     }
 
     /// Finds the selected cluster.
-    ///
-    /// # Errors
-    /// [`FindError`].
     pub fn find(&self) -> Result<ClusterAddresses, FindError> {
         let said = self.flag.as_ref().or(self.variable.as_ref());
         if let Some(text) = said.filter(|text| !text.is_empty()) {
@@ -279,9 +275,6 @@ pub fn common_registry() -> PathBuf {
 
 /// Rejects the folder of a local cluster that another user owns. That user would receive the jobs
 /// and files, and control what they run. A missing folder is accepted.
-///
-/// # Errors
-/// [`FindError::File`].
 pub fn refuse_foreign(folder: &Path) -> Result<(), FindError> {
     let own = rustix::process::geteuid().as_raw();
     // Check the link too: another user could redirect their link later.
@@ -340,9 +333,6 @@ pub struct ClusterFile {
 }
 
 /// Reads a cluster file: `NAME.toml` in `~/.config/remuda`, or a file given by its path.
-///
-/// # Errors
-/// [`FindError`].
 pub fn read_cluster_file(path: &Path) -> Result<ClusterAddresses, FindError> {
     let file: KeyFile = read_toml(path)?;
     let mut found = checked(path, file.addresses, None)?;

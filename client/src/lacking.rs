@@ -16,13 +16,11 @@ use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
 use crate::nodes::ask_each;
 
-/// An under-replicated block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnderReplicatedBlock {
     /// The UUID of the block. For a single-block file or a manifest, it is also the UUID of the
     /// file.
     pub block: BlockId,
-    /// The kind of the block.
     pub kind: BlockKind,
     /// The length in bytes.
     pub bytes: u64,
@@ -46,9 +44,6 @@ pub struct UnderReplicated {
 impl Client {
     /// Lists the blocks that have too few durable replicas. Covers the given storage nodes that
     /// reply, and only the blocks that they have checked since the last ring change.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn lacking(&self, nodes: &[NodeSummary]) -> Result<UnderReplicated, ClientError> {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = UnderReplicated::default();

@@ -1,4 +1,5 @@
-//! The Rust client library of a Remuda cluster.
+//! The client inside every Remuda program. New Rust programs should use the crate `remuda`, which
+//! stands in front of this one.
 //!
 //! [`logic`] contains pure state machines that find the masters, retry requests and transfer
 //! blocks. The worker, the mount and the simulator drive them in their own event loops. [`Client`]

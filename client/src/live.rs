@@ -36,11 +36,9 @@ const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 /// A worker as the masters list it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerPlace {
-    /// The worker.
     pub node: NodeId,
     /// The number of times that the worker was started with its data folder.
     pub incarnation: Incarnation,
-    /// The address of the worker.
     pub address: String,
 }
 

@@ -38,9 +38,6 @@ pub struct FileProgress {
 impl Client {
     /// Works like [`Client::put_file`], and reports how much was sent. Blocks that storage already
     /// has are not sent. The first read of the file, which computes its UUID, reports no progress.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn put_file_with(
         &self,
         path: &Path,
@@ -72,9 +69,6 @@ impl Client {
     }
 
     /// Works like [`Client::get_file`], and reports how much has arrived.
-    ///
-    /// # Errors
-    /// See [`Client::get_file`].
     pub fn get_file_with(
         &self,
         file: FileId,
@@ -85,9 +79,6 @@ impl Client {
     }
 
     /// Works like [`Client::get_file_with`], and gives the file these permissions minus the umask.
-    ///
-    /// # Errors
-    /// See [`Client::get_file`].
     pub fn get_file_as(
         &self,
         file: FileId,

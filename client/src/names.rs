@@ -13,7 +13,6 @@ use crate::logic::jobs::{Compare, Write};
 /// A name and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// The name.
     pub name: String,
     /// The target.
     pub pointer: Pointer,
@@ -40,9 +39,6 @@ impl Client {
 
     /// Works like [`Client::set_name`], and also stores the permissions of an executable or private
     /// file.
-    ///
-    /// # Errors
-    /// See [`Client::set_name`].
     pub fn set_name_as(
         &self,
         name: &str,
@@ -80,9 +76,6 @@ impl Client {
     }
 
     /// Returns the file permissions that are stored with a name, if any.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn mode_of(&self, named: &Named) -> Result<Option<u16>, ClientError> {
         if named.pointer.is_tree {
             return Ok(None);
@@ -96,9 +89,6 @@ impl Client {
 
     /// Lists the names that start with `prefix` and sort after `after`, in byte order. An empty
     /// `after` starts at the first name.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn names(
         &self,
         prefix: &str,

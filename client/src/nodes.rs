@@ -34,7 +34,6 @@ const ANY_STATE: u64 = 1;
 /// A node of the roster and the status that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
-    /// The node.
     pub node: NodeSummary,
     /// The last status that the node published, as a JSON object. Empty if it has published none,
     /// and `None` if it does not reply.
@@ -65,9 +64,6 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
 }
 
 /// Like [`survey`]. Also returns the roster.
-///
-/// # Errors
-/// See [`survey`].
 pub fn survey_roster(addresses: &[String]) -> Result<(Roster, Vec<NodeState>), ClientError> {
     let (addresses, credentials) = resolve(addresses.to_vec()).map_err(ClientError::Start)?;
     let mut direct = DirectConnections::new(credentials.as_ref())?;
@@ -121,18 +117,12 @@ impl Client {
 
     /// Returns the last status that each node published, as a JSON object. The string is empty if
     /// the node has published none, and `None` if it does not reply.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
         Ok(ask_statuses(&mut self.connect_directly()?, nodes))
     }
 
     /// Returns those of the workers that one of the balancers hears from. A worker behind NAT runs
     /// tasks although nobody can connect to it.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn heard_workers(
         &self,
         balancers: &[NodeSummary],
@@ -148,9 +138,6 @@ impl Client {
     }
 
     /// Returns the cluster of the nodes at these addresses, or `None` if none accepts a connection.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn cluster_at(&self, addresses: &[String]) -> Result<Option<ClusterId>, ClientError> {
         let mut direct = self.connect_directly()?;
         let pings = addresses.iter().map(|it| (&**it, encode(&Ping::default(), &[]))).collect();
@@ -163,9 +150,6 @@ impl Client {
 
     /// Asks the nodes of an open cluster for their keys. If `masters` names addresses with keys, the
     /// nodes store them. The result is `None` for a node that does not reply or is too old.
-    ///
-    /// # Errors
-    /// See [`Client::answering`].
     pub fn offered_keys(
         &self,
         nodes: &[NodeSummary],

@@ -67,9 +67,6 @@ impl Client {
     }
 
     /// Reads an output into memory. For a link, returns its target.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn read_output(&self, output: &Output) -> Result<Vec<u8>, ClientError> {
         match &output.content {
             OutputContent::Packed(bytes) => Ok(bytes.clone()),
@@ -96,9 +93,6 @@ pub struct Outputs<'a> {
 
 impl Outputs<'_> {
     /// Returns the next task that has outputs, or `None` if no more are available now.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn next_task(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         loop {
             if let Some(mut task) = self.ready.pop_front() {

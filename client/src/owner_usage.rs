@@ -15,7 +15,6 @@ use crate::referred::ReferencedBlocks;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OwnerUsage {
-    /// The owner.
     pub name: String,
     /// The user that runs the owner's tasks on workers with `user = "owner"`; may be empty.
     pub system_user: String,
@@ -25,9 +24,6 @@ pub struct OwnerUsage {
 
 impl Client {
     /// Lists the people of a closed cluster, and the other owners of unfinished jobs.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn owners(&self) -> Result<Vec<OwnerUsage>, ClientError> {
         let reply = self.ask(&OwnerQuery::default(), &[])?;
         let usage = |(entry, parts): (OwnerEntry, [&[u8]; 2])| {
@@ -39,9 +35,6 @@ impl Client {
 
     /// Counts the bytes of one replica of everything that a person's jobs and names refer to.
     /// Returns `None` as soon as `is_cancelled` returns true.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn count_bytes(
         &self,
         person: &str,

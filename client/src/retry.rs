@@ -39,9 +39,6 @@ impl Client {
     ///
     /// `change` may modify any setting. Nothing is uploaded, because the job's files are already on
     /// storage.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn retry(
         &self,
         other: JobId,
@@ -53,9 +50,6 @@ impl Client {
     }
 
     /// Works like [`Client::retry`], but `change` may also modify the options.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn retry_with(
         &self,
         other: JobId,
@@ -109,9 +103,6 @@ impl Client {
     }
 
     /// Returns the description of a job with its options, and its inline script.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn describe_fully(&self, job: JobId) -> Result<(FullDescription, Vec<u8>), ClientError> {
         let reply =
             self.ask(&JobDescribe { job_uuid: job.to_wire(), ..JobDescribe::default() }, &[b""])?;

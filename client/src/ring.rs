@@ -10,9 +10,6 @@ use crate::logic::rings::RingReport;
 
 impl Client {
     /// Returns the status of the ring as the leading master sees it.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn ring_status(&self) -> Result<RingReport, ClientError> {
         match self.begin(Request::RingStatus).wait()?? {
             Answer::RingStatus(standing) => Ok(standing),

@@ -14,7 +14,6 @@ use crate::reply::unreadable;
 /// The nodes of a cluster, as the masters list them.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
-    /// The nodes.
     pub nodes: Vec<NodeSummary>,
     profiles: BTreeMap<NodeId, NodeProfile>,
 }
@@ -63,7 +62,6 @@ impl Roster {
         node::text::first_few(nodes.into_iter().map(|node| self.name(node)).collect())
     }
 
-    /// Adds a node.
     pub fn add(&mut self, node: NodeSummary, profile: NodeProfile) {
         self.profiles.insert(node.node, profile);
         self.nodes.push(node);
@@ -83,9 +81,6 @@ impl Roster {
 
 impl Client {
     /// Like [`Client::nodes`], with the nodes' profiles.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn roster(&self) -> Result<Roster, ClientError> {
         let (reply, mut roster) = (self.ask(&NodeList::default(), &[])?, Roster::default());
         Records::of(&reply.records).try_for_each(|it| roster.read(&it?)).map_err(unreadable)?;

@@ -102,9 +102,6 @@ impl JobSection {
     }
 
     /// Returns the accounting entry of the last attempt of each accepted task, in task order.
-    ///
-    /// # Errors
-    /// [`ClientError::Segment`].
     pub fn entries(&self) -> Result<Vec<AccountingEntry>, ClientError> {
         let section = self.read()?;
         let mut found: Vec<AccountingEntry> = Vec::new();
@@ -120,9 +117,6 @@ impl JobSection {
 
     /// Returns the outputs of the last attempt of each accepted task, in task order. Skips tasks
     /// without outputs.
-    ///
-    /// # Errors
-    /// [`ClientError::Segment`].
     pub fn outputs(&self) -> Result<Vec<TaskOutputs>, ClientError> {
         Ok(accepted(&self.read()?, |task| self.counts(task)))
     }
@@ -169,9 +163,6 @@ struct Large {
 
 impl Sections<'_> {
     /// Returns the next section with accepted tasks, or `None` if no more are available now.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn next_section(&mut self) -> Result<Option<JobSection>, ClientError> {
         let next = match self.next_listed() {
             Err(error) if error.missing_block().is_some() && self.fold == 0 => {

@@ -53,7 +53,6 @@ pub enum Times {
 /// The entry at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolved {
-    /// A file.
     File {
         /// Its content.
         file: FileId,
@@ -62,7 +61,6 @@ pub enum Resolved {
         /// Its permission bits, if it is in a tree.
         mode: Option<u16>,
     },
-    /// A folder.
     Folder(Folder),
     /// A symbolic link with this target. Links are not followed.
     Link(Vec<u8>),
@@ -137,9 +135,6 @@ impl Client {
     }
 
     /// Works like [`Client::resolve`], but detects from the file's content whether it is a tree.
-    ///
-    /// # Errors
-    /// See [`Client::resolve`].
     pub fn resolve_file(&self, file: FileId, path: &[u8]) -> Result<Resolved, ClientError> {
         let is_inside = parts(path)?.next().is_some();
         let begins_as_tree = || -> Result<bool, ClientError> {

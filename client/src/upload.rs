@@ -56,9 +56,6 @@ impl Client {
     ///
     /// The masters resolve names when they accept the job. This method resolves a name itself if
     /// the input is a path inside it, or if the description is stored as a file.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn upload(
         &self,
         draft: CheckedDraft,
@@ -70,9 +67,6 @@ impl Client {
 
     /// Works like [`Client::upload`]. Also returns notes for the user about links and skipped
     /// entries of folders.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn upload_with_notes(
         &self,
         draft: CheckedDraft,
@@ -110,9 +104,6 @@ impl Client {
 
     /// Uploads and submits a job. If that took so long that garbage collection may have deleted
     /// some of the data, starts over. Blocks that are still stored are not sent again.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn upload_and_submit(
         &self,
         draft: &CheckedDraft,
@@ -277,9 +268,6 @@ impl Client {
     }
 
     /// Returns the length of a stored file in bytes.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn file_length(&self, file: FileId) -> Result<u64, ClientError> {
         let mut pieces = self.stream(file, 0..1);
         while pieces.next_piece()?.is_some() {}
@@ -288,9 +276,6 @@ impl Client {
 
     /// Builds a submission from a description whose files are stored. A long script or description
     /// is stored as a file.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn submission(
         &self,
         job: JobId,
@@ -302,9 +287,6 @@ impl Client {
     }
 
     /// Works like [`Client::submission`], for a job with options.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn submission_with(
         &self,
         job: JobId,

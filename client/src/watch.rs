@@ -47,7 +47,6 @@ pub enum JobRetention {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobUpdate {
-    /// The job.
     pub job: JobId,
     /// Its state, or `None` if the masters do not list it.
     pub summary: Option<JobSummary>,
@@ -112,9 +111,6 @@ impl Client {
 
     /// Waits for the end of a job, at most for `longest` and never more than ten seconds. Unlike
     /// [`Client::wait`], it also returns if no master answers.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn wait_at_most(&self, job: JobId, longest: Duration) -> Result<(), ClientError> {
         let longest = longest.clamp(Duration(1), JobWatch::LONGEST_WAIT);
         let watch = JobWatch { patience_us: longest.as_micros(), ..JobWatch::default() };
@@ -127,9 +123,6 @@ impl Client {
 
     /// Returns how long the masters keep a job. Returns `None` if the job has not ended or is gone,
     /// or if the master has version 0.1.0.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn kept(&self, job: &JobSummary) -> Result<Option<JobRetention>, ClientError> {
         if !job.state.is_final() {
             return Ok(None);

@@ -43,9 +43,6 @@ impl FileWriter {
 
     /// Finishes the file and waits until all of it is durable. The result is the same file that
     /// [`Client::put_bytes`] would store.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn finish(mut self, client: &Client) -> Result<Pointer, ClientError> {
         self.send_block(client)?;
         for begun in self.begun {

@@ -70,7 +70,6 @@ pub enum LogError {
     Io {
         /// The operation that failed.
         operation: &'static str,
-        /// The log's folder.
         folder: PathBuf,
         /// The underlying error.
         source: io::Error,
@@ -78,7 +77,6 @@ pub enum LogError {
     /// The disk has no space for another file. The log is unchanged.
     #[error("no room in {}: {source}", folder.display())]
     NoSpace {
-        /// The log's folder.
         folder: PathBuf,
         /// The underlying error.
         source: io::Error,
@@ -98,7 +96,6 @@ pub enum LogError {
     },
 }
 
-/// A full log file.
 #[derive(Debug)]
 struct FullFile {
     number: u32,

@@ -9,7 +9,6 @@ const MAGIC: &[u8] = b"remuda backup 1\n";
 /// The masters' state at one log index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The log index of the state.
     pub index: LogIndex,

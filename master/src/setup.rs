@@ -106,9 +106,6 @@ pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
 }
 
 /// Like [`init`], for a closed cluster. Also returns the invitation of its first admin.
-///
-/// # Errors
-/// See [`init`].
 pub fn init_closed(config: &Config) -> Result<(ClusterId, Credentials), MasterError> {
     let key = new_key()?;
     let (cluster, address) = init_with(config, |master| Access::founded(master, key.public()))?;
@@ -116,9 +113,6 @@ pub fn init_closed(config: &Config) -> Result<(ClusterId, Credentials), MasterEr
 }
 
 /// Like [`init`], for a closed local cluster.
-///
-/// # Errors
-/// See [`init`].
 pub fn init_local(config: &Config, keys: &LocalKeys) -> Result<ClusterId, MasterError> {
     Ok(init_with(config, |master| Access::founded_locally(master, keys))?.0)
 }
@@ -141,9 +135,6 @@ fn init_with(
 /// Initializes a data folder for the first master of a restored cluster. Returns its address.
 ///
 /// The master of a closed cluster takes `key`, or else a new key.
-///
-/// # Errors
-/// See [`init`].
 pub fn restore(
     config: &Config,
     backup: &Backup,

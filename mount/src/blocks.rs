@@ -56,7 +56,6 @@ enum FetchState {
     Begun,
 }
 
-/// A pending fetch.
 #[derive(Default)]
 struct PendingFetch {
     /// The callbacks of the waiting readers; empty for read-ahead.

@@ -43,7 +43,6 @@ const THREADS: usize = 4;
 /// storage, but all files in one read are fetched together.
 const READ_AHEAD_KIB: u32 = 128;
 
-/// A mounted tree.
 #[derive(Debug)]
 struct MountedTree {
     number: u64,
@@ -55,7 +54,6 @@ struct MountedTree {
     was_looked_up: bool,
 }
 
-/// The mounted trees.
 #[derive(Debug, Default)]
 struct Trees {
     /// The trees by folder name.
@@ -141,9 +139,6 @@ impl Images {
     ///
     /// Holders of equal inputs share one mount. The call blocks until all tree files of the inputs
     /// are fetched.
-    ///
-    /// # Errors
-    /// [`ImageMountError`].
     pub fn show(
         &self,
         holder: u64,
@@ -153,9 +148,6 @@ impl Images {
     }
 
     /// Mounts `inputs` without a holder, until [`Images::unmount_idle`] finds them unused.
-    ///
-    /// # Errors
-    /// [`ImageMountError`].
     pub fn mount_shared(
         &self,
         inputs: &[(String, ResolvedInput)],
@@ -164,9 +156,6 @@ impl Images {
     }
 
     /// Mounts one tree like [`Images::mount_shared`]. `length` is the size of its tree file.
-    ///
-    /// # Errors
-    /// [`ImageMountError`].
     pub fn mount_shared_tree(&self, tree: FileId, length: u64) -> Result<PathBuf, ImageMountError> {
         // No input has an empty name, so this digest cannot match a set of inputs.
         let digest = digest(&[(String::new(), ResolvedInput::Tree { tree, length })]);

@@ -158,9 +158,6 @@ impl Mount {
     ///
     /// Another call with the same inputs has no effect; different inputs replace the folder. For a
     /// job that was not added, the mount gets the inputs from the masters.
-    ///
-    /// # Errors
-    /// [`InvalidInput`].
     pub fn add_job(
         &self,
         job: JobId,
@@ -192,7 +189,6 @@ impl Mount {
         self.view.failure_count(job)
     }
 
-    /// Returns the path of a job's inputs.
     #[must_use]
     pub fn path_of_inputs(&self, job: JobId) -> PathBuf {
         self.at().join("jobs").join(job.to_string()).join(INPUTS)

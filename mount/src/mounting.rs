@@ -71,10 +71,7 @@ pub enum MountingError {
     },
     /// The path is not a folder.
     #[error("{} is not a folder", at.display())]
-    NotAFolder {
-        /// The path.
-        at: PathBuf,
-    },
+    NotAFolder { at: PathBuf },
 }
 
 fn folder_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> MountingError {

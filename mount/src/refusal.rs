@@ -16,7 +16,6 @@ pub(crate) enum Refusal {
     IsAFolder,
     /// The inode is not a link.
     NotALink,
-    /// The name is too long.
     NameTooLong,
     /// The extended attribute does not exist.
     NoAttribute,

@@ -45,7 +45,6 @@ pub(crate) trait RemoteStore: Send + Sync {
     /// without waiting for the others.
     fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>);
 
-    /// Returns a file's length.
     fn length(&self, file: FileId) -> Result<u64, RemoteError>;
 
     /// Resolves a name.
@@ -55,7 +54,6 @@ pub(crate) trait RemoteStore: Send + Sync {
     /// more.
     fn names(&self, after: &str) -> Result<(Vec<Named>, bool), RemoteError>;
 
-    /// Returns a job's inputs.
     fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError>;
 }
 

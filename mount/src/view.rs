@@ -58,7 +58,6 @@ pub(crate) struct Entry {
     pub(crate) lives: Duration,
 }
 
-/// The result of a lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LookupResult {
     /// The name exists.

@@ -80,12 +80,10 @@ impl Finding {
         Finding { check: check.into(), state: Grade::Ok, text: text.into(), advice: String::new() }
     }
 
-    /// Creates a warning.
     pub fn warning(check: &str, text: impl Into<String>, advice: impl Into<String>) -> Finding {
         Finding { state: Grade::Warning, advice: advice.into(), ..Finding::ok(check, text) }
     }
 
-    /// Creates a fault.
     pub fn fault(check: &str, text: impl Into<String>, advice: impl Into<String>) -> Finding {
         Finding { state: Grade::Fault, ..Finding::warning(check, text, advice) }
     }
@@ -98,7 +96,6 @@ pub struct Report {
     pub version: String,
     /// The ID of the machine's running kernel, which all its nodes share.
     pub machine: String,
-    /// The findings.
     pub findings: Vec<Finding>,
 }
 

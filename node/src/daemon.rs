@@ -64,17 +64,10 @@ pub fn system(operation: &'static str) -> impl FnOnce(io::Error) -> DaemonError 
 }
 
 /// Returns a newly seeded random number generator.
-///
-/// # Errors
-/// [`DaemonError::System`].
 pub fn generator() -> Result<Rng, DaemonError> {
     crate::random::generator().map_err(system("draw randomness"))
 }
 
-/// Opens the data folder of a node of this tier.
-///
-/// # Errors
-/// [`DaemonError::DataFolder`].
 pub fn open_folder(settings: &NodeConfig, tier: Role) -> Result<DataFolder, DaemonError> {
     let opened = DataFolder::open(&settings.data, tier, settings.cluster);
     opened.map_err(DaemonError::DataFolder)
@@ -109,9 +102,6 @@ pub fn credentials(settings: &NodeConfig) -> Result<Option<Credentials>, DaemonE
 }
 
 /// Returns the addresses at which a node looks for masters.
-///
-/// # Errors
-/// See [`credentials`].
 pub fn masters(settings: &NodeConfig) -> Result<Vec<String>, DaemonError> {
     Ok(credentials(settings)?.map_or_else(|| settings.masters.clone(), |it| it.masters))
 }
@@ -143,9 +133,6 @@ pub struct Daemon {
 impl Daemon {
     /// Starts listening and publishing on the configured addresses. A request on `stop` wakes the
     /// event loop's poll.
-    ///
-    /// # Errors
-    /// [`DaemonError`].
     pub fn listen(
         settings: &NodeConfig,
         tier: Role,

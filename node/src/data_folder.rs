@@ -104,7 +104,6 @@ impl DataFolder {
         opened.and_then(|()| allowed()).err().filter(is_of_disk)
     }
 
-    /// Returns the folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

@@ -40,9 +40,6 @@ pub fn original() -> Option<u64> {
 }
 
 /// Sets this process's soft limit to `soft_limit`.
-///
-/// # Errors
-/// Any OS error.
 pub fn lower(soft_limit: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(soft_limit), ..limit })

@@ -14,7 +14,6 @@ use core::net::{IpAddr, Ipv6Addr};
      (remuda invite), listen on a loopback address, or allow it with --insecure (node.insecure = true)"
 )]
 pub struct Exposed {
-    /// The address.
     pub address: String,
 }
 

@@ -31,9 +31,6 @@ pub trait Files: Send + Sync {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// Returns the names of the files and folders in a folder, sorted bytewise.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// Opens a file.
@@ -44,15 +41,9 @@ pub trait Files: Send + Sync {
 
     /// Atomically renames a file, replacing any file at `to`. The rename is durable after
     /// [`Files::sync_dir`] on the folder.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file. The removal is durable after [`Files::sync_dir`] on the folder.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes additions, renames and removals in a folder durable.
@@ -62,21 +53,14 @@ pub trait Files: Send + Sync {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Returns the free bytes of the folder's file system, or `u64::MAX` if unknown.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn free_bytes(&self, _folder: &Path) -> io::Result<u64> {
         Ok(u64::MAX)
     }
 }
 
-/// An open file.
 #[expect(clippy::len_without_is_empty, reason = "a length in bytes, not a collection")]
 pub trait File: Send + Sync {
     /// Reads `buffer.len()` bytes, or fewer at the end of the file.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Reads `length` bytes, or fewer at the end of the file, and appends them to `buffer`.
@@ -105,15 +89,9 @@ pub trait File: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
 
     /// Returns the length in bytes.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn len(&self) -> io::Result<u64>;
 
     /// Truncates the file or extends it with zeros.
-    ///
-    /// # Errors
-    /// Any OS error.
     fn set_len(&self, length: u64) -> io::Result<()>;
 }
 
@@ -135,9 +113,6 @@ pub fn read_all(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
 /// After a failed sync, Linux keeps the pages, marks them clean and reports the error once. The
 /// next process reads them, and its sync succeeds without writing them. Recovery therefore calls
 /// this on the last write of a log before it trusts that write.
-///
-/// # Errors
-/// Any OS error.
 pub fn rewrite_and_sync(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
     let mut piece = Vec::new();
@@ -294,9 +269,6 @@ impl File for RealFile {
 
 /// Writes bytes to a new file, leaving holes for long runs of zeros. The caller must set the file's
 /// length.
-///
-/// # Errors
-/// Any OS error.
 pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
     static HOLE: [u8; 64 << 10] = [0; 64 << 10];
     let write = |range: std::ops::Range<usize>| {

@@ -193,9 +193,6 @@ pub struct Credentials {
 
 impl Credentials {
     /// Reads a key file. Returns `None` if it is missing, has no key or has not joined a cluster.
-    ///
-    /// # Errors
-    /// See [`KeyFile::read`].
     pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
         let KeyFile { addresses: masters, key } = match KeyFile::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -64,9 +64,6 @@ pub enum LogError {
 ///
 /// Output is coloured on a terminal unless `NO_COLOR` is set. A non-empty [`VARIABLE`] overrides
 /// the filter `setting`. The file rotates at `rotate_bytes`, or never if that is 0.
-///
-/// # Errors
-/// [`LogError`].
 pub fn start(
     setting: &str,
     file: Option<&Path>,

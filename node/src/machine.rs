@@ -7,7 +7,6 @@ use proto::status::BlockKind;
 /// The file with Linux's ID for this boot of this machine. All its containers see the same ID.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Returns the host name.
 #[must_use]
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()

@@ -233,9 +233,6 @@ impl Network {
     }
 
     /// Creates a network that makes only outgoing connections.
-    ///
-    /// # Errors
-    /// [`NetworkError::Waker`].
     pub fn client(identity: Identity, clock: Clock) -> Result<Network, NetworkError> {
         let waker = Waker::new().map_err(NetworkError::Waker)?;
         Ok(Network {

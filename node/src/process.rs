@@ -46,7 +46,6 @@ impl ProcessHandle {
         Ok(ProcessHandle { pid, proof })
     }
 
-    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> Pid {
         self.pid

@@ -35,7 +35,6 @@ pub enum PubSubError {
     Socket {
         /// The operation that failed.
         operation: &'static str,
-        /// The address.
         address: String,
         /// The ZeroMQ error.
         source: zmq::Error,

@@ -16,9 +16,6 @@ pub fn bits() -> io::Result<u128> {
 }
 
 /// Returns a fast generator for logic. Do not use it for secrets or IDs.
-///
-/// # Errors
-/// See [`bits`].
 pub fn generator() -> io::Result<fastrand::Rng> {
     Ok(fastrand::Rng::with_seed(bits()? as u64))
 }

@@ -58,9 +58,6 @@ pub fn quoted(word: &str) -> String {
 }
 
 /// Recognises wide encodings and binary formats by the first bytes of a file.
-///
-/// # Errors
-/// [`NotText`].
 pub fn check_start(bytes: &[u8]) -> Result<(), NotText> {
     const STARTS: [(&[u8], NotText); 10] = [
         (b"\xff\xfe\0\0", NotText::Wide("UTF-32")),
@@ -108,9 +105,6 @@ pub fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Decodes a configuration text as UTF-8 and ends each line with LF.
-///
-/// # Errors
-/// [`NotText`].
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     check_start(bytes)?;
     let line = |(at, line)| {

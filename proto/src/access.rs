@@ -66,7 +66,6 @@ pub fn key_of(address: &str) -> Option<PublicKey> {
     address.rsplit_once('#')?.1.parse().ok()
 }
 
-/// Returns an address without its key.
 #[must_use]
 pub fn without_key(address: &str) -> &str {
     match address.rsplit_once('#') {
@@ -101,7 +100,6 @@ impl OwnerId {
 /// The facts about a key that every node needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permit {
-    /// The key.
     pub key: PublicKey,
     /// The rights of the key.
     pub role: KeyRole,

@@ -220,9 +220,7 @@ impl Input {
 /// The content of an input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InputSource {
-    /// A file.
     File {
-        /// The UUID of the file.
         file: FileId,
         /// The length of the file in bytes.
         length: u64,
@@ -231,7 +229,6 @@ pub enum InputSource {
     },
     /// A folder.
     Tree {
-        /// The UUID of the tree file.
         tree: FileId,
         /// The length of the tree file in bytes.
         length: u64,
@@ -379,17 +376,11 @@ impl JobDescription {
     /// Empty input, as in a request in the given form, yields the defaults with the submission's
     /// inline program. [`Settings`] are dropped, so a node that accepts or runs the job must decode
     /// a [`FullDescription`] instead.
-    ///
-    /// # Errors
-    /// [`NotADescription`].
     pub fn decode(bytes: &[u8]) -> Result<JobDescription, NotADescription> {
         FullDescription::decode(bytes).map(|full| full.description)
     }
 
     /// Decodes a description that was stored as a file, without validating it.
-    ///
-    /// # Errors
-    /// [`NotADescription`].
     pub fn decode_file(bytes: &[u8]) -> Result<JobDescription, NotADescription> {
         FullDescription::decode_file(bytes).map(|full| full.description)
     }

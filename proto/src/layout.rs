@@ -107,7 +107,6 @@ pub struct Layout {
     pub first_length: usize,
     /// Bytes of the fixed part in the given form; 0 if the message has no given form.
     pub given_length: usize,
-    /// The offset of the envelope.
     pub envelope_offset: usize,
     /// Fields in order.
     pub fields: &'static [Field],

@@ -159,9 +159,6 @@ impl Manifest {
     }
 
     /// Verifies that `bytes` are the manifest of `file`, and only then decodes them.
-    ///
-    /// # Errors
-    /// [`ManifestError`].
     pub fn open(file: FileId, bytes: &[u8]) -> Result<Manifest, ManifestError> {
         verify(BlockKind::Manifest, BlockId(file.0), bytes).map_err(|_| ManifestError::Digest)?;
         Manifest::decode(bytes)

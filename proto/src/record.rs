@@ -42,15 +42,9 @@ pub enum RecordError {
         length: usize,
     },
     /// `header_length` does not match any version of the message.
-    HeaderLength {
-        /// The record's type.
-        message_type: u8,
-        /// The length in the record.
-        header_length: u64,
-    },
+    HeaderLength { message_type: u8, header_length: u64 },
     /// The fixed part or the body extends past the end of the frame.
     Truncated {
-        /// The record's type.
         message_type: u8,
         /// Bytes that the record claims.
         claimed: u64,
@@ -58,39 +52,20 @@ pub enum RecordError {
         left: usize,
     },
     /// A length exceeds its limit.
-    TooLong {
-        /// The record's type.
-        message_type: u8,
-        /// The length in the record.
-        length: u64,
-    },
+    TooLong { message_type: u8, length: u64 },
     /// This version does not know the message type. If the record has an envelope, the rest of the
     /// frame can still be read.
-    UnknownType {
-        /// The record's type.
-        message_type: u8,
-    },
+    UnknownType { message_type: u8 },
     /// The record does not have the expected type.
     OtherType {
         /// The expected type.
         wanted: u8,
-        /// The record's type.
         message_type: u8,
     },
     /// The length of a variable part does not match its elements or the record.
-    Part {
-        /// The record's type.
-        message_type: u8,
-        /// The part.
-        part: &'static str,
-    },
+    Part { message_type: u8, part: &'static str },
     /// A field has an invalid value.
-    Value {
-        /// The record's type.
-        message_type: u8,
-        /// The field.
-        field: &'static str,
-    },
+    Value { message_type: u8, field: &'static str },
 }
 
 impl std::fmt::Display for RecordError {

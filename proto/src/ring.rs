@@ -93,10 +93,7 @@ pub enum RingError {
         count: usize,
     },
     /// A node is listed twice, or is out of order in an encoded ring.
-    Order {
-        /// The node.
-        node: NodeId,
-    },
+    Order { node: NodeId },
     /// The encoding has an unknown version, or its length does not match the number of members.
     Encoding,
 }

@@ -29,7 +29,6 @@ impl Instant {
 }
 
 impl Duration {
-    /// The zero duration.
     pub const ZERO: Duration = Duration(0);
 
     /// Creates a duration of `n` microseconds.

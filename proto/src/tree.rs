@@ -33,7 +33,6 @@ pub struct Folder {
     depth: usize,
 }
 
-/// An entry of a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The name: 1 to 255 raw bytes without `/` or NUL, and neither `.` nor `..`.
@@ -47,7 +46,6 @@ pub struct Entry {
     pub node: Node,
 }
 
-/// A modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModificationTime {
     /// Seconds since 1970; negative for earlier times.
@@ -59,9 +57,7 @@ pub struct ModificationTime {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Node {
-    /// A file.
     File {
-        /// The UUID of the file.
         file: FileId,
         /// The length of the file in bytes.
         length: u64,
@@ -70,17 +66,13 @@ pub enum Node {
     Folder(Folder),
     /// A folder in a separate tree file, which must be fetched to list the folder.
     Tree {
-        /// The tree file.
         tree: FileId,
         /// The length of the tree file in bytes.
         length: u64,
     },
     /// A symbolic link. Its target is stored verbatim: 1 to 4,095 bytes without NUL. The target may
     /// be absolute or contain `..`, but links are never followed out of the tree.
-    Link {
-        /// The target.
-        target: Vec<u8>,
-    },
+    Link { target: Vec<u8> },
 }
 
 /// An error in creating, encoding or decoding a tree.
@@ -232,7 +224,6 @@ impl Folder {
 /// A file that a tree refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference {
-    /// The file.
     pub file: FileId,
     /// The length of the file in bytes.
     pub length: u64,

@@ -102,7 +102,6 @@ pub struct Field {
 /// A variable part, which follows the fixed part of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
-    /// Its name.
     pub name: &'static str,
     /// Bytes of one element; the length field counts elements.
     pub element_size: usize,

@@ -49,7 +49,6 @@ pub enum Work {
         ticket: Ticket,
         /// The UUID that the content must match.
         block: BlockId,
-        /// The block's kind.
         kind: BlockKind,
         /// The content to verify.
         content: Vec<u8>,
@@ -374,7 +373,6 @@ fn compose(answer: &FileAnswer, pieces: &[Vec<u8>]) -> Vec<u8> {
 /// The next step in performing an effect.
 #[derive(Debug)]
 pub enum EffectRoute {
-    /// An effect for the network.
     Network(NetworkEffect),
     /// A job for the disk thread.
     Disk(Job),

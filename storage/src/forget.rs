@@ -81,9 +81,6 @@ impl Disk {
     }
 
     /// Like [`Disk::delete`], but deletes only blocks with a stamp lower than `below`.
-    ///
-    /// # Errors
-    /// See [`Disk::delete`].
     pub fn delete_stamped(&mut self, blocks: &[BlockId], below: u64) -> Result<u64, PutError> {
         if self.has_failed {
             // A block that is missing from the index may have been part of the write whose sync

@@ -32,7 +32,6 @@ const OPEN_VOLUMES: usize = 64;
 pub struct Block {
     /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,
-    /// The block's content.
     pub content: Vec<u8>,
 }
 
@@ -58,9 +57,6 @@ impl std::fmt::Debug for Reader {
 impl Reader {
     /// Reads a block and verifies its digest. A damaged block is dropped, so that it can be stored
     /// again.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub fn read(&self, block: BlockId) -> Result<Block, ReadError> {
         let (kind, content) = self.read_with_header(block, Verifier::Here, |_, _| Vec::new())?;
         Ok(Block { kind, content })
@@ -69,9 +65,6 @@ impl Reader {
     /// Like [`Reader::read`], but appends the content to the buffer that `head` builds from the
     /// block's kind and length. The caller can then send it without a copy. `proof` selects which
     /// side verifies the digest.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub fn read_with_header(
         &self,
         block: BlockId,

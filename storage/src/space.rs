@@ -138,7 +138,6 @@ impl VolumeUsage {
         }
     }
 
-    /// Returns a volume's live bytes.
     pub(crate) fn live_bytes(&self, volume: u32) -> u64 {
         self.volumes.get(&volume).map_or(0, |it| it.live)
     }

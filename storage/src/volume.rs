@@ -441,7 +441,6 @@ pub(crate) enum BlockLocation {
         /// The offset of the header, in units of [`crate::volume::ALIGNMENT`].
         offset: u32,
     },
-    /// In a file of its own.
     OwnFile {
         /// The volume whose folder holds the file. The block was first recorded in this volume.
         folder: u32,

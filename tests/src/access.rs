@@ -21,7 +21,6 @@ const PLACES: usize = 5;
 /// The place of the worker that only closed clusters have, and whose key is revoked.
 pub(crate) const REVOKED_PLACE: usize = PLACES - 1;
 
-/// Returns that worker.
 pub(crate) fn revoked_worker() -> NodeId {
     node_id(b'w', REVOKED_PLACE, 0)
 }

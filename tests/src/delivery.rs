@@ -8,7 +8,10 @@ use crate::process::{Done, ProcessId};
 #[derive(Debug)]
 pub(crate) enum Delivery {
     /// A process's deadline may have passed.
-    Wake { process: ProcessId, life: u64 },
+    Wake {
+        process: ProcessId,
+        life: u64,
+    },
     /// A step of the network is due.
     Network(Step),
     /// A frame arrived while the process was paused.
@@ -16,14 +19,20 @@ pub(crate) enum Delivery {
     /// A socket became writable while the process was paused.
     Space(SocketWritable),
     /// A process's disk thread executes its next batch.
-    Work { process: ProcessId, life: u64 },
+    Work {
+        process: ProcessId,
+        life: u64,
+    },
     /// A process's disk thread has finished a batch.
-    Worked { process: ProcessId, life: u64, done: Done },
+    Worked {
+        process: ProcessId,
+        life: u64,
+        done: Done,
+    },
     /// The next fault is drawn.
     Trouble,
     /// A fault begins.
     Fault(Fault),
-    /// A fault ends.
     Repair(FaultEnd),
     /// The phase with faults ends.
     Heal,
@@ -31,7 +40,6 @@ pub(crate) enum Delivery {
     Look,
 }
 
-/// The end of a fault.
 #[derive(Clone, Debug)]
 pub(crate) enum FaultEnd {
     /// A machine that is down starts its process.

@@ -162,7 +162,6 @@ pub(crate) struct Swarm {
     mean: Duration,
     /// True if connections between diskless processes can also break.
     is_anywhere: bool,
-    /// The network conditions.
     pub(crate) weather: NetworkConditions,
     /// The limits of each process's connections.
     pub(crate) limits: NetworkLimits,
@@ -193,11 +192,9 @@ pub(crate) struct Targets<'a> {
     pub(crate) others: &'a [ProcessId],
     /// Masters, or members of the bank.
     pub(crate) masters: &'a [ProcessId],
-    /// Balancers.
     pub(crate) balancers: &'a [ProcessId],
     /// The balancers of each group.
     pub(crate) groups: &'a [Vec<ProcessId>],
-    /// Workers.
     pub(crate) workers: &'a [ProcessId],
     /// The storage nodes, if only their disks may fill up, get lost or rot. With `None`, these
     /// faults target the members' disks.

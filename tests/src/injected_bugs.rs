@@ -7,14 +7,12 @@ use crate::kind::World;
 
 macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal $world:ident $broken:literal,)+) => {
-        /// An injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum InjectedBug {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl InjectedBug {
-            /// All injected bugs.
             pub const ALL: &'static [InjectedBug] = &[$(InjectedBug::$name,)+];
 
             /// Returns the bug's name on the command line.

@@ -44,7 +44,6 @@ pub struct Run {
     pub deaths: u64,
 }
 
-/// A scheduled event.
 #[derive(Debug)]
 enum ScheduledEvent {
     Request { client: usize, life: u64, to: NodeId, key: AskKey, record: Vec<u8> },

@@ -43,7 +43,6 @@ pub struct Failure {
     pub world: World,
     /// The injected bug, if any.
     pub planted: Option<InjectedBug>,
-    /// The seed.
     pub seed: u64,
     /// A description of the failure.
     pub text: String,

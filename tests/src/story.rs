@@ -32,7 +32,6 @@ pub(crate) struct Scene<'a> {
     pub(crate) now: Instant,
     /// The name of the machine on which the event occurs.
     pub(crate) at: &'a str,
-    /// The event.
     pub(crate) what: ScenarioEvent<'a>,
     pub(super) machines: &'a [Machine],
 }

@@ -11,14 +11,10 @@ use proto::ids::{JobId, TaskIndex};
 
 use crate::logic::RunningStage;
 
-/// A running task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningTask {
-    /// The job.
     pub job: JobId,
-    /// The task's index.
     pub task: TaskIndex,
-    /// The attempt.
     pub attempt: u64,
     /// The start time by this machine's clock, in microseconds since 1970.
     pub start_unix_us: u64,

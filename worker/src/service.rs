@@ -83,9 +83,6 @@ pub enum FolderLifetime {
 }
 
 /// Like [`run`], for either kind of data folder.
-///
-/// # Errors
-/// See [`run`].
 pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();

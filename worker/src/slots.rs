@@ -122,9 +122,6 @@ impl Slots {
     }
 
     /// Starts threads until there are `count`. Loans need more threads than the worker has slots.
-    ///
-    /// # Errors
-    /// See [`Slots::start`].
     pub fn grow(&mut self, count: u32) -> io::Result<()> {
         for number in self.slots.len() as u32..count {
             self.slots.push((self.start_slot)(number)?);

@@ -79,7 +79,6 @@ const END_PAUSE: std::time::Duration = std::time::Duration::from_millis(5);
 pub struct HelperProgram {
     /// The executable.
     pub program: PathBuf,
-    /// The arguments.
     pub arguments: Vec<OsString>,
     /// The user that the helper runs as; `None` for the worker's own user.
     pub user: Option<TaskUser>,

@@ -21,7 +21,6 @@ use super::streaks::Streaks;
 use super::tasks::Tasks;
 use super::workers::Workers;
 
-/// The link to a master.
 pub const MASTER_LINK: Link = Link(0);
 
 /// How long a registration may stay unanswered before the balancer tries another master.
@@ -33,7 +32,6 @@ const RUNNING_JOBS: usize = 4_096;
 /// A balancer's identity and addresses.
 #[derive(Clone, Debug)]
 pub struct BalancerParams {
-    /// The balancer's UUID.
     pub node: NodeId,
     /// The number of times that the balancer was started with its data folder.
     pub incarnation: Incarnation,
@@ -53,7 +51,6 @@ pub struct BalancerParams {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all values are of the large variant")]
 pub enum Event<'a> {
-    /// A network event.
     Network(NetworkEvent<'a>),
     /// A deadline passed.
     Tick,

@@ -27,7 +27,6 @@ pub enum DispatchState {
 pub struct DispatchedRun {
     /// The index after the last task. The first task is the key in the map.
     pub end: u64,
-    /// The attempt.
     pub attempt: u64,
     /// The worker that holds the tasks.
     pub worker: NodeId,

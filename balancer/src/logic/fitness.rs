@@ -40,7 +40,6 @@ impl fmt::Display for Avoidance {
 /// A worker that fails tasks which succeed elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SickWorker {
-    /// The worker.
     pub worker: NodeId,
     /// One sentence for `remuda health`.
     pub text: String,

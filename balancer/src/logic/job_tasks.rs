@@ -19,9 +19,7 @@ use super::waiting::Waiting;
 /// The job data that comes with a grant.
 #[derive(Clone, Copy, Debug)]
 pub struct GrantedJob<'a> {
-    /// The job.
     pub job: JobId,
-    /// The job's owner.
     pub owner: OwnerId,
     /// The job's `job_submit` record.
     pub record: &'a [u8],
@@ -45,7 +43,6 @@ pub struct GrantedJob<'a> {
 /// The state of a job that has tasks granted to this group.
 #[derive(Clone, Debug)]
 pub struct JobTasks {
-    /// The job's owner.
     pub owner: OwnerId,
     /// The job's place in its owner's queue, and its part of the owner's load.
     pub(super) noted: (Option<Place>, u64),
@@ -94,7 +91,6 @@ pub enum TaskStatus {
     Unknown,
     /// The task waits for dispatch.
     Waiting,
-    /// The task is dispatched.
     Dispatched(DispatchedRun),
     /// The task has an outcome.
     Settled,

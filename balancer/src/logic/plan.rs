@@ -27,7 +27,6 @@ pub const WINDOW_TASKS: u64 = 65_536;
 pub struct Resources {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
-    /// Bytes of memory.
     pub memory_bytes: u64,
     /// Named resources.
     pub resources: Amounts,
@@ -82,7 +81,6 @@ impl Resources {
 /// The planner's view of a worker that accepts tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkerView {
-    /// The worker.
     pub worker: NodeId,
     /// The worker's machine, or nil if unknown.
     pub machine: MachineId,
@@ -142,7 +140,6 @@ impl WorkerView {
 /// The planner's view of the owner of a job. See `owners.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct OwnerView {
-    /// The owner.
     pub id: OwnerId,
     /// The owner's share relative to the others.
     pub weight: f64,
@@ -168,9 +165,7 @@ pub fn task_load(needs: &Resources, mean_us: Option<f64>) -> u64 {
 /// The planner's view of a job with waiting tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobView {
-    /// The job.
     pub job: JobId,
-    /// The job's owner.
     pub owner: OwnerView,
     /// The job's priority across owners.
     pub rank: i32,
@@ -196,9 +191,7 @@ pub struct JobView {
 /// A decision to dispatch tasks of one job to one worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispatch {
-    /// The worker.
     pub worker: NodeId,
-    /// The job.
     pub job: JobId,
     /// The number of tasks.
     pub task_count: u64,

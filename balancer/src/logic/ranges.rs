@@ -35,7 +35,6 @@ impl Ranges {
         self.runs.iter().map(|(&first, &end)| first..end)
     }
 
-    /// Returns the first range.
     #[must_use]
     pub fn first(&self) -> Option<Range<u64>> {
         self.runs.first_key_value().map(|(&first, &end)| first..end)

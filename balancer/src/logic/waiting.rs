@@ -31,12 +31,10 @@ impl Waiting {
         self.in_doubt.count()
     }
 
-    /// Returns true if the task is in doubt.
     pub(super) fn is_in_doubt(&self, task: u64) -> bool {
         self.in_doubt.contains(task)
     }
 
-    /// Returns true if the task is waiting.
     pub(super) fn contains(&self, task: u64) -> bool {
         [&self.open, &self.in_doubt].iter().any(|set| set.contains(task))
     }

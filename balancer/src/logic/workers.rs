@@ -111,7 +111,6 @@ pub(super) enum HeartbeatOrigin {
     Refused,
     /// The worker is known on this connection.
     Known,
-    /// The connection is new.
     NewConnection,
     /// The worker restarted and lost the tasks of its previous incarnation.
     Restarted,
@@ -120,7 +119,6 @@ pub(super) enum HeartbeatOrigin {
 /// All recently seen workers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workers {
-    /// The worker timeout.
     timeout: Duration,
     /// The time of the last event.
     awake_at: Instant,

@@ -160,12 +160,10 @@ struct Running {
 }
 
 impl BenchCluster {
-    /// Returns a client of the cluster.
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Returns the cluster's folder.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }

@@ -22,7 +22,6 @@ const PREFIX: &str = "/tmp/remuda-";
 /// An allocator of addresses for one start of a cluster.
 #[derive(Debug)]
 pub(crate) enum Listeners {
-    /// Sockets in this folder.
     Sockets(SocketFolder),
     /// Consecutive ports, starting at this one.
     Ports(u32),

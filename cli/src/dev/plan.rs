@@ -33,7 +33,6 @@ pub(crate) struct Plan {
     /// The value of `--inherit-env`, which holds for one start.
     #[serde(skip)]
     pub(crate) inherit_env: bool,
-    /// The processes.
     #[serde(rename = "process")]
     pub(crate) processes: Vec<Planned>,
 }

@@ -14,7 +14,6 @@ const FILE: &str = "processes.json";
 /// The latest state of one process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Process {
-    /// The name of the process.
     pub(crate) name: String,
     /// The process ID, or `None` if it is not running.
     pub(crate) pid: Option<u32>,

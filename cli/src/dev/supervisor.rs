@@ -26,9 +26,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Program {
     /// The name used in reports.
     pub(crate) name: String,
-    /// The executable.
     pub(crate) executable: PathBuf,
-    /// The arguments.
     pub(crate) arguments: Vec<OsString>,
     /// The file to which its output is appended.
     pub(crate) log: PathBuf,
@@ -40,7 +38,6 @@ pub(crate) struct Program {
 /// The restart policy for a process that dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Restart {
-    /// Restart it after a second.
     AfterASecond,
     /// Do not restart it.
     Never,

@@ -17,7 +17,6 @@ use crate::output_paths::owned_output;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// The task.
     pub task: TaskIndex,
     /// The value of `$REMUDA_ATTEMPT`.
     pub attempt: u64,
@@ -32,9 +31,6 @@ pub struct Attempt {
 impl Client {
     /// Lists the attempts of these tasks that do not count but wrote output, sorted by task and
     /// attempt.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn other_attempts(
         &self,
         job: JobId,
@@ -75,9 +71,6 @@ impl Client {
     }
 
     /// Returns the standard output and standard error of an attempt.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn attempt_streams(&self, attempt: &Attempt) -> Result<Vec<Output>, ClientError> {
         let bytes = self.get_bytes(attempt.segment)?;
         let segment = Segment::open(&bytes)?;

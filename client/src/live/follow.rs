@@ -30,7 +30,6 @@ pub struct TaskEnded {
     pub state: TaskState,
     /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// The cause.
     pub cause: Cause,
 }
 
@@ -81,9 +80,6 @@ enum Stage {
 
 impl Client {
     /// Follows a task; see [`TaskFollow::next_event`].
-    ///
-    /// # Errors
-    /// See [`Client::workers`].
     pub fn follow_task(&self, job: JobId, task: TaskIndex) -> Result<TaskFollow<'_>, ClientError> {
         Ok(TaskFollow {
             workers: self.workers()?,
@@ -113,9 +109,6 @@ impl TaskFollow<'_> {
 
     /// Works like [`TaskFollow::next_event`], but returns `None` within seconds after `is_wanted`
     /// has become false.
-    ///
-    /// # Errors
-    /// See [`TaskFollow::next_event`].
     pub fn next_event_while(
         &mut self,
         is_wanted: &dyn Fn() -> bool,
@@ -147,9 +140,6 @@ impl TaskFollow<'_> {
     }
 
     /// Returns the output of the task so far, without waiting for more.
-    ///
-    /// # Errors
-    /// See [`TaskFollow::next_event`].
     pub fn so_far(&mut self) -> Result<Vec<FollowEvent>, ClientError> {
         if let Stage::Searching = self.stage {
             self.search(0)?;

@@ -37,11 +37,9 @@ const LISTED_RECORDS: usize = 100_000;
 /// A job's state at one log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobSummary {
-    /// The job.
     pub job: JobId,
     /// A name for people to read. It need not be unique and may be empty.
     pub name: String,
-    /// Its state.
     pub state: JobState,
     /// The log index at which this state was read.
     pub index: LogIndex,
@@ -80,7 +78,6 @@ pub struct JobSummary {
 /// The definition of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedJob {
-    /// The job.
     pub job: JobId,
     /// The log index at which this definition was read.
     pub index: LogIndex,
@@ -102,9 +99,7 @@ pub struct DescribedJob {
 /// Consecutive tasks with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutcomeRun {
-    /// The tasks.
     pub tasks: Range<u64>,
-    /// The state of the tasks.
     pub state: TaskState,
     /// The cause of that state.
     pub cause: Cause,
@@ -120,14 +115,12 @@ pub struct OutcomeRun {
 pub struct SegmentTasks {
     /// The segment, a file on storage.
     pub segment: FileId,
-    /// The tasks.
     pub tasks: Range<u64>,
 }
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSummary {
-    /// The node.
     pub node: NodeId,
     /// Its tier.
     pub role: Role,
@@ -180,9 +173,7 @@ impl NodeSummary {
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
-    /// The key.
     pub key: Vec<u8>,
-    /// Its value.
     pub value: Vec<u8>,
     /// Log index of its last change.
     pub version: LogIndex,
@@ -193,7 +184,6 @@ pub struct KeyValue {
 pub enum Answer {
     /// The job is committed.
     Accepted {
-        /// The job.
         job: JobId,
         /// Log index of its entry.
         index: LogIndex,
@@ -206,19 +196,16 @@ pub enum Answer {
     Explained(explain::Reply),
     /// Jobs, newest first.
     Jobs {
-        /// The jobs.
         jobs: Vec<JobSummary>,
         /// The `before` of the next page, or `None` on the last page.
         next: Option<LogIndex>,
     },
     /// Outcomes in task order, without gaps.
     Outcomes {
-        /// The runs.
         runs: Vec<OutcomeRun>,
         /// The `first_task` of the next page, or `None` on the last page.
         next: Option<u64>,
     },
-    /// Segments.
     Segments {
         /// The runs of tasks that were accepted from each segment.
         ranges: Vec<SegmentTasks>,
@@ -248,12 +235,10 @@ pub enum Answer {
     },
     /// Keys in order.
     Keys {
-        /// The keys.
         keys: Vec<KeyValue>,
         /// True if more keys follow after the last one.
         is_more: bool,
     },
-    /// The ring.
     Ring(RingAnswer),
     /// A change of the ring is in the log.
     RingChanged {
@@ -262,9 +247,7 @@ pub enum Answer {
         /// Log index of the entry.
         index: LogIndex,
     },
-    /// The status of the ring.
     RingStatus(RingReport),
-    /// A page of roots.
     Roots(RootPage),
     /// The garbage collection round has a live set, or the round is over.
     Marked {

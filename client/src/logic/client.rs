@@ -21,7 +21,6 @@ const RING_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request or a result that a [`Client`] passes to its event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// A call ended.
     Call(Ended),
     /// An output of the transfer. Never [`Output::FetchRing`].
     Transfer(Output),
@@ -60,7 +59,6 @@ impl Client {
         &mut self.session
     }
 
-    /// Returns the transfers.
     #[must_use]
     pub fn transfer(&self) -> &Transfer {
         &self.transfer
@@ -72,9 +70,6 @@ impl Client {
     }
 
     /// Sends a request to the masters; see [`Session::call`].
-    ///
-    /// # Errors
-    /// [`CallRejected`].
     pub fn call<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,

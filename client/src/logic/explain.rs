@@ -24,9 +24,7 @@ pub struct ReportedReason {
     pub tier: Role,
     /// The reporting node.
     pub by: NodeId,
-    /// The reason.
     pub reason: Reason,
-    /// The first of the tasks.
     pub first_task: u64,
     /// Number of the tasks, which need not be consecutive.
     pub task_count: u64,

@@ -14,7 +14,6 @@ use super::transfer::SourceBlock;
 /// A file that is ready to be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePlan {
-    /// The file.
     pub file: FileId,
     /// The length in bytes.
     pub length: u64,
@@ -27,7 +26,6 @@ pub struct FilePlan {
 /// The location of a block's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockSource<'a> {
-    /// In the file's source.
     File {
         /// The offset of the first byte.
         offset: u64,
@@ -141,9 +139,6 @@ impl FilePlanner {
     }
 
     /// Returns the plan of a file in memory.
-    ///
-    /// # Errors
-    /// See [`FilePlanner::finish`].
     pub fn plan(content: &[u8]) -> Result<FilePlan, ManifestError> {
         let mut planner = FilePlanner::new();
         planner.update(content);

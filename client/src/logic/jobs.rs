@@ -134,7 +134,6 @@ pub enum Change {
 /// A condition of a transaction: the key must have this version, or not exist if the version is 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// The key.
     pub key: Vec<u8>,
     /// Log index of its last change.
     pub version: LogIndex,
@@ -143,7 +142,6 @@ pub struct Compare {
 /// A write of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The key.
     pub key: Vec<u8>,
     /// Its new value; `None` deletes it.
     pub value: Option<Vec<u8>>,
@@ -152,7 +150,6 @@ pub struct Write {
 /// A change to the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingOrder {
-    /// The action.
     pub action: RingAction,
     /// The node, or `None` if the action applies to all nodes.
     pub node: Option<NodeId>,
@@ -179,7 +176,6 @@ pub enum Request {
     Submit(Submission),
     /// Get a job's state.
     Job {
-        /// The job.
         job: JobSelector,
         /// When to reply.
         until: Until,
@@ -188,7 +184,6 @@ pub enum Request {
     Describe(JobSelector),
     /// Get the masters' reasons for the current state of tasks.
     Explain {
-        /// The job.
         job: JobId,
         /// The task; `None` for the job as a whole.
         task: Option<TaskIndex>,
@@ -200,18 +195,14 @@ pub enum Request {
         /// At most this many.
         limit: u32,
     },
-    /// Cancel a job.
     Cancel(JobId),
     /// Change a job. The reply is its new state, or its last state if the job is forgotten.
     Change {
-        /// The job.
         job: JobId,
-        /// The change.
         change: Change,
     },
     /// List the outcomes of a job's tasks.
     Outcomes {
-        /// The job.
         job: JobId,
         /// The first task to list.
         first_task: u64,
@@ -220,7 +211,6 @@ pub enum Request {
     },
     /// List the segments of a job.
     Segments {
-        /// The job.
         job: JobId,
         /// The position after which to continue, or 0 to start at the first segment.
         after: u64,
@@ -246,7 +236,6 @@ pub enum Request {
     },
     /// List the roots, to build the live set of a garbage collection round.
     Roots {
-        /// The round.
         round: u64,
         /// The number of roots that were already received.
         after: u64,
@@ -255,7 +244,6 @@ pub enum Request {
     },
     /// Report the live set of a garbage collection round.
     Mark {
-        /// The round.
         round: u64,
         /// The pages of the live set.
         pages: Vec<FileId>,
@@ -268,7 +256,6 @@ pub enum Request {
     Nodes,
     /// Remove a permanently lost node from the roster.
     ForgetNode {
-        /// The node.
         node: NodeId,
         /// The incarnation that is gone.
         incarnation: Incarnation,
@@ -277,7 +264,6 @@ pub enum Request {
     Transaction {
         /// The conditions.
         compares: Vec<Compare>,
-        /// The writes.
         writes: Vec<Write>,
         /// The lowest stamp of the files that the values refer to, or 0 if unknown.
         stored_round: u64,
@@ -348,9 +334,6 @@ impl Request {
 
     /// Encodes the request as a record without a request ID. `session` is the log index that opened
     /// the session, and `seen` is the highest index that the client has seen.
-    ///
-    /// # Errors
-    /// [`NotSendable`].
     pub fn encode(&self, session: LogIndex, seen: LogIndex) -> Result<Vec<u8>, NotSendable> {
         match self {
             Request::Submit(submission) => encode_submission(submission, session),

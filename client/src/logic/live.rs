@@ -22,11 +22,8 @@ const WHOLE: u16 = 1_000;
 /// A running task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
-    /// Its job.
     pub job: JobId,
-    /// The task.
     pub task: TaskIndex,
-    /// The attempt.
     pub attempt: u64,
     /// The start time on the worker's clock, in microseconds since 1970.
     pub start_unix_us: u64,
@@ -120,7 +117,6 @@ pub fn read_chunk<'a>(
 pub enum OutputEvent {
     /// The start of an attempt. Its output follows from the first byte.
     Attempt {
-        /// The attempt.
         attempt: u64,
         /// The attempt that was shown before and no longer counts, or `None` if this is the first.
         instead_of: Option<u64>,

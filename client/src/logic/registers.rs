@@ -76,7 +76,6 @@ pub struct Ask {
 /// An operation that ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// The operation.
     pub operation: OperationId,
     /// The value that was read or written, or the error.
     pub result: Result<TaggedValue, RegisterError>,

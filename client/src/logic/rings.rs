@@ -74,13 +74,11 @@ impl RingAnswer {
 /// A storage node as the leading master sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRingReport {
-    /// The node.
     pub node: NodeId,
     /// Its weight on the newest ring.
     pub weight: u32,
     /// The number of its zone on the newest ring.
     pub zone: u32,
-    /// Its state in the ring.
     pub state: RingState,
     /// The time since the leader last heard from the node, or `None` if it never has.
     pub silent: Option<Duration>,
@@ -121,9 +119,6 @@ pub struct RingReport {
 }
 
 /// Decodes a `ring_reply`. Public for callers that query the masters without a session.
-///
-/// # Errors
-/// [`RecordError`].
 pub fn read_ring(record: &Record<'_>) -> Result<RingAnswer, RecordError> {
     let (reply, [members, texts, older, older_members, runs]) = record.open::<RingReply, 5>()?;
     let wrong = value::<RingReply>;
@@ -241,9 +236,6 @@ fn register_versions_of(answer: &RingAnswer, runs: &[RegisterRun]) -> Option<Vec
 }
 
 /// Reads a `ring_status`.
-///
-/// # Errors
-/// [`RecordError`].
 pub fn read_ring_status(record: &Record<'_>) -> Result<RingReport, RecordError> {
     let (status, [nodes, progress]) = record.open::<RingStatus, 2>()?;
     let wrong = value::<RingStatus>;

@@ -65,7 +65,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// trusted, so the path may lead to anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockFile {
-    /// The path of the file.
     pub path: Vec<u8>,
     /// The expected length in bytes, at most the size of a block.
     pub length: u64,
@@ -81,7 +80,6 @@ pub enum Output {
     /// Read a block of a put's source and pass it to [`Transfer::source_read`]. The same block is
     /// requested again if a node fails.
     ReadSource {
-        /// The put.
         put: PutId,
         /// The index of the block in the list that the put was started with.
         index: usize,
@@ -91,21 +89,18 @@ pub enum Output {
     ReadFile(BlockFile),
     /// A put ended. On success, all replicas of every block are durable.
     Stored {
-        /// The put.
         put: PutId,
         /// The statistics, or the error.
         result: Result<PutReport, TransferError>,
     },
     /// A file was found.
     Opened {
-        /// The get.
         get: GetId,
         /// The length of the whole file in bytes.
         length: u64,
     },
     /// Verified bytes of a file or block. Pieces come in any order and do not overlap.
     Piece {
-        /// The get.
         get: GetId,
         /// The offset of the bytes in the file.
         offset: u64,
@@ -114,7 +109,6 @@ pub enum Output {
     },
     /// A get ended. On success, all of its pieces were delivered.
     Fetched {
-        /// The get.
         get: GetId,
         /// The number of delivered bytes, or the error.
         result: Result<u64, TransferError>,
@@ -212,9 +206,6 @@ impl Transfer {
     }
 
     /// Starts storing blocks. Ends with [`Output::Stored`].
-    ///
-    /// # Errors
-    /// [`TransferError::TooMany`].
     pub fn put<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -260,9 +251,6 @@ impl Transfer {
 
     /// Starts fetching one whole block of a known kind. Ends with [`Output::Fetched`]. `length` is
     /// the expected length, if known.
-    ///
-    /// # Errors
-    /// [`TransferError::TooMany`].
     pub fn get_block<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -281,9 +269,6 @@ impl Transfer {
     ///
     /// The range is clipped to the file, so `0..u64::MAX` fetches all of it. `length` is the length
     /// of the file, if known.
-    ///
-    /// # Errors
-    /// [`TransferError::TooMany`].
     pub fn get_file<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,

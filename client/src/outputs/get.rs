@@ -25,7 +25,6 @@ use crate::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
 /// The mode of an implicit parent folder of an output.
 const FOLDER_MODE: u16 = 0o777;
 
-/// The mode of a stream.
 const STREAM_MODE: u16 = 0o666;
 
 impl Client {

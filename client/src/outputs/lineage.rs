@@ -54,9 +54,6 @@ impl Lineage {
 
 impl Client {
     /// Finds the original of a job and all retries of that original.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn lineage(&self, job: JobId) -> Result<Lineage, ClientError> {
         let mut first = self.status(JobSelector::Id(job))?;
         if let Some(original) = first.retry_of {
@@ -82,9 +79,6 @@ impl Client {
 
     /// Returns the task numbers of a job that has only a selection of an array, as with `--array
     /// 1,3,7`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn chosen_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
         Ok(self.retried_tasks(job)?.filter(|it| it.job.is_nil()))
     }
@@ -150,9 +144,6 @@ impl Client {
 
     /// Stores `TASK[/PATH]`, or all tasks if the path is empty, as a file or tree that a name can
     /// point to. Returns its pointer and the `stored_round` for [`Client::set_name`].
-    ///
-    /// # Errors
-    /// See [`Client::get_results`].
     pub fn put_results(
         &self,
         lineage: &Lineage,

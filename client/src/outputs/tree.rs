@@ -99,9 +99,6 @@ impl<'a> TreeWriter<'a> {
 
 impl Client {
     /// Stores the outputs of one task as a tree.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn put_outputs(&self, outputs: &[Output]) -> Result<Pointer, ClientError> {
         let mut writer = TreeWriter::new(self);
         let folder = writer.folder(outputs)?;
@@ -109,9 +106,6 @@ impl Client {
     }
 
     /// Replaces [`TREE_OUTPUT`] with the outputs that it contains.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn expand(&self, outputs: &mut Vec<Output>) -> Result<(), ClientError> {
         let Some(at) = outputs.iter().position(|it| it.name == TREE_OUTPUT) else { return Ok(()) };
         if let OutputContent::File { file, .. } = outputs.remove(at).content {

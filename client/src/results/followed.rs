@@ -144,9 +144,7 @@ impl Followed {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Arrival {
-    /// The job.
     pub job: JobId,
-    /// The tasks.
     pub tasks: Range<u64>,
     /// The outputs of the tasks that have any. See [`Client::outcomes`] for how each task ended.
     pub outputs: Vec<TaskOutputs>,

@@ -24,9 +24,6 @@ use crate::partial::Partial;
 impl Client {
     /// Recreates a tree as the folder `to`, which must be absent or empty; see
     /// [`Client::get_folder`].
-    ///
-    /// # Errors
-    /// See [`Client::get_folder`].
     pub fn get_tree(
         &self,
         tree: FileId,

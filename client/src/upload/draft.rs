@@ -41,7 +41,6 @@ pub struct Draft {
 pub enum Work {
     /// A program of any kind.
     Command {
-        /// The program.
         program: DraftProgram,
         /// Its arguments; `{index}` and `{line}` are replaced.
         arguments: Vec<Vec<u8>>,
@@ -80,14 +79,12 @@ pub enum InputFrom {
     Local(PathBuf),
     /// The target of a name in the cluster, or an entry inside it if the path is not empty.
     Name {
-        /// The name.
         name: String,
         /// The path inside the target.
         path: Vec<u8>,
     },
     /// A stored file or tree, or an entry inside the tree.
     File {
-        /// The file.
         file: FileId,
         /// The path inside the tree.
         path: Vec<u8>,

@@ -23,7 +23,6 @@ pub enum DraftError {
     Unreadable {
         /// Its role in the job.
         what: &'static str,
-        /// Its path.
         path: PathBuf,
         /// The cause.
         source: std::io::Error,
@@ -33,7 +32,6 @@ pub enum DraftError {
     OtherKind {
         /// Its role in the job.
         what: &'static str,
-        /// The path.
         path: PathBuf,
         /// Its actual type, with the article.
         found: &'static str,

@@ -16,9 +16,6 @@ use super::list::not_text;
 const START_BYTES: u64 = 1 << 20;
 
 /// Checks a local program and returns notes about it.
-///
-/// # Errors
-/// [`DraftError`].
 pub fn check_program(path: &Path) -> Result<Vec<String>, DraftError> {
     let (file, metadata) = open_file("program", path)?;
     let mut start = Vec::new();
@@ -41,9 +38,6 @@ pub fn check_program(path: &Path) -> Result<Vec<String>, DraftError> {
 }
 
 /// Checks the encoding and the line ends of a script, and returns notes about it.
-///
-/// # Errors
-/// [`DraftError`].
 pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError> {
     text::check_start(script).map_err(|it| not_text(it, name))?;
     let file = quoted(name);

@@ -18,9 +18,6 @@ impl Client {
     ///
     /// Jobs are equal if they have the same program, arguments, variables, inputs, tasks, outputs
     /// and awaited jobs.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub fn submit_once(
         &self,
         submission: &Submission,

@@ -70,9 +70,6 @@ impl CheckedDraft {
 
     /// Works like [`CheckedDraft::survey`]. Also returns the notes that storing the folders would
     /// produce.
-    ///
-    /// # Errors
-    /// See [`CheckedDraft::survey`].
     pub fn survey_with_notes(&self) -> Result<(Survey, Vec<String>), ClientError> {
         let mut notes = Vec::new();
         let memory = |bytes: &[u8]| Extent { files: 1, bytes: bytes.len() as u64 };

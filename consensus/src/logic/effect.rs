@@ -97,7 +97,6 @@ pub enum Event {
     ChangeMembers {
         /// The driver's number for the request.
         ticket: Ticket,
-        /// The change.
         change: MemberChange,
     },
     /// A request to transfer leadership to `to`, or to the voter that lags least. Ignored if this
@@ -179,10 +178,7 @@ pub enum Effect<O, P> {
         members: BTreeMap<MemberId, MemberInfo>,
     },
     /// The member has stopped and ignores all further events. The process should exit.
-    Halt {
-        /// The reason.
-        reason: HaltReason,
-    },
+    Halt { reason: HaltReason },
 }
 
 /// The reason why a request failed.

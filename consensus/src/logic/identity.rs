@@ -7,9 +7,7 @@ use super::ids::MemberId;
 /// The fixed identity of a member's folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The member.
     pub member: MemberId,
     /// The parameters of the log.
     pub shape: LogParams,

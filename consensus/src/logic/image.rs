@@ -119,7 +119,6 @@ impl SnapshotHead {
     }
 }
 
-/// Encodes a snapshot.
 pub(crate) fn encode(head: &SnapshotHead, state: &[u8]) -> Vec<u8> {
     let count = |ids: &[u64]| u32::try_from(ids.len()).expect("few members");
     let configuration = &head.configuration;

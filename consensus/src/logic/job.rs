@@ -28,7 +28,6 @@ pub enum Job<P> {
     WriteSnapshot {
         /// The snapshot's metadata.
         head: SnapshotHead,
-        /// The state.
         state: P,
     },
     /// Write a snapshot that the leader sent. Answered by [`Done::SnapshotStored`] or
@@ -60,10 +59,7 @@ pub enum Job<P> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// This batch and all earlier ones are durable.
-    Persisted {
-        /// The batch.
-        batch: BatchId,
-    },
+    Persisted { batch: BatchId },
     /// A snapshot of this member's state is durable.
     SnapshotWritten {
         /// The last entry that it contains.

@@ -24,7 +24,6 @@ const REMOVE: u8 = 3;
 pub struct MemberInfo {
     /// The address that was given when the member was added.
     pub address: String,
-    /// True if the member is a voter.
     pub voter: bool,
 }
 

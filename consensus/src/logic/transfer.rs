@@ -11,7 +11,6 @@ use proto::time::{Duration, Instant};
 
 use crate::logic::ids::{Term, TransferId};
 
-/// Bytes of a piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
 /// The number of pieces in flight to one receiver: an estimate of enough to keep the disk and the

@@ -12,7 +12,6 @@ use super::replicated::cluster::Cluster;
 /// The identity and parameters of a master.
 #[derive(Clone, Debug)]
 pub struct MasterParams {
-    /// The node's UUID.
     pub node: NodeId,
     /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
@@ -37,7 +36,6 @@ pub struct MasterParams {
 /// An input to the master's logic.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A network event.
     Network(NetworkEvent<'a>),
     /// A completed disk operation.
     Disk(consensus::Done),

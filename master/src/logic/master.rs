@@ -35,7 +35,6 @@ const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 /// entries. A minute is negligible, because a job is kept for at least an hour.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A master.
 pub struct Master {
     pub(super) setting: MasterParams,
     pub(super) cluster_uuid: ClusterId,

@@ -43,10 +43,7 @@ pub enum ImageMountError {
     Gathering(#[from] CollectError),
     /// A tree file cannot be read at the moment.
     #[error("the tree {tree} cannot be read; the log says why")]
-    Tree {
-        /// The tree file.
-        tree: FileId,
-    },
+    Tree { tree: FileId },
     /// The image cannot be built.
     #[error(transparent)]
     Image(#[from] ImageError),
@@ -56,7 +53,6 @@ pub enum ImageMountError {
     /// The mount point cannot be used.
     #[error("use {}", path.display())]
     Folder {
-        /// The path.
         path: PathBuf,
         /// The underlying error.
         source: io::Error,

@@ -13,20 +13,17 @@ const DISK_UNIT: u64 = 4_096;
 /// A block's ID and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlockName {
-    /// The block's ID.
     pub block: BlockId,
     /// True for a manifest, false for file content.
     pub is_manifest: bool,
 }
 
 impl BlockName {
-    /// Returns the name of a content block.
     #[must_use]
     pub fn content(block: BlockId) -> BlockName {
         BlockName { block, is_manifest: false }
     }
 
-    /// Returns the name of a manifest block.
     #[must_use]
     pub fn manifest(block: BlockId) -> BlockName {
         BlockName { block, is_manifest: true }

@@ -62,9 +62,7 @@ pub struct Node {
 pub enum NodeKind {
     /// A folder. Its entries are the nodes that have it as their parent.
     Folder,
-    /// A file.
     File {
-        /// The file's UUID.
         file: FileId,
         /// The file's length.
         length: u64,

@@ -67,7 +67,6 @@ impl Inode {
         }
     }
 
-    /// Returns the inode of an entry of a part.
     #[must_use]
     pub fn of(part: PartId, entry: u32) -> Inode {
         Inode(part.0 << ENTRY_BITS | u64::from(entry))
@@ -102,7 +101,6 @@ pub enum PartKey {
 pub enum Source {
     /// A tree file.
     Stored {
-        /// The file's UUID.
         tree: FileId,
         /// The file's length, if known.
         length: Option<u64>,

@@ -17,9 +17,7 @@ const PROGRAM_MODE: u16 = 0o755;
 /// An input, after any name in the masters' keyspace has been resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResolvedInput {
-    /// A file.
     File {
-        /// The file's UUID.
         file: FileId,
         /// The file's length.
         length: u64,
@@ -28,7 +26,6 @@ pub enum ResolvedInput {
     },
     /// A folder.
     Tree {
-        /// The UUID of its tree file.
         tree: FileId,
         /// The length of the tree file.
         length: u64,
@@ -38,7 +35,6 @@ pub enum ResolvedInput {
 /// The error for an input whose name is invalid or conflicts with another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidInput {
-    /// The input's name.
     pub name: String,
     /// A description of the problem.
     pub problem: &'static str,

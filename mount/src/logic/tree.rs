@@ -26,9 +26,7 @@ pub const NO_TIME: ModificationTime = ModificationTime { seconds: 1_000_000_000,
 /// The type and content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A file.
     File {
-        /// The file's UUID.
         file: FileId,
         /// The file's length.
         length: u64,
@@ -45,7 +43,6 @@ pub enum EntryKind {
     },
     /// A folder with its own tree file.
     Tree {
-        /// The tree file.
         tree: FileId,
         /// The length of the tree file.
         length: u64,

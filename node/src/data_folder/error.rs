@@ -16,7 +16,6 @@ pub enum DataFolderError {
         pid.map_or("another process".into(), |pid| format!("process {pid}"))
     )]
     InUse {
-        /// The folder.
         path: PathBuf,
         /// The ID of that process, if it could be read.
         pid: Option<u32>,
@@ -27,7 +26,6 @@ pub enum DataFolderError {
         path.display()
     )]
     OtherTier {
-        /// The folder.
         path: PathBuf,
         /// The folder's tier.
         found: Role,
@@ -41,9 +39,7 @@ pub enum DataFolderError {
         path.display()
     )]
     OtherCluster {
-        /// The folder.
         path: PathBuf,
-        /// The folder's cluster.
         found: ClusterId,
         /// The requested cluster.
         wanted: ClusterId,
@@ -56,7 +52,6 @@ pub enum DataFolderError {
         found.display()
     )]
     Foreign {
-        /// The folder.
         path: PathBuf,
         /// One of the files.
         found: PathBuf,
@@ -76,7 +71,6 @@ pub enum DataFolderError {
     /// An I/O operation failed.
     #[error("open data folder {}", path.display())]
     Io {
-        /// The folder.
         path: PathBuf,
         /// The error, including the operation and the file.
         source: io::Error,

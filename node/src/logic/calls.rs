@@ -75,7 +75,6 @@ fn last_of(last: &Option<Refusal>) -> String {
 /// A request that ended without a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedCall {
-    /// The request.
     pub request: RequestId,
     /// The reason.
     pub error: CallError,

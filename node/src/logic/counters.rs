@@ -5,7 +5,6 @@ use proto::record::RecordError;
 /// Totals since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Frames received.
     pub frames_received: u64,
     /// Records delivered to the logic.
     pub records_delivered: u64,

@@ -18,7 +18,6 @@ const EXPLANATIONS: usize = 64;
 /// An explanation for the state of some tasks of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskReason {
-    /// The reason.
     pub reason: Reason,
     /// The index of the first task.
     pub first_task: u64,
@@ -69,7 +68,6 @@ pub fn explain_reply(index: LogIndex, group: u64, reasons: &[TaskReason]) -> Vec
 pub struct Capacity {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
-    /// Bytes of memory.
     pub memory_bytes: u64,
 }
 

@@ -18,13 +18,11 @@ use super::updates::{Update, UpdateEffect, Updates};
 /// An effect of [`FollowedNodes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowingEffect {
-    /// An effect for the network.
     Network(NetworkEffect),
     /// An update to deliver to the caller.
     Deliver(Update),
 }
 
-/// The followed nodes.
 #[derive(Debug, Default)]
 pub struct FollowedNodes {
     updates: Updates,

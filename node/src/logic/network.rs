@@ -76,7 +76,6 @@ pub enum NetworkEffect {
 pub enum NetworkEvent<'a> {
     /// The node at the other end of a link accepted the `hello`.
     Connected {
-        /// The link.
         link: Link,
         /// The node at the other end.
         sender: Sender,
@@ -94,7 +93,6 @@ pub enum NetworkEvent<'a> {
     },
     /// The node on a connected link sent a new list of masters because it learned of another one.
     Masters {
-        /// The link.
         link: Link,
         /// The masters' addresses, separated by commas.
         masters: String,
@@ -102,7 +100,6 @@ pub enum NetworkEvent<'a> {
     /// The node at the other end of a link refused the `hello`. The link stays open but carries
     /// nothing until it is reopened.
     Refused {
-        /// The link.
         link: Link,
         /// The reason.
         code: ErrorCode,
@@ -131,13 +128,9 @@ pub enum NetworkEvent<'a> {
     },
     /// Records to a peer were dropped because its queue is full. This is reported once until the
     /// queue drains.
-    Overflowing {
-        /// The peer.
-        peer: Peer,
-    },
+    Overflowing { peer: Peer },
     /// A record arrived.
     Record {
-        /// The sender.
         sender: Sender,
         /// The record, which borrows from its frame.
         record: Record<'a>,
@@ -218,7 +211,6 @@ impl RoutingId {
         RoutingId(Arc::from(bytes))
     }
 
-    /// Returns the ID's bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

@@ -78,7 +78,6 @@ impl Route {
 pub enum SocketChange {
     /// Opens a socket for a link. A socket of an earlier generation is closed at once.
     Open {
-        /// The link.
         link: Link,
         /// The generation of the socket's frames.
         generation: Generation,
@@ -87,7 +86,6 @@ pub enum SocketChange {
     },
     /// Sends as many queued frames as the socket accepts, then closes it.
     Close {
-        /// The link.
         link: Link,
         /// The frames that were queued, in order.
         last_frames: Vec<Vec<u8>>,

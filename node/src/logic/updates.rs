@@ -168,7 +168,6 @@ pub struct Update {
     pub incarnation: Incarnation,
     /// The sequence number within that incarnation, starting at 1.
     pub sequence: u64,
-    /// The content.
     pub news: UpdateContent,
 }
 

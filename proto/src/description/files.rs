@@ -8,7 +8,6 @@ use crate::status::RootKind;
 /// A file that a description refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NamedFile {
-    /// The UUID of the file.
     pub file: FileId,
     /// The kind of file, which determines the other files that it refers to.
     pub kind: RootKind,

@@ -35,7 +35,6 @@ pub struct NoopOutcome {
 }
 
 impl Noop {
-    /// Returns the outcome of a task.
     #[must_use]
     pub fn outcome(&self, task: TaskIndex) -> NoopOutcome {
         let mut random = SplitMix { state: mix(self.seed) ^ task.0 };

@@ -52,17 +52,11 @@ impl FullDescription {
     }
 
     /// Decodes a description that was sent inline.
-    ///
-    /// # Errors
-    /// [`NotADescription`].
     pub fn decode(bytes: &[u8]) -> Result<FullDescription, NotADescription> {
         super::decode(bytes, limits::DESCRIPTION_BYTES)
     }
 
     /// Decodes a description that was stored as a file.
-    ///
-    /// # Errors
-    /// [`NotADescription`].
     pub fn decode_file(bytes: &[u8]) -> Result<FullDescription, NotADescription> {
         super::decode(bytes, limits::DESCRIPTION_FILE_BYTES)
     }

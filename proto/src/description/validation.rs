@@ -65,9 +65,6 @@ macro_rules! demand {
 
 impl FullDescription {
     /// Checks that this version knows every setting and that the description is valid.
-    ///
-    /// # Errors
-    /// [`Invalid`].
     pub fn validate(&self) -> Result<(), Invalid> {
         if let Some(number) = self.settings.unknown() {
             return Err(Invalid(
@@ -88,9 +85,6 @@ impl FullDescription {
 
 impl Options {
     /// Checks the options of a description, or of the stored file that holds the rest of it.
-    ///
-    /// # Errors
-    /// [`Invalid`].
     pub fn validate(&self, description: &JobDescription) -> Result<(), Invalid> {
         let count = self.after.len().max(self.results.len());
         demand!(
@@ -181,9 +175,6 @@ impl JobDescription {
     }
 
     /// Checks that storage can keep the number of replicas that a new job asks for.
-    ///
-    /// # Errors
-    /// [`Invalid`].
     pub fn check_replicas(&self) -> Result<(), Invalid> {
         let (count, most) = (self.replica_count, limits::REPLICAS);
         demand!(usize::from(count) <= most, "{count} replicas are more than {most}");
@@ -195,9 +186,6 @@ impl JobDescription {
     /// If the job has lines, `longest_line` is the 1-based number and the length in bytes of the
     /// longest one. This check is separate from [`JobDescription::validate`], which stored jobs
     /// must continue to pass.
-    ///
-    /// # Errors
-    /// [`Invalid`].
     pub fn check_startable(
         &self,
         task_count: u64,

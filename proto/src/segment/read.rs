@@ -98,7 +98,6 @@ impl SegmentSection {
 /// A parsed section: the accounting and outputs of one job.
 #[derive(Clone, Copy, Debug)]
 pub struct Section<'a> {
-    /// The job.
     pub job: JobId,
     /// The accounting entries in task order.
     pub entries: &'a [AccountingEntry],
@@ -111,11 +110,9 @@ pub struct Section<'a> {
 /// An output of a task, borrowed from a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputRef<'a> {
-    /// The task.
     pub task: TaskIndex,
     /// The attempt that wrote the output.
     pub attempt: u64,
-    /// The kind of output.
     pub kind: OutputKind,
     /// Path below `$REMUDA_OUTPUTS`; empty for standard output and standard error.
     pub name: &'a [u8],
@@ -192,9 +189,6 @@ pub struct Segment<'a> {
 
 impl<'a> Segment<'a> {
     /// Parses and validates a whole segment.
-    ///
-    /// # Errors
-    /// [`SegmentError`].
     pub fn open(bytes: &'a [u8]) -> Result<Segment<'a>, SegmentError> {
         if !bytes.starts_with(&MAGIC) {
             return Err(SegmentError::NotASegment);
@@ -213,7 +207,6 @@ impl<'a> Segment<'a> {
         Ok(Segment { sections })
     }
 
-    /// Returns the sections.
     #[must_use]
     pub fn sections(&self) -> &[Section<'a>] {
         &self.sections

@@ -8,7 +8,6 @@ use crate::tree::{Entry, Folder, MAGIC, Node, TreeError, kind};
 /// One file of an encoded tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreeFile {
-    /// The UUID of the file.
     pub file: FileId,
     /// The content of the file.
     pub bytes: Vec<u8>,

@@ -16,7 +16,6 @@ use crate::disk::{BlockMetadata, ReadError, Verifier};
 /// An input to a storage node's logic.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A network event.
     Network(NetworkEvent<'a>),
     /// [`Effect::Put`] is done.
     PutDone(PutDone),
@@ -88,7 +87,6 @@ pub struct BlockInfo {
     pub answer_length: u64,
 }
 
-/// The type of a block's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContentType {
     /// A file of one block, or a piece of a larger one.
@@ -182,7 +180,6 @@ pub enum Effect {
         ticket: Ticket,
         /// The UUID that the content must match.
         block: BlockId,
-        /// The block's kind.
         kind: BlockKind,
         /// The block's content.
         content: Vec<u8>,
@@ -259,10 +256,7 @@ pub enum Effect {
     },
     /// Durably records that this node belongs to a cluster, and announces that to every peer from
     /// then on.
-    Join {
-        /// The cluster's UUID.
-        cluster: ClusterId,
-    },
+    Join { cluster: ClusterId },
 }
 
 impl From<NetworkEffect> for Effect {

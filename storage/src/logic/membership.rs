@@ -56,7 +56,6 @@ const QUERY_PAUSE: Duration = Duration::from_millis(50);
 /// The information with which this node registers with the masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// The node's UUID.
     pub node: NodeId,
     /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
@@ -97,7 +96,6 @@ enum MasterRequest {
     Ring,
 }
 
-/// A pending request.
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
     question: MasterRequest,
@@ -171,7 +169,6 @@ impl Membership {
         }
     }
 
-    /// Returns this node's UUID.
     pub(super) fn node(&self) -> NodeId {
         self.registration.node
     }

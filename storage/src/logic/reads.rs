@@ -6,7 +6,6 @@ use proto::status::BlockKind;
 /// The metadata of a durable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockMetadata {
-    /// The block's UUID.
     pub block: BlockId,
     /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,

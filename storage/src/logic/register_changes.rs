@@ -10,7 +10,6 @@ use super::Ticket;
 /// One replica's copy of a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register {
-    /// The register's address.
     pub address: u64,
     /// The tag that orders this value among the register's writes.
     pub tag: Tag,
@@ -53,7 +52,6 @@ pub struct Job {
 /// The result of a [`Job`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobDone {
-    /// The ticket of the job.
     pub ticket: Ticket,
     /// `Ok` if the change is durable.
     pub result: Result<(), ChangeError>,
@@ -65,7 +63,6 @@ pub enum ChangeError {
     /// The node has reached its limit on the number or total size of registers.
     #[error("this node keeps as many registers as it may; add storage nodes, or write fewer bytes")]
     Full,
-    /// The disk is full.
     #[error("the disk is full")]
     DiskFull,
     /// The disk failed. After a failed sync, the node stores nothing until it restarts.

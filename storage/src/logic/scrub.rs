@@ -140,7 +140,6 @@ impl Scrub {
         matches!(error, ReadError::Damaged | ReadError::Failed).then_some((held, error))
     }
 
-    /// Returns the progress of the scrub.
     pub(super) fn progress(&self) -> ScrubProgress {
         self.progress
     }

@@ -10,7 +10,6 @@ use super::Ticket;
 pub struct Put {
     /// The ticket that identifies the result.
     pub ticket: Ticket,
-    /// The block's UUID.
     pub block: BlockId,
     /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,
@@ -33,7 +32,6 @@ impl Put {
 /// A request to raise the stamp and replica count of an existing block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Touch {
-    /// The block's UUID.
     pub block: BlockId,
     /// The minimum stamp.
     pub stamp: u64,
@@ -68,7 +66,6 @@ pub enum PutError {
 /// The result of a [`Put`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PutDone {
-    /// The ticket of the put.
     pub ticket: Ticket,
     /// `Ok` if the block is durable.
     pub result: Result<Stored, PutError>,

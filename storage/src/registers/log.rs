@@ -67,7 +67,6 @@ impl Log {
         Ok(())
     }
 
-    /// Syncs the log.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }

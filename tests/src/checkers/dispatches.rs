@@ -17,11 +17,8 @@ pub(crate) struct Dispatch {
     pub(crate) under: (u64, Epoch),
     /// The balancer and its incarnation.
     pub(crate) by: (NodeId, Incarnation),
-    /// The job.
     pub(crate) job: JobId,
-    /// The tasks.
     pub(crate) tasks: Range<u64>,
-    /// The attempt.
     pub(crate) attempt: u64,
 }
 

@@ -25,7 +25,6 @@ pub enum Action {
 pub struct Operation {
     /// The client, for error messages.
     pub client: usize,
-    /// The register.
     pub register: u64,
     /// The kind and value of the operation.
     pub action: Action,

@@ -94,24 +94,18 @@ pub(crate) enum Observation {
         answer: Answer,
     },
     /// A client requests the sum of all accounts.
-    AuditSent {
-        /// The client.
-        client: u64,
-    },
+    AuditSent { client: u64 },
     /// A client received the sum.
     Audited {
-        /// The client.
         client: u64,
         /// The log index of the newest command included in the sum.
         index: u64,
-        /// The sum.
         sum: u64,
     },
     /// A master has applied more of the log.
     State(Box<Cluster>),
     /// A submission was acknowledged to a client.
     Accepted {
-        /// The job.
         job: JobId,
         /// The log index of the job's entry.
         index: u64,
@@ -125,7 +119,6 @@ pub(crate) enum Observation {
     },
     /// A file was acknowledged to a client as stored.
     Stored {
-        /// The file.
         file: FileId,
         /// All of its blocks.
         blocks: Vec<BlockId>,
@@ -143,28 +136,20 @@ pub(crate) enum Observation {
     Keyed {
         /// The log index of the entry.
         index: proto::ids::LogIndex,
-        /// True for the revocation.
         is_revocation: bool,
     },
     /// The process detected a violation.
     Broken(Violation),
     /// A stored file was not found, or could not be read after all faults had ended.
     Unreadable {
-        /// The file.
         file: FileId,
         /// The error that the client received.
         why: String,
     },
     /// A client requests a file from a single storage node.
-    Asked {
-        /// The file.
-        file: FileId,
-    },
+    Asked { file: FileId },
     /// The storage node replied that there is no such file.
-    NotFound {
-        /// The file.
-        file: FileId,
-    },
+    NotFound { file: FileId },
     /// A master's state names new segments.
     Segments(Vec<FileId>),
     /// A balancer dispatches tasks.
@@ -173,9 +158,7 @@ pub(crate) enum Observation {
     Begins {
         /// Their job.
         job: JobId,
-        /// The tasks.
         tasks: Range<u64>,
-        /// The attempt.
         attempt: u64,
     },
     /// A worker kills a running attempt on its balancer's order: job, task and attempt.
@@ -187,9 +170,7 @@ pub(crate) enum Observation {
 /// A job of a disk thread.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A job of a bank member.
     Member(consensus::Job<crate::bank::Bank>),
-    /// A job of a master.
     Master(Box<consensus::Job<::master::logic::replicated::cluster::Cluster>>),
     /// A job of a storage node.
     Storage(storage_jobs::StorageJob),

@@ -27,17 +27,14 @@ pub(crate) enum ProcessSpec {
         /// The client's workload.
         plan: Plan,
     },
-    /// A master.
     Master {
         /// The zero-based index among the masters.
         place: usize,
     },
-    /// A balancer.
     Balancer {
         /// The zero-based index among the balancers.
         place: usize,
     },
-    /// A worker.
     Worker {
         /// The zero-based index among the workers.
         place: usize,

@@ -11,7 +11,6 @@ use storage::logic::register_changes::JobDone;
 pub(crate) enum StorageJob {
     /// A job for the disk thread, accepted under this ring version.
     Disk(DiskJob, RingVersion),
-    /// A change of registers.
     Registers(storage::logic::register_changes::Job),
     /// A read or a hash computation.
     Work(Work),

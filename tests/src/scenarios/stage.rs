@@ -30,7 +30,6 @@ pub(super) const SUBMITTED: Duration = Duration::from_secs(6);
 /// The latest time at which a scenario's faults end.
 const END: Duration = Duration::from_secs(40);
 
-/// The result of a scenario.
 #[derive(Clone, Debug)]
 pub struct ScenarioResult {
     /// The result of the run.
@@ -96,7 +95,6 @@ pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> 
     specs
 }
 
-/// Creates the world for a scenario.
 pub(super) fn stage(specs: Vec<ProcessSpec>) -> World {
     stage_in(Swarm::calm(), specs)
 }

@@ -110,7 +110,6 @@ impl World {
         Ok(())
     }
 
-    /// Returns the process of a balancer.
     fn balancer(&self, node: NodeId) -> Option<ProcessId> {
         self.balancers.get(place_of(node)).copied()
     }

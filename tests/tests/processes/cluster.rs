@@ -188,7 +188,6 @@ impl Cluster {
         self.home.path()
     }
 
-    /// Returns the cluster's folder.
     pub(crate) fn folder(&self) -> PathBuf {
         self.home.path().join(".remuda")
     }
@@ -290,7 +289,6 @@ impl Cluster {
         Port { address: address.to_owned(), keys }
     }
 
-    /// Stops the cluster.
     #[track_caller]
     pub(crate) fn stop(&self) {
         self.run(&["dev", "stop"]).ok();

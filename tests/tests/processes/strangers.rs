@@ -49,7 +49,6 @@ impl RawClient {
         record
     }
 
-    /// Sends a record.
     #[track_caller]
     pub(crate) fn send(&mut self, record: Vec<u8>, request: u64) {
         let record = self.stamped(record, request);

@@ -66,12 +66,10 @@ struct State {
     images: Option<Arc<Images>>,
     /// `None` if remounting failed, or after shutdown.
     mount: Option<Mount>,
-    /// The mounted jobs.
     jobs: BTreeMap<JobId, MountedJob>,
     has_ended: bool,
 }
 
-/// A mounted job.
 #[derive(Debug)]
 struct MountedJob {
     /// The number under which the job was last mounted.

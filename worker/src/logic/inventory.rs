@@ -17,9 +17,7 @@ use super::job::JobSpec;
 /// A waiting run, or the unstarted rest of one.
 #[derive(Clone, Debug)]
 pub struct WaitingRun {
-    /// The job.
     pub spec: Arc<JobSpec>,
-    /// The tasks.
     pub tasks: Range<u64>,
     /// The attempt under which the tasks were dispatched.
     pub attempt: u64,
@@ -30,11 +28,9 @@ pub struct WaitingRun {
 /// Tasks handed to a slot.
 #[derive(Clone, Debug)]
 pub struct Started {
-    /// The job.
     pub spec: Arc<JobSpec>,
     /// The tasks that have not ended.
     pub tasks: Range<u64>,
-    /// The attempt.
     pub attempt: u64,
     /// The assignment under which the tasks were dispatched.
     pub assignment: u64,
@@ -148,7 +144,6 @@ impl TaskInventory {
         Some(started)
     }
 
-    /// Returns the tasks of a slot.
     #[must_use]
     pub fn started(&self, slot: u32) -> Option<&Started> {
         self.started.get(&slot)

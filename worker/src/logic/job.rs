@@ -11,7 +11,6 @@ use proto::wire::{WireUuid, items_of};
 /// A job as received in a dispatch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobSpec {
-    /// The job.
     pub job: JobId,
     /// The number of tasks in the job.
     pub task_count: u64,
@@ -19,7 +18,6 @@ pub struct JobSpec {
     pub program: Vec<u8>,
     /// The input files that the dispatch lists, separately from the description.
     pub input_files: Vec<FileId>,
-    /// The job's description.
     pub description: JobDescription,
     /// The options of the description.
     pub options: Options,

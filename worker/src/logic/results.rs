@@ -26,9 +26,7 @@ pub const RESULT_BYTES: usize = 64 << 20;
 /// The common outcome of consecutive tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The job.
     pub job: JobId,
-    /// The tasks.
     pub tasks: Range<u64>,
     /// The attempt that ran.
     pub attempt: u64,
@@ -61,7 +59,6 @@ impl Outcome {
 /// A durable segment with the accounting of tasks that were already reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSegment {
-    /// The segment.
     pub file: FileId,
     /// The tasks whose entries the segment holds.
     pub runs: Vec<TaskRun>,
@@ -78,11 +75,8 @@ impl StoredSegment {
 /// A status frame that waits for its acknowledgement.
 #[derive(Clone, Debug, Default)]
 pub struct StatusFrame {
-    /// The frame's number.
     pub number: u64,
-    /// The outcomes in the frame.
     pub outcomes: Vec<Outcome>,
-    /// The segments in the frame.
     pub segments: Vec<StoredSegment>,
 }
 

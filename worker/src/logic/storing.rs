@@ -28,7 +28,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct NewSegment {
     /// The UUID, computed from the content.
     pub file: FileId,
-    /// The content.
     pub content: Vec<u8>,
     /// The highest number of replicas that one of its jobs needs; 0 for the cluster's default.
     pub replica_count: u8,
@@ -55,7 +54,6 @@ struct Pending {
     again_at: Instant,
 }
 
-/// The result of an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UploadResult {
     /// The segment is durable on all its replicas, with at least this stamp.

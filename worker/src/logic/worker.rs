@@ -31,7 +31,6 @@ use super::packing::{OUTPUT_BYTES, OutputPacker};
 use super::results::{RESULT_BYTES, Results};
 use super::storing::SegmentUploads;
 
-/// The link to a master.
 pub(super) const MASTER_LINK: Link = Link(0);
 
 /// The maximum number of runs that a worker holds. It keeps a heartbeat below a megabyte.
@@ -46,7 +45,6 @@ pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The fixed parameters of a worker.
 #[derive(Clone, Debug)]
 pub struct WorkerParams {
-    /// The worker's UUID.
     pub node: NodeId,
     /// The number of times that the worker was started with its data folder.
     pub incarnation: Incarnation,
@@ -79,7 +77,6 @@ pub struct WorkerParams {
 pub struct TaskEnd {
     /// The slot that executed the task.
     pub slot: u32,
-    /// The task.
     pub task: TaskIndex,
     /// Done, failed or lost. Returned means that another worker may do better: with the cause
     /// `not_started` this one cannot start the program, and without a cause it does not see the
@@ -106,18 +103,14 @@ pub struct TaskEnd {
 /// An attempt that was running when an earlier incarnation of this worker died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashedTask {
-    /// The job.
     pub job: JobId,
-    /// The task.
     pub task: TaskIndex,
-    /// The attempt.
     pub attempt: u64,
 }
 
 /// An input to the state machine.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A network event.
     Network(NetworkEvent<'a>),
     /// Tasks have ended. The tasks of each slot are in index order.
     Ended {
@@ -173,27 +166,18 @@ pub enum Effect {
     Network(NetworkEffect),
     /// Execute tasks in a slot, one after the other.
     Start {
-        /// The slot.
         slot: u32,
-        /// The job.
         spec: Arc<JobSpec>,
         /// The tasks that were taken back.
         tasks: Range<u64>,
-        /// The attempt.
         attempt: u64,
         /// The environment variables that name the tasks' devices.
         devices: DeviceVariables,
     },
     /// Stop the task in a slot, report it as lost, and skip the slot's remaining tasks.
-    Cancel {
-        /// The slot.
-        slot: u32,
-    },
+    Cancel { slot: u32 },
     /// Record that the data folder belongs to this cluster.
-    Join {
-        /// The cluster.
-        cluster: ClusterId,
-    },
+    Join { cluster: ClusterId },
     /// Log a one-sentence warning for the operator.
     Warn(String),
 }

@@ -249,7 +249,6 @@ impl FolderBaseline {
         })
     }
 
-    /// Invalidates the PID file.
     pub(super) fn invalidate_pid_file(&self) -> io::Result<()> {
         invalidate_pid_file(&self.mark.open)
     }

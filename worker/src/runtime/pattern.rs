@@ -48,7 +48,6 @@ impl Pattern {
         &self.text
     }
 
-    /// Returns true if the pattern matches this path.
     pub(super) fn matches(&self, path: &[u8]) -> bool {
         self.places(path).last() == Some(&true)
     }

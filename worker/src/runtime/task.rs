@@ -31,11 +31,8 @@ pub trait RemainingTasks {
 /// One task to execute.
 #[derive(Clone, Copy, Debug)]
 pub struct Task<'a> {
-    /// The job.
     pub spec: &'a JobSpec,
-    /// The task's index.
     pub index: TaskIndex,
-    /// The attempt.
     pub attempt: u64,
     /// The environment variables that name the task's devices.
     pub devices: &'a [(String, String)],

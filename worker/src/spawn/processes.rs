@@ -130,7 +130,6 @@ pub(super) fn pid_file(pid: Pid, first: u64) -> String {
     format!("{:010} {first:020} {:020} {}\n", pid.as_raw_nonzero(), ticks(), boot())
 }
 
-/// Invalidates a PID file.
 pub(crate) fn invalidate_pid_file(pid_file: impl AsFd) -> io::Result<()> {
     // One byte is enough: the first field no longer parses as a process ID.
     rustix::io::pwrite(pid_file, b"x", 0)?;
@@ -175,7 +174,6 @@ pub(super) fn was_running(folder: &Path) -> bool {
     reported(&read_pid_file(&folder.join(PID_FILE))).is_some()
 }
 
-/// Returns the user ID of a process.
 fn user_of(pid: Pid) -> Option<u32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Uid:"))?;

@@ -25,7 +25,6 @@ const PASS: u32 = 0o001;
 /// The user that tasks run as, if it differs from the worker's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskUser {
-    /// The user ID.
     pub uid: u32,
     /// The ID of the user's primary group.
     pub gid: u32,

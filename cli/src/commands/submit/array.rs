@@ -38,7 +38,6 @@ impl Numbers {
         self.parts.first().copied().filter(|_| self.parts.len() == 1)
     }
 
-    /// Returns the lowest number.
     pub(super) fn lowest(&self) -> u64 {
         self.parts.iter().map(|(array, _)| array.first).min().unwrap_or(0)
     }

@@ -14,7 +14,6 @@ pub(super) const OPERATIONS: usize = 4096;
 pub struct TaggedValue {
     /// The tag of the write that produced the value, or the default if there was no write.
     pub tag: Tag,
-    /// The value.
     pub value: Vec<u8>,
 }
 
@@ -35,15 +34,11 @@ pub enum RegisterError {
         length: usize,
     },
     /// The node to inspect is not in the ring.
-    NoNode {
-        /// The node.
-        node: NodeId,
-    },
+    NoNode { node: NodeId },
     /// No master provided the ring within the timeout. A write has not taken effect.
     NoRing,
     /// No majority of the replicas answered within the timeout. A write has not taken effect.
     Unavailable {
-        /// The register.
         address: u64,
         /// The last error.
         why: String,
@@ -51,7 +46,6 @@ pub enum RegisterError {
     /// Some replicas may have the new value, but no majority confirmed it within the timeout. Other
     /// clients may or may not read it.
     OutcomeUnknown {
-        /// The register.
         address: u64,
         /// The last error.
         why: String,

@@ -42,7 +42,6 @@ impl std::error::Error for CallRejected {}
 pub enum CallFailure {
     /// The masters refused the request permanently, or their disk stayed full until the timeout.
     Refused {
-        /// The code.
         code: ErrorCode,
         /// A human-readable message.
         text: String,
@@ -85,16 +84,13 @@ impl std::error::Error for CallFailure {}
 /// A call that ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// The call.
     pub call: CallId,
-    /// Its answer.
     pub result: Result<Answer, CallFailure>,
 }
 
 /// A call of [`Session::ask`](super::Session::ask) that ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replied {
-    /// The call.
     pub call: CallId,
     /// The records of its reply, back to back, without `list_end`.
     pub result: Result<Vec<u8>, CallFailure>,

@@ -33,7 +33,6 @@ pub struct Exchange {
     count: u64,
 }
 
-/// A complete reply.
 #[derive(Debug)]
 pub(super) enum CompleteReply {
     Answer(Answer),

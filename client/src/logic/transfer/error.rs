@@ -9,42 +9,30 @@ use proto::status::ErrorCode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {
     /// All candidates replied that they do not have the block.
-    NotFound {
-        /// The block.
-        block: BlockId,
-    },
+    NotFound { block: BlockId },
     /// Within the timeout, not all nodes replied to a fetch, or too few nodes stored the block.
     Unavailable {
-        /// The block.
         block: BlockId,
         /// The last error from a node.
         why: String,
     },
     /// Enough nodes are reachable, but their disks are full.
-    DiskFull {
-        /// The block.
-        block: BlockId,
-    },
+    DiskFull { block: BlockId },
     /// The source could not be read.
     Source {
         /// The error from the reader.
         why: String,
     },
     /// The source changed after its UUID was computed, so its bytes do not match the block.
-    SourceChanged {
-        /// The block.
-        block: BlockId,
-    },
+    SourceChanged { block: BlockId },
     /// A storage node refused permanently.
     Refused {
-        /// The error code.
         code: ErrorCode,
         /// The error message.
         text: String,
     },
     /// The data under this UUID is not a file that this version can read.
     NotAFile {
-        /// The file.
         file: FileId,
         /// The cause.
         why: String,

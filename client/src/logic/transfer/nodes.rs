@@ -356,7 +356,6 @@ impl Nodes {
         }
     }
 
-    /// Queues a fetch.
     pub(super) fn queue_get(&mut self, node: NodeId, key: FetchKey) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.to_get.push_back(key);

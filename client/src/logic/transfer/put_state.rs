@@ -13,7 +13,6 @@ use super::ids::{BlockKey, PutId};
 pub struct SourceBlock {
     /// The ID, derived from the digest of the content.
     pub block: BlockId,
-    /// The kind of the block.
     pub kind: BlockKind,
     /// The length in bytes.
     pub length: u64,

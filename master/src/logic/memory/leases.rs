@@ -47,7 +47,6 @@ const STALL: Duration = Duration::from_millis(400);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Serial(u64);
 
-/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProposalOutcome {
     /// The proposal was applied.

@@ -22,7 +22,6 @@ const VERSION: u8 = 1;
 /// The identity of a client request, under which the masters remember its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestKey {
-    /// The client.
     pub client: NodeId,
     /// The request number, unique for this client.
     pub request: RequestId,
@@ -33,7 +32,6 @@ pub struct RequestKey {
 /// A condition of a keyspace transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
-    /// The key.
     pub key: Vec<u8>,
     /// The expected log index of the key's last change, or 0 if the key must not exist.
     pub version: LogIndex,
@@ -42,7 +40,6 @@ pub struct Compare {
 /// A write of a keyspace transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
-    /// The key.
     pub key: Vec<u8>,
     /// The new value, or `None` to delete the key.
     pub value: Option<Vec<u8>>,
@@ -53,7 +50,6 @@ pub struct Write {
 pub enum ClientChange {
     /// Submits a job.
     Submit {
-        /// The job.
         job: JobId,
         /// The job's `job_submit` record, with its stamps cleared.
         record: Vec<u8>,
@@ -62,22 +58,13 @@ pub enum ClientChange {
         stored_round: u64,
     },
     /// Cancels a job.
-    Cancel {
-        /// The job.
-        job: JobId,
-    },
+    Cancel { job: JobId },
     /// Holds, releases, reprioritizes or forgets a job.
-    Change {
-        /// The job.
-        job: JobId,
-        /// The change.
-        change: JobChange,
-    },
+    Change { job: JobId, change: JobChange },
     /// Writes keys if all conditions hold.
     Transaction {
         /// The conditions.
         compares: Vec<Compare>,
-        /// The writes.
         writes: Vec<Write>,
         /// The lowest garbage collection stamp of the files that the values refer to, or 0 if
         /// unknown.
@@ -103,21 +90,17 @@ pub enum ClientChange {
     },
     /// Removes a node that has left permanently from the roster.
     ForgetNode {
-        /// The node.
         node: NodeId,
         /// The incarnation that left.
         incarnation: Incarnation,
     },
-    /// Changes the ring.
     Ring {
-        /// The change.
         change: RingChange,
         /// True to apply the change even while an earlier change is in progress.
         is_forced: bool,
     },
     /// Delivers the live set for a garbage collection round.
     LiveSet {
-        /// The round.
         round: u64,
         /// The pages of the live set.
         pages: Vec<proto::ids::FileId>,
@@ -133,12 +116,10 @@ pub enum ClientChange {
     },
 }
 
-/// A change to the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RingChange {
     /// Makes a node a member, or changes its weight or zone.
     Add {
-        /// The node.
         node: NodeId,
         /// The new weight, or 0 to keep the current one.
         weight: u32,
@@ -146,15 +127,9 @@ pub enum RingChange {
         zone: Option<String>,
     },
     /// Makes a node hand over all its data and leave the ring.
-    Drain {
-        /// The node.
-        node: NodeId,
-    },
+    Drain { node: NodeId },
     /// Removes a node without waiting for it to hand over its data.
-    Remove {
-        /// The node.
-        node: NodeId,
-    },
+    Remove { node: NodeId },
     /// Starts a replica check on every node now.
     Rebalance,
     /// Makes every node verify the digests of all its blocks now.
@@ -163,7 +138,6 @@ pub enum RingChange {
     Collection,
 }
 
-/// A change to a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobChange {
     /// Stops dispatching the job's tasks.
@@ -179,13 +153,11 @@ pub enum JobChange {
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// A client request.
     Client(RequestKey, ClientChange),
     /// The registration of a node.
     Register(Registration),
     /// A worker's status frame.
     Complete {
-        /// The worker.
         worker: NodeId,
         /// The worker's incarnation.
         incarnation: Incarnation,
@@ -198,7 +170,6 @@ pub enum Command {
     },
     /// Promotes the auxiliary of a group because the leader found the primary's lease expired.
     LeaseExpired {
-        /// The group.
         group: u64,
         /// The epoch that ended.
         epoch: Epoch,
@@ -209,7 +180,6 @@ pub enum Command {
     },
     /// Only in logs of release 0.1.0: a primary reports whether its auxiliary is in sync.
     AuxiliaryNoted {
-        /// The group.
         group: u64,
         /// The primary's epoch.
         epoch: Epoch,
@@ -227,7 +197,6 @@ pub enum Command {
     Retain,
     /// Removes an unresponsive auxiliary from its group, so that another balancer can replace it.
     AuxiliaryRemoved {
-        /// The group.
         group: u64,
         /// The group's epoch.
         epoch: Epoch,
@@ -239,7 +208,6 @@ pub enum Command {
     /// Gives the workers and grants of a group to another group. The leader proposes this if the
     /// group has no live balancer or its balancers reach no worker.
     GroupLost {
-        /// The group.
         group: u64,
         /// The epoch that ended.
         epoch: Epoch,
@@ -248,7 +216,6 @@ pub enum Command {
     },
     /// Marks workers as unresponsive, as reported by the primary of their group.
     WorkersSilent {
-        /// The group.
         group: u64,
         /// The group's epoch.
         epoch: Epoch,
@@ -282,17 +249,14 @@ pub enum Command {
     },
     /// Starts a garbage collection round, or retries building its live set.
     Collection {
-        /// The round.
         round: u64,
     },
     /// Enables the commands of a data format, once every master can read it. Since format 2.
     Upgrade {
-        /// The format.
         format: u32,
     },
     /// Forgets the jobs that the leader found due, and drops expired UUIDs. Since format 2.
     Expire {
-        /// The jobs.
         jobs: Vec<JobId>,
     },
     /// Removes claims on locks that were not renewed in time. Since format 2.
@@ -318,7 +282,6 @@ pub enum Command {
 /// A segment that a worker reports after the outcomes of its tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedSegment {
-    /// The segment.
     pub file: proto::ids::FileId,
     /// The jobs and tasks for which the segment has entries.
     pub runs: Vec<(JobId, std::ops::Range<u64>)>,
@@ -373,9 +336,7 @@ pub type Digest = [u8; 32];
 /// A run of tasks as a worker or balancer reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedRun {
-    /// The job.
     pub job: JobId,
-    /// The tasks.
     pub tasks: Range<u64>,
     /// The attempt that ran.
     pub attempt: u64,

@@ -22,7 +22,6 @@ use super::nodes::Nodes;
 pub const GRANT_TASKS: u64 = 1 << 20;
 
 impl Job {
-    /// Returns a group's share of the job.
     #[must_use]
     pub fn share(&self, group: u64) -> Share {
         self.shares.get(&group).copied().unwrap_or_default()
@@ -278,9 +277,7 @@ pub enum FeedEntry {
     Grant {
         /// The log index of the grant.
         index: LogIndex,
-        /// The job.
         job: JobId,
-        /// The first task.
         first_task: u64,
         /// The number of tasks.
         task_count: u64,
@@ -292,14 +289,12 @@ pub enum FeedEntry {
     Changed {
         /// The log index of the job's latest change.
         index: LogIndex,
-        /// The job.
         job: JobId,
     },
     /// A job ended.
     Ended {
         /// The log index of the entry that ended the job.
         index: LogIndex,
-        /// The job.
         job: JobId,
     },
 }

@@ -26,7 +26,6 @@ use super::tasks::{RunMap, TaskSet, outside};
 pub struct Failure {
     /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// The cause of the failure.
     pub cause: Cause,
 }
 
@@ -392,9 +391,7 @@ pub fn verdict_run(job: JobId, tasks: &Range<u64>, attempt: u64, verdict: Verdic
 /// A range of a job's tasks that is assigned to a balancer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The tasks.
     pub tasks: Range<u64>,
-    /// The group.
     pub group: u64,
     /// The log index of the entry that created the grant or moved it to this group.
     pub index: LogIndex,

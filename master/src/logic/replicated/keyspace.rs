@@ -14,7 +14,6 @@ use super::output::Output;
 pub struct Value {
     /// The log index of the entry that wrote the value.
     pub version: LogIndex,
-    /// The bytes.
     pub bytes: Vec<u8>,
 }
 
@@ -51,7 +50,6 @@ impl Keyspace {
         Output::Transaction { is_applied, index }
     }
 
-    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&Value> {
         self.keys.get(key)

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A run in a reply. It must be dispatched again, or it already had an outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnsweredRun {
-    /// The job.
     pub job: JobId,
-    /// The tasks.
     pub tasks: std::ops::Range<u64>,
     /// The attempt that was reported.
     pub attempt: u64,
@@ -22,21 +20,14 @@ pub struct AnsweredRun {
 pub enum Output {
     /// The job was accepted.
     Accepted {
-        /// The job.
         job: JobId,
         /// The log index of the submission.
         index: LogIndex,
     },
     /// The job is in a final state.
-    Cancelled {
-        /// The job.
-        job: JobId,
-    },
+    Cancelled { job: JobId },
     /// The job was changed as requested.
-    Changed {
-        /// The job.
-        job: JobId,
-    },
+    Changed { job: JobId },
     /// A record to send to the client unchanged.
     Reply {
         /// The encoded record. At most 1 KiB, because the masters remember it.
@@ -102,7 +93,6 @@ pub enum Output {
     Noted,
     /// The command was refused.
     Refused {
-        /// The error code.
         code: ErrorCode,
         /// The error message.
         text: String,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// The data that a node sends when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node.
     pub node: NodeId,
     /// The node's tier.
     pub role: Role,

@@ -48,7 +48,6 @@ const _: () = assert!(JOIN_VERSIONS < CHANGE_VERSIONS && CHANGE_VERSIONS < VERSI
 /// A member of one ring version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionMember {
-    /// The node.
     pub node: NodeId,
     /// The ID of the node's data folder.
     pub store: StoreId,
@@ -80,7 +79,6 @@ pub enum Membership {
 pub struct NodeRingState {
     /// The store, weight and zone that the node has, or would have, as a member.
     pub place: VersionMember,
-    /// The node's membership.
     pub membership: Membership,
     /// The newest version for which this store reported a complete replica check.
     pub passed: RingVersion,

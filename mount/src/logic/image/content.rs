@@ -25,7 +25,6 @@ pub enum Device {
 pub struct Piece {
     /// The part's offset on the device.
     pub at: u64,
-    /// The file.
     pub file: FileId,
     /// The length of the whole file.
     pub length: u64,
@@ -114,9 +113,6 @@ impl ContentAllocator {
     }
 
     /// Places a non-empty file and returns its first block.
-    ///
-    /// # Errors
-    /// [`ImageError::TooMuchContent`].
     pub(super) fn place(&mut self, file: FileId, length: u64) -> Result<u32, ImageError> {
         if let Some(known) = self.places.get(&(file, length)) {
             return Ok(*known);

@@ -148,7 +148,6 @@ pub(super) enum DataLocation {
     },
 }
 
-/// An inode.
 pub(super) struct Inode {
     pub(super) kind: Kind,
     /// Permission bits.

@@ -176,7 +176,6 @@ impl Recipients {
         self.by_node.entry(node).or_default()
     }
 
-    /// Returns true if the node is unresponsive.
     pub(super) fn is_unresponsive(&self, node: NodeId) -> bool {
         self.by_node.get(&node).is_some_and(|peer| peer.is_unresponsive)
     }

@@ -70,7 +70,6 @@ impl Shards {
         }
     }
 
-    /// Returns this node's UUID.
     pub(super) fn node(&self) -> NodeId {
         self.node
     }
@@ -80,7 +79,6 @@ impl Shards {
         self.part_count
     }
 
-    /// Returns all shards.
     pub(super) fn all(&self) -> impl Iterator<Item = Part> + use<> {
         (0..self.part_count).map(Part)
     }
