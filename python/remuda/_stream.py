@@ -29,6 +29,8 @@ _JOBS = 4
 class Stream(Job[T]):
     """Several jobs, one after the other. It can be read once, and has no length."""
 
+    _client: _Client
+
     def __init__(
         self,
         client: _Client,

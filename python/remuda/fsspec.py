@@ -22,6 +22,7 @@ from . import _native
 from ._client import Client
 from ._errors import warn
 from ._parcels import Pointer
+from ._records import Listed
 from ._stored import read_whole
 
 __all__ = ["RemudaFileSystem"]
@@ -85,10 +86,10 @@ class RemudaFileSystem(AbstractFileSystem):
         if not name:
             names = self._files.names()
             entries = [
-                (key, "directory", 0, "") if it[2] else (key, "file", it[1], it[0])
+                Listed(key, "directory", 0, "") if it[2] else Listed(key, "file", it[1], it[0])
                 for key, it in names
             ]
-            own = ("", "directory", 0, "")
+            own = Listed("", "directory", 0, "")
         else:
             try:
                 own, entries = self._files.look(self._files.name(name)[0], inside)
