@@ -16,10 +16,13 @@ fn block(page: &str, language: &str, number: usize) -> String {
 
 #[test]
 fn the_first_job_of_the_readme_runs() {
-    let cluster = Cluster::home();
-    let copy = format!("cp -r '{}' .\n", repository("docs").display());
-    let printed = cluster.shell(&(copy + &block("README.md", "sh", 1))).ok();
-    assert!(printed.contains(" glossary.md\n") && printed.contains("done"), "{printed}");
+    Cluster::home().prints(&block("README.md", "sh", 0), &block("README.md", "text", 0));
+}
+
+#[test]
+fn the_rust_program_of_the_readme_is_an_example() {
+    let example = std::fs::read_to_string(repository("api/examples/hello.rs")).expect("a file");
+    assert!(example.ends_with(&block("README.md", "rust", 0)));
 }
 
 #[test]
