@@ -64,7 +64,6 @@ impl Storage {
         result: Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {
-        let version = self.membership.version();
         let Some(assembly) = self.assemblies.get_mut(&id) else {
             self.works.end(ticket);
             if result.is_ok() {
@@ -87,14 +86,7 @@ impl Storage {
                 if is_own_read {
                     self.not_read(now, block, error);
                 }
-                let fetched = self.fetches.begin(
-                    now,
-                    ticket,
-                    block,
-                    sources,
-                    &mut Via { peers: &mut self.peers, version },
-                    effects,
-                );
+                let fetched = self.begin_fetch(now, ticket, block, sources, effects);
                 return self.fetched(now, fetched, effects);
             }
         };
@@ -175,6 +167,19 @@ impl Storage {
             // A block that is still being read is discarded when the read completes.
         }
         self.refuse(assembly.requester, Refusal::new(code, FileRequest::TYPE, text), effects);
+    }
+
+    /// Asks the first of `sources` for a block. Returns a failure if none can be asked.
+    pub(in crate::logic) fn begin_fetch(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        block: BlockId,
+        sources: Sources,
+        effects: &mut Vec<Effect>,
+    ) -> Option<FetchFailed> {
+        let mut via = Via { peers: &mut self.peers, version: self.membership.version() };
+        self.fetches.begin(now, ticket, block, sources, &mut via, effects)
     }
 
     /// Handles failed fetches.

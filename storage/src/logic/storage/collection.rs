@@ -6,7 +6,6 @@ use proto::time::Instant;
 use super::Storage;
 use crate::logic::collection::{RETRY_DELAY, Step};
 use crate::logic::effects::UnusedBlocks;
-use crate::logic::fetches::Via;
 use crate::logic::pending_effects::Pending;
 use crate::logic::{Effect, Ticket};
 
@@ -32,15 +31,7 @@ impl Storage {
             return self.collection.on_page(ticket, &mut self.works, effects);
         }
         let sources = self.membership.others_with(block);
-        let version = self.membership.version();
-        let failed = self.fetches.begin(
-            now,
-            ticket,
-            block,
-            sources,
-            &mut Via { peers: &mut self.peers, version },
-            effects,
-        );
+        let failed = self.begin_fetch(now, ticket, block, sources, effects);
         self.fetched(now, failed, effects);
     }
 

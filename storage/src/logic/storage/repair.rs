@@ -7,7 +7,7 @@ use proto::time::{Duration, Instant};
 
 use super::Storage;
 use crate::disk::{BlockMetadata, ReadError};
-use crate::logic::fetches::{FetchError, Sources, Via};
+use crate::logic::fetches::{FetchError, Sources};
 use crate::logic::pending_effects::Pending;
 use crate::logic::repair::{DAMAGED, Damage};
 use crate::logic::writes::{Put, PutError, Stored};
@@ -79,16 +79,7 @@ impl Storage {
         effects: &mut Vec<Effect>,
     ) {
         let ticket = self.works.begin(Pending::Repair { block });
-        let version = self.membership.version();
-        let failed = self.fetches.begin(
-            now,
-            ticket,
-            block,
-            sources,
-            &mut Via { peers: &mut self.peers, version },
-            effects,
-        );
-        if let Some(failed) = failed {
+        if let Some(failed) = self.begin_fetch(now, ticket, block, sources, effects) {
             self.works.end(ticket);
             self.repair_failed(now, block, failed.error);
         }
