@@ -16,6 +16,7 @@
 //! ```
 
 mod cluster;
+mod control;
 mod feed;
 mod files;
 mod job;

@@ -1,17 +1,16 @@
-//! The handle of a job, and the changes that it can make.
+//! The handle of a job.
 
 use std::sync::Arc;
 
 use client::Client;
 use client::logic::answers::JobSummary;
-use client::logic::jobs::{Change, JobSelector};
+use client::logic::jobs::JobSelector;
 use proto::ids::JobId;
 use uuid::Uuid;
 
 use super::cluster::Cluster;
 use crate::error::Result;
 use crate::source::Source;
-use crate::view::JobStatus;
 
 /// A job in a cluster; the twin of [`crate::Job`]. Dropping it leaves the job alone.
 #[derive(Clone, Debug)]
@@ -36,7 +35,7 @@ impl Cluster {
     }
 }
 
-/// # Identity and control
+/// # Identity
 impl Job {
     /// Returns the job's UUID.
     #[must_use]
@@ -54,35 +53,6 @@ impl Job {
     #[must_use]
     pub fn outputs(&self) -> Source {
         Source::job(self.id())
-    }
-
-    /// Stops the running tasks, and starts no others.
-    pub fn cancel(&self) -> Result<JobStatus> {
-        Ok(JobStatus::of(&self.client().cancel(self.id)?))
-    }
-
-    /// Starts no more tasks until the job is released.
-    pub fn hold(&self) -> Result<JobStatus> {
-        self.change(Change::Hold)
-    }
-
-    /// Lets a held or waiting job start.
-    pub fn release(&self) -> Result<JobStatus> {
-        self.change(Change::Release)
-    }
-
-    /// Changes the job's priority.
-    pub fn set_priority(&self, priority: i32) -> Result<JobStatus> {
-        self.change(Change::Priority(priority))
-    }
-
-    /// Removes a job that has ended, with its results.
-    pub fn forget(&self) -> Result<JobStatus> {
-        self.change(Change::Forget)
-    }
-
-    fn change(&self, change: Change) -> Result<JobStatus> {
-        Ok(JobStatus::of(&self.client().change(self.id, change)?))
     }
 
     pub(crate) fn client(&self) -> &Client {
