@@ -1,4 +1,4 @@
-//! What a test does to a disk, and what it can learn about it.
+//! The faults that a test can cause on a disk, and the facts that it can read.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What the code under test does to a disk.
+//! The operations of the code under test.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

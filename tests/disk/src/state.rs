@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::content::Inode;
 
-/// What syncs do.
+/// The behaviour of syncs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Syncs {
     #[default]
