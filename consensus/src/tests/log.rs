@@ -28,6 +28,8 @@ fn open(files: &FakeDisk) -> Result<(Log, Vec<Vec<u8>>), LogError> {
 fn created() -> FakeDisk {
     let files = FakeDisk::default();
     Log::create(&files, folder(), SHAPE).unwrap();
+    // A member syncs the folder above when it creates its disk.
+    node::files::Files::sync_dir(&files, Path::new("/")).unwrap();
     files
 }
 

@@ -61,7 +61,9 @@ fn a_batch_waits_for_disk_space_and_then_becomes_durable() {
 #[test]
 fn a_snapshot_uses_the_reserve_on_a_full_disk() {
     let memory = FakeDisk::default();
-    let snapshots = Snapshots::new(Arc::new(memory.clone()), folder().join("snapshots"));
+    let files: Arc<dyn Files> = Arc::new(memory.clone());
+    Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
+    let snapshots = Snapshots::new(files, folder().join("snapshots"));
     let snapshot = |index| SnapshotId { index: LogIndex(index), term: Term(1) };
     snapshots.write(snapshot(1), &vec![1; 3 * MIB]).unwrap();
     memory.leave_free(Some(MIB as u64));

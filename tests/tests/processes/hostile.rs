@@ -326,10 +326,10 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
         format!("echo > {reported}/begun; until test -e {reported}/go; do sleep 0.1; done");
     let running = submit(&cluster, &[], &script);
     wait_for_file(&format!("{reported}/begun"));
-    let filler = disk.fill();
-    until("a worker that takes no tasks", LONG, || {
-        worker.said().contains("no tasks are begun until there is room").then_some(())
-    });
+    // The worker may have noticed the first task too.
+    let refusals = || worker.said().matches("no tasks are begun until there is room").count();
+    let (before, filler) = (refusals(), disk.fill());
+    until("a worker that takes no tasks", LONG, || (refusals() > before).then_some(()));
     fs::write(format!("{reported}/go"), "").expect("tell it");
     assert_eq!(outcome(&cluster, &running), is("done", 0, ""));
     let script = format!("echo $REMUDA_TASK >> {reported}/later");
