@@ -45,6 +45,6 @@ pub use self::tasks::{RunningTask, RunningTasks, TaskRun};
 pub use self::updates::NodeUpdate;
 pub use self::values::{Register, Value};
 pub use self::words::{
-    AlertLevel, Cause, EntryKind, Grade, HealthState, JobState, KeyState, ProgramOrigin, RingState,
-    TaskState, Tier, failure_text,
+    AlertLevel, BlockKind, Cause, EntryKind, Grade, HealthState, InputWay, JobState, KeyRole,
+    KeyState, NameKind, ProgramOrigin, RingState, TaskState, Tier, failure_text,
 };

@@ -6,13 +6,12 @@ use std::time::Duration;
 use proto::access::{PublicKey, key_of};
 use proto::ids::NodeId;
 use proto::messages::access::{AccessEntry, AccessQuery};
-use proto::status::KeyRole;
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::numbers::whole_seconds;
-use super::words::KeyState;
+use super::words::{KeyRole, KeyState};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -22,8 +21,8 @@ use crate::error::Result;
 pub struct AccessKey {
     /// The public key, as 64 hexadecimal digits.
     pub key: String,
-    /// Its role, or the role that the invitation gives: `person`, `admin`, `personal_worker` or a tier.
-    pub role: &'static str,
+    /// Its role, or the role that the invitation gives.
+    pub role: KeyRole,
     /// The last three states are for invitations.
     pub state: KeyState,
     /// The person, or the owner of a personal worker.
@@ -63,7 +62,7 @@ impl Cluster {
             let (key, node) = (PublicKey(entry.public_key), NodeId::from(entry.entry_uuid));
             keys.push(AccessKey {
                 key: key.to_string(),
-                role: KeyRole::from_wire(entry.role).unwrap_or(KeyRole::Unknown).name(),
+                role: KeyRole::of(entry.role),
                 state: state(&entry),
                 name,
                 node: (!node.is_nil()).then(|| node.to_uuid()),
@@ -75,7 +74,7 @@ impl Cluster {
             });
         }
         keys.sort_by_cached_key(|it| {
-            (it.node.is_some(), it.role, it.name.clone(), it.address.clone())
+            (it.node.is_some(), it.role.name(), it.name.clone(), it.address.clone())
         });
         Ok(keys)
     }

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::words::EntryKind;
+use super::words::{EntryKind, NameKind};
 use crate::blocking::{Cluster, Job};
 use crate::error::Result;
 
@@ -24,8 +24,8 @@ const PAGE: u32 = 1_000;
 pub struct Name {
     /// The name, without `name:`.
     pub name: String,
-    /// `file`, or `tree` for a folder.
-    pub kind: &'static str,
+    /// The kind of its target; `tree` is a folder.
+    pub kind: NameKind,
     /// The file or folder that the name points to.
     pub file: Uuid,
     /// The size of the file; for a folder, the size of its encoded listing.
@@ -141,7 +141,7 @@ impl Cluster {
             let page = self.client().names(prefix, &after, PAGE)?;
             names.extend(page.items.into_iter().map(|it| Name {
                 name: it.name,
-                kind: if it.pointer.is_tree { "tree" } else { "file" },
+                kind: if it.pointer.is_tree { NameKind::Folder } else { NameKind::File },
                 file: it.pointer.file.to_uuid(),
                 bytes: it.pointer.length,
             }));

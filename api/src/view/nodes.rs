@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::ring::report_if_quick;
-use super::words::{RingState, Tier};
+use super::words::{InputWay, RingState, Tier};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -42,9 +42,8 @@ pub struct Node {
     pub machine: Option<Uuid>,
     /// A storage node's state in the ring, if a master leads.
     pub ring: Option<RingState>,
-    /// The way in which a worker that responds provides inputs: the mounts `erofs` and `mounted`, or
-    /// `materialised` for fully fetched files.
-    pub inputs: Option<String>,
+    /// The way in which a worker that responds provides inputs; `materialised` means fully fetched.
+    pub inputs: Option<InputWay>,
     /// The named resources of a worker that responds.
     pub resources: Option<Map<String, Value>>,
 }
@@ -78,7 +77,7 @@ impl Cluster {
                     .as_ref()
                     .and_then(|it| it.node(node.node))
                     .map(|it| RingState::of(it.state)),
-                inputs: status["inputs"].as_str().map(str::to_owned),
+                inputs: serde_json::from_value(status["inputs"].clone()).ok(),
                 resources: status["resources"].as_object().cloned(),
             }
         });

@@ -15,7 +15,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::numbers::seconds;
-use super::words::RingState;
+use super::words::{BlockKind, RingState};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -136,8 +136,8 @@ pub struct LackingBlock {
     /// The block. A file of up to 4 MiB has the UUID of its only block; a larger file has the UUID of
     /// its manifest.
     pub block: Uuid,
-    /// `content` or `manifest`.
-    pub kind: &'static str,
+    /// Its kind.
+    pub kind: BlockKind,
     /// Its size.
     pub bytes: u64,
     /// A storage node that has it.
@@ -162,7 +162,10 @@ impl Cluster {
         let found = self.client().lacking(&nodes)?;
         let blocks = found.blocks.into_iter().map(|it| LackingBlock {
             block: it.block.to_uuid(),
-            kind: it.kind.name(),
+            kind: match it.kind {
+                proto::status::BlockKind::Content => BlockKind::Content,
+                proto::status::BlockKind::Manifest => BlockKind::Manifest,
+            },
             bytes: it.bytes,
             holder: it.holder.to_uuid(),
             owners: it.owner_count,

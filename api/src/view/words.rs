@@ -4,12 +4,13 @@ use std::fmt;
 
 use proto::status as wire;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 macro_rules! words {
     ($($(#[$doc:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $word:literal,)* })*) => {$(
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize, JsonSchema)]
         #[non_exhaustive]
         pub enum $name {
             $($(#[$meaning])* #[serde(rename = $word)] $variant,)*
@@ -134,6 +135,26 @@ words! {
         Removed = "removed",
     }
 
+    /// The rights of a key.
+    KeyRole {
+        /// A person, who may change their own jobs and names.
+        Person = "person",
+        /// A person who may change everything.
+        Admin = "admin",
+        /// A master.
+        Master = "master",
+        /// A balancer.
+        Balancer = "balancer",
+        /// A worker for all people.
+        Worker = "worker",
+        /// A worker that runs only one person's tasks.
+        PersonalWorker = "personal_worker",
+        /// A storage node.
+        Storage = "storage",
+        /// A role of a later version.
+        Unknown = "unknown",
+    }
+
     /// The state of a key or an invitation.
     KeyState {
         /// The key works.
@@ -160,6 +181,32 @@ words! {
         Stdout = "stdout",
         /// The standard error of a task.
         Stderr = "stderr",
+    }
+
+    /// The kinds of data that a name points to.
+    NameKind {
+        /// A file.
+        File = "file",
+        /// A folder.
+        Folder = "tree",
+    }
+
+    /// The kinds of blocks.
+    BlockKind {
+        /// Bytes of a file.
+        Content = "content",
+        /// The list of a large file's blocks.
+        Manifest = "manifest",
+    }
+
+    /// The ways in which a worker provides inputs.
+    InputWay {
+        /// A kernel mount.
+        Erofs = "erofs",
+        /// A FUSE mount.
+        Mounted = "mounted",
+        /// Fully fetched files.
+        Materialised = "materialised",
     }
 
     /// The place from which a job's program comes.
@@ -242,6 +289,21 @@ impl Tier {
             wire::Role::Worker => Tier::Worker,
             wire::Role::Storage => Tier::Storage,
             wire::Role::Client | wire::Role::Gateway => Tier::Client,
+        }
+    }
+}
+
+impl KeyRole {
+    pub(crate) fn of(role: u8) -> KeyRole {
+        match wire::KeyRole::from_wire(role) {
+            Some(wire::KeyRole::Person) => KeyRole::Person,
+            Some(wire::KeyRole::Admin) => KeyRole::Admin,
+            Some(wire::KeyRole::Master) => KeyRole::Master,
+            Some(wire::KeyRole::Balancer) => KeyRole::Balancer,
+            Some(wire::KeyRole::Worker) => KeyRole::Worker,
+            Some(wire::KeyRole::PersonalWorker) => KeyRole::PersonalWorker,
+            Some(wire::KeyRole::Storage) => KeyRole::Storage,
+            _ => KeyRole::Unknown,
         }
     }
 }

@@ -51,7 +51,15 @@ pub(super) fn list(flags: &Access) -> Result<(), Failure> {
         ]
         .map(Option::unwrap_or_default);
         let age = span(Duration::from_std(it.age));
-        table.row(vec![format!("{:.12}", it.key), it.role.into(), name, state, age, inviter, node]);
+        table.row(vec![
+            format!("{:.12}", it.key),
+            it.role.to_string(),
+            name,
+            state,
+            age,
+            inviter,
+            node,
+        ]);
     }
     output::print(&table.render())
 }

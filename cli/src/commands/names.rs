@@ -2,7 +2,7 @@
 
 use remuda::Source;
 use remuda::blocking::Job;
-use remuda::view::{Entry, Name};
+use remuda::view::{Entry, Name, NameKind};
 
 use super::connect::cluster;
 use super::files::{is_source, job_of};
@@ -33,8 +33,8 @@ fn names_table(names: Vec<Name>) -> String {
     let mut table = Table::new(&["name", "kind", "bytes", "source"]);
     for it in names {
         // The size of a tree file is unrelated to the size of the folder's content.
-        let bytes = if it.kind == "tree" { String::new() } else { it.bytes.to_string() };
-        table.row(vec![it.name, it.kind.to_owned(), bytes, format!("file:{}", it.file)]);
+        let bytes = if it.kind == NameKind::Folder { String::new() } else { it.bytes.to_string() };
+        table.row(vec![it.name, it.kind.to_string(), bytes, format!("file:{}", it.file)]);
     }
     table.render()
 }

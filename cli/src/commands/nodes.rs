@@ -37,7 +37,7 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
             if it.answers { "yes" } else { "no" }.to_owned(),
             it.address,
             count(it.slots.into()),
-            it.inputs.unwrap_or_default(),
+            it.inputs.map(|way| way.to_string()).unwrap_or_default(),
             it.name,
             it.drained
                 .map(|why| if why.is_empty() { "yes".to_owned() } else { why })

@@ -62,7 +62,7 @@ pub(super) fn lacking(flags: &OutputArgs) -> Result<(), Failure> {
     for it in &lacking.blocks {
         table.row(vec![
             it.block.to_string(),
-            it.kind.to_owned(),
+            it.kind.to_string(),
             format_bytes(it.bytes),
             format!("{} of {}", it.owners.saturating_sub(it.missing.len()), it.owners),
             place(&it.holder),

@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct ProcessJson {
     /// The name of its folder inside the cluster's folder.
     pub(super) name: String,
-    /// `master`, `balancer`, `worker` or `storage`.
+    /// The kind of its node.
+    #[schemars(with = "remuda::view::Tier")]
     tier: &'static str,
     /// Its node, once it was started.
     node: Option<remuda::Uuid>,

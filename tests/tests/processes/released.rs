@@ -46,8 +46,8 @@ fn calls() -> Submission {
     Submission::new(JobId(2), &description, 1, Vec::new()).expect("a short description")
 }
 
-/// Returns every flag in the help and every JSON field with its type, each prefixed with its
-/// command. Other tests check that the program matches these two files.
+/// Returns every flag in the help and every JSON field with its type and its possible words, each
+/// prefixed with its command. Other tests check that the program matches these two files.
 fn flags_and_fields(root: &Path) -> BTreeSet<String> {
     let files = ["tests/tests/processes/cli/snapshots/help.txt", "docs/json.md"];
     let text = files.map(|it| fs::read_to_string(root.join(it)).expect("a file")).concat();
@@ -56,7 +56,15 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
         if line.starts_with("$ ") || line.starts_with("## ") {
             command = line;
         } else if line.starts_with("| `") {
-            found.insert(format!("{command} {}", line.split('|').take(3).collect::<String>()));
+            let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+            let (words, mut kinds): (BTreeSet<&str>, BTreeSet<&str>) = cells[2]
+                .split(", ")
+                .flat_map(|it| it.split(" or "))
+                .map(|it| if it == "array of UUIDs" { "array of strings" } else { it })
+                .partition(|it| it.starts_with('`'));
+            kinds.extend(words.first().map(|_| "string"));
+            found.insert(format!("{command} {} {kinds:?}", cells[1]));
+            found.extend(words.iter().map(|word| format!("{command} {} {word}", cells[1])));
         }
         let flags = line.split([' ', ',']).take_while(|it| it.is_empty() || it.starts_with('-'));
         found.extend(flags.map(|flag| format!("{command} {flag}")));
