@@ -12,12 +12,13 @@ use proto::time::Duration;
 /// The same as `SEEDS` in the Makefile. Most bugs show within the first few seeds.
 const SEEDS: u64 = 400;
 
-/// Runs seeds until one finds the bug, and fails if none does.
-fn is_found(mistake: InjectedBug) {
+/// Runs seeds until one finds the bug, and fails if none does. It begins at `first`, which has found
+/// the bug before, and wraps around.
+fn is_found(mistake: InjectedBug, first: u64) {
     let is_over = AtomicBool::new(false);
-    let more = |seed| seed <= SEEDS && !is_over.load(Ordering::Relaxed);
-    let (summary, failures) = run_while(mistake.world(), 1, more, |seed| {
-        let outcome = run_with(mistake, seed, Print::Nothing);
+    let more = |seed| seed < first + SEEDS && !is_over.load(Ordering::Relaxed);
+    let (summary, failures) = run_while(mistake.world(), first, more, |seed| {
+        let outcome = run_with(mistake, (seed - 1) % SEEDS + 1, Print::Nothing);
         // A bug may break another promise first.
         let is_as_such = outcome.failure.as_ref().is_some_and(|it| it.contains(mistake.broken()));
         is_over.fetch_or(is_as_such, Ordering::Relaxed);
@@ -29,7 +30,7 @@ fn is_found(mistake: InjectedBug) {
         "{}: {} seeds passed; seed {}: {}",
         mistake.name(),
         summary.runs(),
-        found.seed,
+        (found.seed - 1) % SEEDS + 1,
         found.text
     );
 }
@@ -65,10 +66,10 @@ fn bugs_about_long_tasks_and_bad_machines_are_found_by_their_stories() {
 }
 
 macro_rules! found {
-    ($($story:ident $mistake:ident;)+) => {
+    ($($story:ident $mistake:ident $first:literal;)+) => {
         $(#[test]
         fn $story() {
-            is_found(InjectedBug::$mistake);
+            is_found(InjectedBug::$mistake, $first);
         })+
 
         #[test]
@@ -85,26 +86,26 @@ macro_rules! found {
 }
 
 found! {
-    members_whose_disks_lie_about_syncs_are_found LyingSync;
-    a_member_that_trusts_a_record_whose_sync_failed_is_found TrustedTail;
-    masters_whose_disks_lie_about_syncs_are_found LyingLog;
-    a_storage_node_that_acknowledges_before_the_sync_is_found EarlyAcknowledgement;
-    a_storage_node_that_takes_any_answer_for_a_confirmation_is_found HastyDeletion;
-    a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance;
-    a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement;
-    a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome;
-    a_worker_that_does_not_check_the_fence_is_found OldEpoch;
-    a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice;
-    a_task_that_does_not_wait_for_another_job_is_found LostDependency;
-    a_task_above_its_limit_is_found LooseLimit;
-    an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries;
-    a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove;
-    a_balancer_that_forgets_what_is_to_be_dispatched_again_is_found LostRequeue;
-    a_master_that_reads_an_old_state_to_a_client_is_found StaleRead;
-    a_master_that_skips_segments_of_a_watched_job_is_found SkippedSegments;
-    masters_that_forget_which_requests_they_had_are_found ForgottenWindow;
-    two_writers_that_hold_one_lock_are_found SharedLock;
-    masters_that_ignore_whose_job_it_is_are_found IgnoredOwner;
-    masters_that_serve_a_revoked_key_are_found IgnoredRevocation;
-    masters_that_record_the_results_of_a_revoked_worker_are_found TrustedWorker;
+    members_whose_disks_lie_about_syncs_are_found LyingSync 1;
+    a_member_that_trusts_a_record_whose_sync_failed_is_found TrustedTail 3;
+    masters_whose_disks_lie_about_syncs_are_found LyingLog 1;
+    a_storage_node_that_acknowledges_before_the_sync_is_found EarlyAcknowledgement 1;
+    a_storage_node_that_takes_any_answer_for_a_confirmation_is_found HastyDeletion 3;
+    a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance 1;
+    a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement 1;
+    a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome 1;
+    a_worker_that_does_not_check_the_fence_is_found OldEpoch 2;
+    a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice 6;
+    a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
+    a_task_above_its_limit_is_found LooseLimit 4;
+    an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries 1;
+    a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove 19;
+    a_balancer_that_forgets_what_is_to_be_dispatched_again_is_found LostRequeue 1;
+    a_master_that_reads_an_old_state_to_a_client_is_found StaleRead 11;
+    a_master_that_skips_segments_of_a_watched_job_is_found SkippedSegments 2;
+    masters_that_forget_which_requests_they_had_are_found ForgottenWindow 2;
+    two_writers_that_hold_one_lock_are_found SharedLock 2;
+    masters_that_ignore_whose_job_it_is_are_found IgnoredOwner 19;
+    masters_that_serve_a_revoked_key_are_found IgnoredRevocation 19;
+    masters_that_record_the_results_of_a_revoked_worker_are_found TrustedWorker 19;
 }
