@@ -79,6 +79,7 @@ mod sections;
 mod segment_map;
 mod service;
 mod source;
+mod summaries;
 mod tree;
 mod upload;
 mod watch;

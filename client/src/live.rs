@@ -154,6 +154,32 @@ impl Workers<'_> {
         });
     }
 
+    /// Returns the last chunk of a running task's stream with its offset, or `None` if the worker
+    /// does not run the task.
+    pub fn tail(
+        &mut self,
+        worker: &WorkerPlace,
+        job: JobId,
+        task: TaskIndex,
+        kind: OutputKind,
+    ) -> Option<(u64, Vec<u8>)> {
+        const CHUNK: u64 = proto::limits::OUTPUT_CHUNK_BYTES as u64;
+        let mut read = |offset: u64| {
+            self.ask(vec![(worker, output_pull(job, task, kind, offset))], &mut |_, record| {
+                let chunk = read_chunk(record, job, task);
+                chunk.map_or(ReadProgress::All, |it| ReadProgress::Enough(it.content.to_vec()))
+            })
+        };
+        // Workers do not report the length, so a galloping search finds the last chunk.
+        let (mut last, mut step) = (0, CHUNK);
+        while step >= CHUNK {
+            let is_longer = !read(last + step)?.is_empty();
+            (last, step) = if is_longer { (last + step, step * 2) } else { (last, step / 2) };
+        }
+        let offset = (last + read(last)?.len() as u64).saturating_sub(CHUNK);
+        Some((offset, read(offset)?))
+    }
+
     /// Waits for `span` and meanwhile answers requests from the workers.
     pub fn wait(&mut self, span: Duration) {
         self.direct.wait(span);

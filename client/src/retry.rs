@@ -13,6 +13,7 @@ use proto::status::TaskState;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::answers::OutcomeRun;
 use crate::logic::jobs::{JobSelector, Submission};
 
 /// The number of runs of tasks per request.
@@ -57,13 +58,24 @@ impl Client {
         job: JobId,
         change: impl FnOnce(&mut JobDescription, &mut Options),
     ) -> Result<Option<Retried>, ClientError> {
+        self.retry_chosen(other, &|run| states.contains(&run.state), job, change)
+    }
+
+    /// Works like [`Client::retry_with`], for the tasks whose outcomes `is_chosen` accepts.
+    pub fn retry_chosen(
+        &self,
+        other: JobId,
+        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+        job: JobId,
+        change: impl FnOnce(&mut JobDescription, &mut Options),
+    ) -> Result<Option<Retried>, ClientError> {
         let (full, program) = self.describe_fully(other)?;
         let (mut options, mut description) =
             (full.options(), self.whole_description(full.description)?);
         // The other job may be forgotten before this one is accepted.
         let stored_round = self.sweep_round()?;
         description.files().iter().try_for_each(|named| self.keep(named))?;
-        let tasks = self.tasks_in(other, states, RUNS)?;
+        let tasks = self.tasks_in(other, is_chosen, RUNS)?;
         let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
         if task_count == 0 {
             return Ok(None);
@@ -112,19 +124,19 @@ impl Client {
         Ok((full.ok_or(ClientError::OtherAnswer)?, program.to_vec()))
     }
 
-    /// Returns the tasks of a job that are in one of these states. Fails if they form more than
-    /// `most` runs.
+    /// Returns the tasks of a job whose outcomes are chosen. Fails if they form more than `most`
+    /// runs.
     pub(crate) fn tasks_in(
         &self,
         job: JobId,
-        states: &[TaskState],
+        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
         most: usize,
     ) -> Result<Vec<Range<u64>>, ClientError> {
         let mut tasks: Vec<Range<u64>> = Vec::new();
         let mut first = Some(0);
         while let Some(from) = first {
             let page = self.outcomes(job, from, PAGE)?;
-            for run in page.items.into_iter().filter(|run| states.contains(&run.state)) {
+            for run in page.items.into_iter().filter(is_chosen) {
                 push(&mut tasks, run.tasks);
             }
             if tasks.len() > most {

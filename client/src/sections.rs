@@ -36,6 +36,12 @@ impl Client {
     /// masters' list.
     #[must_use]
     pub fn sections(&self, job: JobId, tasks: Range<u64>) -> Sections<'_> {
+        self.listed_sections(job, vec![tasks], 0)
+    }
+
+    /// Works like [`Client::sections`], for several runs of tasks in increasing order.
+    #[must_use]
+    pub fn sections_of(&self, job: JobId, tasks: Vec<Range<u64>>) -> Sections<'_> {
         self.listed_sections(job, tasks, 0)
     }
 
@@ -43,10 +49,10 @@ impl Client {
     /// masters' list. It is empty if the merge is over.
     #[must_use]
     pub fn fold_sections(&self, job: JobId, fold: u64) -> Sections<'_> {
-        self.listed_sections(job, 0..u64::MAX, fold)
+        self.listed_sections(job, std::iter::once(0..u64::MAX).collect(), fold)
     }
 
-    fn listed_sections(&self, job: JobId, tasks: Range<u64>, fold: u64) -> Sections<'_> {
+    fn listed_sections(&self, job: JobId, tasks: Vec<Range<u64>>, fold: u64) -> Sections<'_> {
         Sections {
             client: self,
             job,
@@ -101,6 +107,12 @@ impl JobSection {
         self.tasks.get(behind).is_some_and(|range| range.contains(&task))
     }
 
+    /// Returns the size of the section in bytes.
+    #[must_use]
+    pub fn byte_count(&self) -> u64 {
+        self.place.len() as u64
+    }
+
     /// Returns the accounting entry of the last attempt of each accepted task, in task order.
     pub fn entries(&self) -> Result<Vec<AccountingEntry>, ClientError> {
         let section = self.read()?;
@@ -126,7 +138,7 @@ impl JobSection {
 pub struct Sections<'a> {
     client: &'a Client,
     job: JobId,
-    tasks: Range<u64>,
+    tasks: Vec<Range<u64>>,
     /// The merge whose segments are read, or 0 for all segments.
     fold: u64,
     /// The position of the next page of the list.
@@ -166,7 +178,7 @@ impl Sections<'_> {
     pub fn next_section(&mut self) -> Result<Option<JobSection>, ClientError> {
         let next = match self.next_listed() {
             Err(error) if error.missing_block().is_some() && self.fold == 0 => {
-                let again = self.client.sections(self.job, self.tasks.clone());
+                let again = self.client.sections_of(self.job, self.tasks.clone());
                 let (seen, returned) = (self.returned.clone(), std::mem::take(&mut self.returned));
                 *self = Sections { seen, returned, listed_count: self.listed_count, ..again };
                 self.next_listed()
@@ -257,11 +269,12 @@ impl Sections<'_> {
         let page = self.client.segments_of_merge(self.job, after, self.fold)?;
         self.next_page = page.next;
         for item in page.items {
-            let wanted = item.tasks.start.max(self.tasks.start)..item.tasks.end.min(self.tasks.end);
-            let mut new = match wanted.is_empty() {
-                true => Vec::new(),
-                false => add(&mut self.seen, wanted),
-            };
+            let rest = &self.tasks[self.tasks.partition_point(|it| it.end <= item.tasks.start)..];
+            let wanted = rest.iter().take_while(|it| it.start < item.tasks.end);
+            let wanted =
+                wanted.map(|it| item.tasks.start.max(it.start)..item.tasks.end.min(it.end));
+            let mut new: Vec<Range<u64>> =
+                wanted.filter(|it| !it.is_empty()).flat_map(|it| add(&mut self.seen, it)).collect();
             // A merge counts every segment that it reads, even one without new tasks.
             if new.is_empty() && self.fold == 0 {
                 continue;

@@ -78,6 +78,19 @@ struct explanation {
     uint32_t text_length;
 };
 
+/* A failed task that stands for its group. */
+struct failed_task {
+    uint64_t task_index;
+};
+
+/* The tasks of a job that failed with the same cause and exit code. */
+struct failure_count {
+    uint8_t cause;
+    int32_t exit_code;
+    uint64_t task_count;
+    uint32_t sample_count;
+};
+
 /* A grant or job change in the feed of a balancer group. */
 struct feed_item {
     uint64_t index;
@@ -114,6 +127,13 @@ struct lacking_replica {
     uint32_t length;
     uint8_t kind;
     uint8_t owner_count;
+};
+
+/* The outcomes of the tasks in one cell. */
+struct map_cell {
+    uint64_t done_count;
+    uint64_t failed_count;
+    uint64_t repeated_count;
 };
 
 /* Consecutive tasks with most of their inputs' bytes on the same machine. */
@@ -1948,6 +1968,67 @@ struct node_checked {
     uint64_t report_length;
 };
 
+/* Finds jobs, newest first. Answered by `jobs_found`. */
+struct job_search {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+    uint64_t before_index;
+    uint32_t limit;
+    uint32_t states;
+    uint64_t owner_length;
+    uint64_t name_length;
+};
+
+/* Answers `job_search`. A master tests at most 20,000 jobs for one reply, so a reply may be
+ * empty although more jobs match. */
+struct jobs_found {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t next;
+    uint64_t statuses_length;
+};
+
+/* Counts the outcomes in consecutive cells of equally many tasks. Answered by `task_map`. */
+struct task_map_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+    uint64_t first_task;
+    uint64_t cell_tasks;
+    uint32_t cell_count;
+};
+
+/* Answers `task_map_query`, with at least one cell unless none was requested. */
+struct task_map {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t cell_count;
+};
+
+/* Counts the failed tasks of a job by cause and exit code. Answered by `failure_list`. */
+struct failure_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+    uint32_t sample_count;
+};
+
+/* Answers `failure_query`. */
+struct failure_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t group_count;
+    uint64_t sample_count;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2096,6 +2177,12 @@ enum remuda_message_type {
     REMUDA_HEARD_LIST = 0xc2,
     REMUDA_NODE_CHECK = 0xc3,
     REMUDA_NODE_CHECKED = 0xc4,
+    REMUDA_JOB_SEARCH = 0xc8,
+    REMUDA_JOBS_FOUND = 0xc9,
+    REMUDA_TASK_MAP_QUERY = 0xca,
+    REMUDA_TASK_MAP = 0xcb,
+    REMUDA_FAILURE_QUERY = 0xcc,
+    REMUDA_FAILURE_LIST = 0xcd,
 };
 
 enum remuda_role {
@@ -2465,10 +2552,13 @@ static_assert(sizeof(struct attempt_log) == 50, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
 static_assert(sizeof(struct deal_bound) == 32, "packed");
 static_assert(sizeof(struct explanation) == 45, "packed");
+static_assert(sizeof(struct failed_task) == 8, "packed");
+static_assert(sizeof(struct failure_count) == 17, "packed");
 static_assert(sizeof(struct feed_item) == 62, "packed");
 static_assert(sizeof(struct key_compare) == 16, "packed");
 static_assert(sizeof(struct key_write) == 17, "packed");
 static_assert(sizeof(struct lacking_replica) == 38, "packed");
+static_assert(sizeof(struct map_cell) == 24, "packed");
 static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
@@ -2637,5 +2727,11 @@ static_assert(sizeof(struct heard_query) == 65, "packed");
 static_assert(sizeof(struct heard_list) == 65, "packed");
 static_assert(sizeof(struct node_check) == 105, "packed");
 static_assert(sizeof(struct node_checked) == 73, "packed");
+static_assert(sizeof(struct job_search) == 97, "packed");
+static_assert(sizeof(struct jobs_found) == 81, "packed");
+static_assert(sizeof(struct task_map_query) == 101, "packed");
+static_assert(sizeof(struct task_map) == 73, "packed");
+static_assert(sizeof(struct failure_query) == 85, "packed");
+static_assert(sizeof(struct failure_list) == 81, "packed");
 
 #endif

@@ -38,6 +38,9 @@ use crate::messages::register::{
 use crate::messages::session::{
     Done, ErrorReply, Hello, HelloReply, NodeCheck, NodeChecked, Ping, Pong,
 };
+use crate::messages::summary::{
+    FailureList, FailureQuery, JobSearch, JobsFound, TaskMap, TaskMapQuery,
+};
 use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked};
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull, TaskFree,
@@ -250,6 +253,13 @@ catalogue! {
     0xc2 heard_list                 HeardList                balancer -> client;
     0xc3 node_check                 NodeCheck                admin    -> any;
     0xc4 node_checked               NodeChecked              any      -> client;
+    // Summaries.
+    0xc8 job_search                 JobSearch                reader   -> master: Read => JobsFound;
+    0xc9 jobs_found                 JobsFound                master   -> client;
+    0xca task_map_query             TaskMapQuery             reader   -> master: Read => TaskMap;
+    0xcb task_map                   TaskMap                  master   -> client;
+    0xcc failure_query              FailureQuery             reader   -> master: Read => FailureList;
+    0xcd failure_list               FailureList              master   -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -224,7 +224,7 @@ impl Client {
         let retries = lineage.retries.iter().map(|(job, retry)| (*job, Some(retry)));
         let mut seen = BTreeSet::new();
         for (job, retry) in [(lineage.original, None)].into_iter().chain(retries) {
-            let done = self.tasks_in(job, &[TaskState::Done], usize::MAX)?;
+            let done = self.tasks_in(job, &|run| run.state == TaskState::Done, usize::MAX)?;
             let is_done = |task| {
                 done.get(done.partition_point(|run| run.end <= task))
                     .is_some_and(|run| run.contains(&task))

@@ -19,6 +19,7 @@ pub mod raft;
 pub mod recovery;
 pub mod register;
 pub mod session;
+pub mod summary;
 pub mod sweep;
 pub mod task;
 pub mod telemetry;

@@ -123,7 +123,7 @@ pub struct Cluster {
     /// The keys and people of a closed cluster.
     #[serde(skip)]
     pub access: Access,
-    /// The number of unfinished jobs of each owner; derived from `jobs`.
+    /// The unfinished jobs; derived from `jobs`.
     #[serde(skip)]
     pub(crate) open_jobs: OpenJobs,
     /// The introductions of the nodes, and the drains.
@@ -468,7 +468,7 @@ impl Cluster {
             Err(refusal) => return refusal,
         };
         let job = Job::new(resolved, digest(record), index, log_time_us);
-        self.open_jobs.add(&job.owner);
+        self.open_jobs.add(id, &job);
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
         self.add_dependencies(id, &options);

@@ -27,8 +27,8 @@ const SETTINGS: &[u8] = b"setting/";
 impl Cluster {
     pub(crate) fn count_open_jobs(&self) -> OpenJobs {
         let mut open = OpenJobs::default();
-        let jobs = self.jobs_by_index.values().filter_map(|id| self.jobs.get(id));
-        jobs.filter(|job| !job.state.is_final()).for_each(|job| open.add(&job.owner));
+        let jobs = self.jobs_by_index.values().filter_map(|id| Some((*id, self.jobs.get(id)?)));
+        jobs.filter(|(_, job)| !job.state.is_final()).for_each(|(id, job)| open.add(id, job));
         open
     }
 
@@ -143,8 +143,8 @@ impl Cluster {
     pub(crate) fn owner_entries(&self, running: &dyn Fn(JobId) -> u64) -> Vec<Vec<u8>> {
         let names = self.access.people.keys().chain(self.open_jobs.owners());
         let mut owners: BTreeMap<&String, u64> = names.map(|name| (name, 0)).collect();
-        for (id, job) in self.jobs.iter().filter(|(_, job)| !job.state.is_final()) {
-            owners.entry(&job.owner).and_modify(|count| *count += running(*id));
+        for id in self.open_jobs.by_index().values() {
+            owners.entry(&self.jobs[id].owner).and_modify(|count| *count += running(*id));
         }
         let entry = |(name, running_count): (&String, u64)| {
             let known = self.access.people.get(name);

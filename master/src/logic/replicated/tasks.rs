@@ -47,6 +47,18 @@ impl TaskSet {
         u32::try_from(task).is_ok_and(|task| self.members.contains(task))
     }
 
+    /// Returns the number of members in `range`, without visiting each.
+    #[must_use]
+    pub fn count(&self, range: &Range<u64>) -> u64 {
+        bounds(range).map_or(0, |bounds| self.members.range_cardinality(bounds))
+    }
+
+    /// Returns the member that has `rank` smaller members.
+    #[must_use]
+    pub fn nth(&self, rank: u64) -> Option<u64> {
+        self.members.select(index(rank)).map(u64::from)
+    }
+
     /// Adds all indices in `range`.
     pub fn insert(&mut self, range: Range<u64>) {
         if let Some(bounds) = bounds(&range) {

@@ -13,7 +13,7 @@ use proto::messages::job::JobSubmit;
 use proto::record::Records;
 use proto::status::Reason;
 
-use super::queries::QueryContext;
+use super::queries::{ANSWER_STEPS, QueryContext};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::jobs::{Attempts, Job};
 use crate::logic::replicated::nodes::Node;
@@ -38,40 +38,59 @@ pub fn explain(
     if around.leader.is_none() {
         reasons.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
     }
-    let unfinished = job.unfinished(asked.clone());
-    match job.state.is_final() {
-        true => explain_final(job, &asked, &mut reasons),
-        false if unfinished.is_empty() => {
-            reasons.push(TaskReason::new(Reason::Finished, asked.start, length(&asked)));
-        }
-        false => explain_unfinished(cluster, job, around, &unfinished, &mut reasons),
+    let unfinished = why(Reason::After, job, &asked);
+    match &unfinished {
+        _ if job.state.is_final() => explain_final(job, &asked, &mut reasons),
+        None => reasons.push(TaskReason::new(Reason::Finished, asked.start, length(&asked))),
+        Some(_) => explain_unfinished(cluster, job, around, &asked, &mut reasons),
     }
     for awaited in cluster.awaited_by(id).take(AWAITED) {
         let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
-        let after = why(Reason::After, &unfinished);
+        let after = unfinished.clone();
         reasons.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
     }
-    let first = unfinished.first().map_or(asked.start, |piece| piece.start);
+    let first = unfinished.map_or(asked.start, |it| it.first_task);
     let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
     let group = grant.map_or(0, |grant| grant.group);
     explain_reply(cluster.applied, group, &reasons)
 }
 
 fn length(range: &Range<u64>) -> u64 {
-    range.end - range.start
+    range.end.saturating_sub(range.start)
 }
 
-/// Returns one reason that covers the tasks of all `pieces`, or `None` if there are no tasks.
-fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<TaskReason> {
-    let first = pieces.iter().find(|piece| !piece.is_empty())?;
-    Some(TaskReason::new(reason, first.start, pieces.iter().map(length).sum()))
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
+}
+
+fn finished_count(job: &Job, tasks: &Range<u64>) -> u64 {
+    job.failed.values().chain([&job.done]).map(|set| set.count(tasks)).sum()
+}
+
+/// Returns a reason that covers the unfinished ones of `tasks`, or `None` if there are none.
+fn why(reason: Reason, job: &Job, tasks: &Range<u64>) -> Option<TaskReason> {
+    let count = |tasks: &Range<u64>| length(tasks) - finished_count(job, tasks);
+    counted(reason, tasks, count).filter(|_| !job.state.is_final())
+}
+
+/// Returns a reason for the tasks that `count` counts. It finds the first by bisection, because
+/// scattered failures make millions of runs.
+fn counted(
+    reason: Reason,
+    tasks: &Range<u64>,
+    count: impl Fn(&Range<u64>) -> u64,
+) -> Option<TaskReason> {
+    let task_count = Some(count(tasks)).filter(|it| *it > 0)?;
+    let mut first = tasks.clone();
+    while length(&first) > 1 {
+        let half = first.start..first.start.midpoint(first.end);
+        first = if count(&half) > 0 { half } else { half.end..first.end };
+    }
+    Some(TaskReason::new(reason, first.start, task_count))
 }
 
 fn explain_final(job: &Job, asked: &Range<u64>, reasons: &mut Vec<TaskReason>) {
-    let mut finished: Vec<Range<u64>> = job.done.runs(asked.clone()).collect();
-    finished.extend(job.failed.values().flat_map(|set| set.runs(asked.clone())));
-    finished.sort_by_key(|run| run.start);
-    let finished = why(Reason::Finished, &finished);
+    let finished = counted(Reason::Finished, asked, |tasks| finished_count(job, tasks));
     let finished_count = finished.as_ref().map_or(0, |why| why.task_count);
     // The remaining tasks will never get an outcome. They count as cancelled even if the job
     // failed.
@@ -86,22 +105,18 @@ fn explain_unfinished(
     cluster: &Cluster,
     job: &Job,
     around: &QueryContext<'_>,
-    unfinished: &[Range<u64>],
+    asked: &Range<u64>,
     reasons: &mut Vec<TaskReason>,
 ) {
     if job.is_held {
-        reasons.extend(why(Reason::Held, unfinished));
+        reasons.extend(why(Reason::Held, job, asked));
     }
-    reasons.extend(explain_groups(cluster, job, around, unfinished));
-    reasons.extend(explain_size(cluster, job, unfinished));
-    let clip = |tasks: Range<u64>| -> Vec<Range<u64>> {
-        let inside = |piece: &Range<u64>| piece.start.max(tasks.start)..piece.end.min(tasks.end);
-        unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect()
-    };
-    let later = why(Reason::NotGranted, &clip(job.next_grant..job.task_count));
+    reasons.extend(explain_groups(cluster, job, around, asked));
+    reasons.extend(explain_size(cluster, job, asked));
+    let later = why(Reason::NotGranted, job, &overlap(asked, &(job.next_grant..job.task_count)));
     let later = later.filter(|_| !job.is_waiting);
     reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
-    reasons.extend(explain_attempts(job, unfinished));
+    reasons.extend(explain_attempts(job, asked));
 }
 
 /// Returns a reason for each group that has unfinished tasks of the job but no active primary.
@@ -109,7 +124,7 @@ fn explain_groups(
     cluster: &Cluster,
     job: &Job,
     around: &QueryContext<'_>,
-    unfinished: &[Range<u64>],
+    asked: &Range<u64>,
 ) -> Vec<TaskReason> {
     let mut reasons: Vec<TaskReason> = Vec::new();
     for grant in &job.grants {
@@ -117,11 +132,8 @@ fn explain_groups(
         if has_seats && (around.is_led)(grant.group) {
             continue;
         }
-        let inside =
-            |piece: &Range<u64>| piece.start.max(grant.tasks.start)..piece.end.min(grant.tasks.end);
-        let pieces: Vec<Range<u64>> =
-            unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect();
-        let Some(new) = why(Reason::NoBalancer, &pieces) else { continue };
+        let tasks = overlap(asked, &grant.tasks);
+        let Some(new) = why(Reason::NoBalancer, job, &tasks) else { continue };
         match reasons.iter_mut().find(|known| known.number == grant.group) {
             Some(known) => known.task_count += new.task_count,
             None => reasons.push(TaskReason { number: grant.group, ..new }),
@@ -131,7 +143,7 @@ fn explain_groups(
 }
 
 /// Returns a reason if no responsive worker in the roster is large enough for a task of the job.
-fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
+fn explain_size(cluster: &Cluster, job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
     let needs = needs_of(job);
     let space = |node: &Node| Capacity {
         cpu_milli: node.registration.cpu_milli,
@@ -146,9 +158,9 @@ fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Opti
     }
     let key = |node: &&Node| (node.registration.cpu_milli, node.registration.capacity_bytes);
     let Some(largest) = workers().max_by_key(key) else {
-        return why(Reason::NoWorker, unfinished);
+        return why(Reason::NoWorker, job, asked);
     };
-    let too_large = why(Reason::TooLarge, unfinished)?;
+    let too_large = why(Reason::TooLarge, job, asked)?;
     Some(TaskReason {
         subject: largest.registration.node,
         number: largest.registration.cpu_milli,
@@ -174,12 +186,11 @@ fn needs_of(job: &Job) -> Capacity {
 }
 
 /// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
-fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
-    let tried = unfinished.iter().flat_map(|piece| job.attempts.split(piece.clone()));
-    let tried: Vec<(Range<u64>, Attempts)> =
-        tried.filter_map(|(tasks, attempts)| Some((tasks, attempts?))).collect();
+fn explain_attempts(job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
+    let next = |(run, _): &(Range<u64>, _)| job.attempts.next_run(run.end..asked.end);
+    let tried = std::iter::successors(job.attempts.next_run(asked.clone()), next);
+    let tried: Vec<(Range<u64>, &Attempts)> = tried.take(ANSWER_STEPS).collect();
     let (_, most) = tried.iter().max_by_key(|(_, attempts)| attempts.ended())?;
-    let pieces: Vec<Range<u64>> = tried.iter().map(|(tasks, _)| tasks.clone()).collect();
     let counts = [
         (u64::from(most.failed), "failed"),
         (u64::from(most.crashed), "crashed"),
@@ -190,6 +201,10 @@ fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> 
         .filter(|(count, _)| *count > 0)
         .map(|(count, what)| format!("{count} {what}"))
         .collect();
-    let retried = why(Reason::Retried, &pieces)?;
+    let retried = TaskReason::new(
+        Reason::Retried,
+        tried.first()?.0.start,
+        tried.iter().map(|it| length(&it.0)).sum(),
+    );
     Some(TaskReason { number: u64::from(most.ended()), text: text.join(", "), ..retried })
 }

@@ -4,6 +4,7 @@
 //! until it has caught up, so a client never sees the state of a job go back.
 
 mod context;
+mod summaries;
 mod watch;
 
 use proto::ids::{JobId, LogIndex};
@@ -16,21 +17,19 @@ use proto::messages::job::{
 use proto::messages::keyspace::{KeyEntry, KeyRange};
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::messages::owner::OwnerQuery;
+use proto::messages::summary::{FailureQuery, JobSearch, TaskMapQuery};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
 pub use self::context::QueryContext;
-use self::context::{ANSWER_BYTES, job, ranges_of};
-pub(crate) use self::context::{Answer, list_end};
+use self::context::{ANSWER_BYTES, ANSWER_RECORDS, job, limit, ranges_of};
+pub(crate) use self::context::{ANSWER_STEPS, Answer, list_end};
 use super::explain;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::Job;
 use crate::logic::replicated::output::Output;
-
-/// The maximum number of records or runs in one reply.
-const ANSWER_RECORDS: usize = 1_000;
 
 /// The number of segment ranges after which a reply ends, which take 8 MiB.
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
@@ -77,6 +76,9 @@ pub(crate) fn answer(
             let query = record.read::<JobList>()?;
             jobs(cluster, LogIndex(query.before_index), limit(query.limit), around)
         }
+        JobSearch::TYPE => vec![summaries::search(record, cluster, around)?],
+        TaskMapQuery::TYPE => vec![summaries::task_map(&record.read()?, cluster)?],
+        FailureQuery::TYPE => vec![summaries::failures(&record.read()?, cluster)?],
         TaskQuery::TYPE => {
             let query = record.read::<TaskQuery>()?;
             let (id, limit) = (query.job_uuid.into(), limit(query.limit));
@@ -109,10 +111,6 @@ pub(crate) fn answer(
 pub(crate) fn listing(cluster: &Cluster, mut records: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     records.push(list_end(cluster, records.len(), 0));
     records
-}
-
-fn limit(asked: u32) -> usize {
-    if asked == 0 { ANSWER_RECORDS } else { (asked as usize).min(ANSWER_RECORDS) }
 }
 
 /// Returns the job with this UUID, or resolves `selector` if the UUID is nil.

@@ -101,7 +101,7 @@ impl Cluster {
             if !is_internal {
                 self.retention.finish(id, job.finished_us);
                 self.expiry.add(id, job);
-                self.open_jobs.remove(&job.owner);
+                self.open_jobs.remove(job);
                 self.access.ranks.remove(&id);
             }
         }

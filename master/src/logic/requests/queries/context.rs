@@ -15,6 +15,13 @@ use crate::logic::replicated::segments::Segment;
 /// concurrent queries stay within the limit on queued data for one client.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
+/// The maximum number of records or runs in one reply.
+pub(super) const ANSWER_RECORDS: usize = 1_000;
+
+/// The most jobs, runs or counts of a bitmap that a master visits for one reply. Each takes about a
+/// microsecond (an estimate).
+pub(crate) const ANSWER_STEPS: usize = 20_000;
+
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -39,6 +46,10 @@ pub struct QueryContext<'a> {
     pub leader: Option<consensus::MemberId>,
     /// The reports of the storage nodes, if this master is the leader.
     pub(crate) storage: Option<&'a StorageWatch>,
+}
+
+pub(super) fn limit(asked: u32) -> usize {
+    if asked == 0 { ANSWER_RECORDS } else { (asked as usize).min(ANSWER_RECORDS) }
 }
 
 pub(super) fn job(cluster: &Cluster, id: JobId) -> Result<&Job, Output> {
