@@ -126,7 +126,7 @@ impl From<ClientError> for Error {
             ClientError::NoTask { .. } => of(NotFound),
             ClientError::NoName { .. } => of(NotFound).with_hint("list the names: remuda ls"),
             ClientError::NotEnded { .. } => {
-                of(Other).with_hint("show its output so far: remuda logs JOB/TASK")
+                of(NotFound).with_hint("show its output so far: remuda logs JOB/TASK")
             }
             ClientError::NoOutput { .. } => {
                 of(NotFound).with_hint("see what there is: remuda ls job:JOB/TASK")

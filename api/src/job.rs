@@ -158,6 +158,12 @@ impl Job {
         self.call(move |it| it.explain(task)).await
     }
 
+    /// Groups the failures of the job, compares its use of resources with its requests, and gives
+    /// advice. Of a very large job it reads a sample; see [`blocking::Job::full_report`].
+    pub async fn report(&self) -> Result<crate::view::Report> {
+        self.call(|it| it.report()).await
+    }
+
     /// Returns the time and memory of each finished task. For millions of tasks, see
     /// [`blocking::Job::accounting_with`].
     pub async fn accounting(&self) -> Result<Accounting> {

@@ -1,6 +1,9 @@
 //! Describes a job that runs some tasks of another job again.
 
+use uuid::Uuid;
+
 use crate::limits::Limits;
+use crate::view::{Cause, TaskState};
 
 /// The tasks that [`Job::retry`](crate::Job::retry) runs again, and the settings that it changes.
 ///
@@ -12,8 +15,11 @@ use crate::limits::Limits;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Retry {
-    pub(crate) has_failed: bool,
-    pub(crate) has_cancelled: bool,
+    has_failed: bool,
+    has_cancelled: bool,
+    cause: Option<Cause>,
+    exit_code: Option<i32>,
+    pub(crate) id: Option<Uuid>,
     pub(crate) name: Option<String>,
     pub(crate) limits: Limits,
 }
@@ -22,7 +28,15 @@ impl Retry {
     /// Selects the tasks that have failed.
     #[must_use]
     pub fn failed() -> Retry {
-        Retry { has_failed: true, has_cancelled: false, name: None, limits: Limits::new() }
+        Retry {
+            has_failed: true,
+            has_cancelled: false,
+            cause: None,
+            exit_code: None,
+            id: None,
+            name: None,
+            limits: Limits::new(),
+        }
     }
 
     /// Selects the tasks that were cancelled.
@@ -37,6 +51,25 @@ impl Retry {
         Retry { has_cancelled: true, ..Retry::failed() }
     }
 
+    /// Takes only the tasks that ended for this reason.
+    pub fn cause(&mut self, cause: Cause) -> &mut Retry {
+        self.cause = Some(cause);
+        self
+    }
+
+    /// Takes only the tasks with this exit code, or negated signal number. Unless you also select a
+    /// cause, it leaves out the tasks that a limit or a fault has ended.
+    pub fn exit_code(&mut self, exit_code: i32) -> &mut Retry {
+        self.exit_code = Some(exit_code);
+        self
+    }
+
+    /// Chooses the new job's UUID. Submitting the same retry under it again is harmless.
+    pub fn id(&mut self, job: Uuid) -> &mut Retry {
+        self.id = Some(job);
+        self
+    }
+
     /// Names the new job. The default is the name of the old one.
     pub fn name(&mut self, name: impl Into<String>) -> &mut Retry {
         self.name = Some(name.into());
@@ -47,5 +80,19 @@ impl Retry {
     pub fn limits(&mut self, limits: &Limits) -> &mut Retry {
         self.limits.merge(limits);
         self
+    }
+
+    pub(crate) fn selects(&self, run: &client::logic::answers::OutcomeRun) -> bool {
+        let has_state = match TaskState::of(run.state) {
+            TaskState::Failed => self.has_failed,
+            state => state == TaskState::Cancelled && self.has_cancelled,
+        };
+        let has_cause = match (self.cause, Cause::of(run.cause)) {
+            (None, found) => {
+                self.exit_code.is_none() || matches!(found, None | Some(Cause::Signal))
+            }
+            (wanted, found) => wanted == found,
+        };
+        has_state && has_cause && self.exit_code.is_none_or(|it| it == run.exit_code)
     }
 }

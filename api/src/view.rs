@@ -6,9 +6,12 @@
 
 mod access;
 mod accounting;
+mod advice;
+mod description;
 mod diagnosis;
 mod explanation;
 mod failed_workers;
+mod failures;
 mod files;
 mod health;
 mod histogram;
@@ -17,34 +20,49 @@ mod nodes;
 mod numbers;
 mod outcomes;
 mod plan;
+mod report;
 mod ring;
 mod storage;
 mod survey;
+mod task;
+mod task_map;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod text;
+mod timeline;
 mod updates;
+mod usage;
 mod values;
 mod words;
 
 pub use self::access::AccessKey;
 pub use self::accounting::{Accounting, TaskUsage, UsageSummary};
+pub use self::advice::Advice;
+pub use self::description::Description;
 pub use self::diagnosis::{Diagnosis, Finding};
 pub use self::explanation::{Explanation, Reason, UnresponsiveNode};
 pub(crate) use self::failed_workers::FailedWorkers;
+pub use self::failures::{FailureGroup, FailureMessage};
 pub use self::files::{Entry, Name, OutputSize};
 pub use self::health::{Fault, Health, TierHealth};
-pub use self::histogram::Statistics;
-pub use self::jobs::{JobFilter, JobList, JobStatus, Retried, Submitted};
+pub use self::histogram::{Distribution, Statistics};
+pub use self::jobs::{JobFilter, JobList, JobSearch, JobStatus, Retried, Submitted};
 pub use self::nodes::Node;
 pub(crate) use self::outcomes::Outcomes;
 pub use self::plan::{Plan, PlannedInput};
+pub use self::report::{Report, Scan};
 pub use self::ring::{LackingBlock, LackingBlocks, Ring, RingNode};
 pub use self::storage::{Owner, Storage, StorageNode};
+pub use self::task::{Attempt, Tail, Task, Used};
+pub use self::task_map::TaskMap;
 pub use self::tasks::{RunningTask, RunningTasks, TaskRun};
+pub use self::text::plain_text;
+pub use self::timeline::{Bar, Lane, Timeline};
 pub use self::updates::NodeUpdate;
+pub use self::usage::{Extreme, Usage};
 pub use self::values::{Register, Value};
 pub use self::words::{
     AlertLevel, BlockKind, Cause, EntryKind, Grade, HealthState, InputWay, JobState, KeyRole,
-    KeyState, NameKind, ProgramOrigin, RingState, TaskState, Tier, failure_text,
+    KeyState, NameKind, ProgramOrigin, RingState, Stream, TaskState, Tier, failure_text,
 };

@@ -6,6 +6,7 @@ mod access;
 mod change;
 mod cluster;
 mod coordination;
+mod dashboard;
 mod live;
 mod machines;
 mod overview;
@@ -25,6 +26,7 @@ pub(crate) use self::access::{Access, AccessCommand, Invite, Join, Revoke, SetPe
 pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
 pub(crate) use self::cluster::Cluster;
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
+pub(crate) use self::dashboard::{Dashboard, Report};
 pub(crate) use self::live::{Logs, Progress};
 pub(crate) use self::machines::{Doctor, DrainNodes, ForgetNodes, Nodes, NodesCommand, Workers};
 pub(crate) use self::overview::{command, parse};
@@ -63,6 +65,12 @@ pub(crate) enum Command {
     Explain(Explain),
     /// List the time, CPU and memory that each task used, its worker and its attempts
     Accounting(Accounting),
+    /// Group the failures of a job, show its use of time and memory, and give advice
+    Report(Report),
+    /// Show jobs and machines in a browser
+    Dashboard(Dashboard),
+    /// Show the jobs and the cluster's health in the terminal; in a pipe, print them once
+    Top(ClusterArgs),
     /// Report the progress of a task, from inside the task
     Progress(Progress),
     /// Cancel the unfinished tasks of a job

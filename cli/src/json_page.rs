@@ -52,6 +52,7 @@ fn page() -> String {
     page.add::<view::Retried>("retry", "One object.");
     page.add::<view::Explanation>("explain", "One object.");
     page.add::<view::Accounting>("accounting", "One object.");
+    page.add::<view::Report>("report", "One object.");
     page.add::<view::Name>("ls", "An array of objects, one for each name.");
     page.add::<view::Entry>("ls SOURCE", "An array of objects, one for each entry of the folder `name:…`, `file:…` or `job:JOB/TASK`.");
     page.add::<view::OutputSize>(

@@ -189,8 +189,7 @@ struct Indexes {
 
 impl Indexes {
     fn of(job: &Job) -> Result<Indexes> {
-        let description = job.client().describe_fully(job.id)?.0.description;
-        let description = job.client().whole_description(description)?;
+        let description = job.definition()?;
         let runs = description.retry.into_iter().flat_map(|it| it.tasks);
         let chosen = runs.scan(0, |next: &mut u64, run| {
             Some((std::mem::replace(next, *next + (run.end - run.start)), run))

@@ -4,7 +4,7 @@ use client::ClientError;
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Options};
 use proto::ids::JobId;
-use proto::status::{ErrorCode, TaskState};
+use proto::status::ErrorCode;
 
 use super::cluster::Cluster;
 use super::job::Job;
@@ -78,9 +78,6 @@ impl Job {
     /// Submits a new job that runs some tasks again. Returns `None` if there are no such tasks.
     pub fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
         retry.limits.check()?;
-        let states =
-            [(retry.has_failed, TaskState::Failed), (retry.has_cancelled, TaskState::Cancelled)];
-        let states: Vec<TaskState> = states.iter().filter(|it| it.0).map(|it| it.1).collect();
         let change = |settings: &mut JobDescription, options: &mut Options| {
             // A request for one CPU set this variable. For any other number, the workers set it.
             if settings.cpu_milli == DEFAULT_CPU_MILLI
@@ -94,8 +91,11 @@ impl Job {
             settings.owner = client::owner::of_this_process();
             settings.name = retry.name.clone().unwrap_or(std::mem::take(&mut settings.name));
         };
-        let (before, job) = (self.summary()?, client::new_job_id()?);
-        let Some(retried) = self.client().retry_with(self.id, &states, job, change)? else {
+        let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
+        let before = self.summary()?;
+        let Some(retried) =
+            self.client().retry_chosen(self.id, &|run| retry.selects(run), job, change)?
+        else {
             return Ok(None);
         };
         self.client().submit(retried.submission)?;

@@ -138,16 +138,29 @@ impl Cluster {
     pub fn names(&self, prefix: &str) -> Result<Vec<Name>> {
         let (mut names, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
-            let page = self.client().names(prefix, &after, PAGE)?;
-            names.extend(page.items.into_iter().map(|it| Name {
-                name: it.name,
-                kind: if it.pointer.is_tree { NameKind::Folder } else { NameKind::File },
-                file: it.pointer.file.to_uuid(),
-                bytes: it.pointer.length,
-            }));
-            next = page.next;
+            let page = self.names_after(prefix, &after, PAGE)?;
+            names.extend(page.0);
+            next = page.1;
         }
         Ok(names)
+    }
+
+    /// Lists up to `limit` of those names that sort after `after`. Returns them with the `after` of
+    /// the next page.
+    pub fn names_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: u32,
+    ) -> Result<(Vec<Name>, Option<String>)> {
+        let page = self.client().names(prefix, after, limit)?;
+        let names = page.items.into_iter().map(|it| Name {
+            name: it.name,
+            kind: if it.pointer.is_tree { NameKind::Folder } else { NameKind::File },
+            file: it.pointer.file.to_uuid(),
+            bytes: it.pointer.length,
+        });
+        Ok((names.collect(), page.next))
     }
 }
 

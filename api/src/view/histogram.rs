@@ -21,6 +21,19 @@ pub struct Statistics {
     pub max: u64,
 }
 
+/// The values of a quantity, in its unit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Distribution {
+    /// The total, the mean and the percentiles.
+    pub statistics: Statistics,
+    /// The bounds of at most 24 bins, so one more than `counts`. The bins grow in width if the
+    /// values are far apart.
+    pub bounds: Vec<u64>,
+    /// The number of values in each bin.
+    pub counts: Vec<u64>,
+}
+
 /// A compact histogram that buckets values by their eight most significant bits.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Histogram {
@@ -69,6 +82,28 @@ impl Histogram {
         self.max
     }
 
+    pub(super) fn distribution(&self) -> Distribution {
+        const BINS: u32 = 24;
+        let value = |bucket: &u64| Histogram::middle(*bucket).min(self.max);
+        let least = self.counts.keys().next().map_or(0, value) as f64;
+        // Narrower bins would show the gaps between buckets.
+        let most = (self.max as f64).max(least * 1.25);
+        let bound = |bin: u32| match f64::from(bin) / f64::from(BINS) {
+            part if most > 20.0 * (least + 1.0) => {
+                (least + 1.0) * ((most + 1.0) / (least + 1.0)).powf(part) - 1.0
+            }
+            part => least + (most - least) * part,
+        };
+        let mut bounds: Vec<u64> = (0..=BINS).map(|bin| bound(bin).round() as u64).collect();
+        bounds.dedup();
+        bounds.resize(bounds.len().max(2), self.max.saturating_add(1));
+        let mut counts = vec![0; bounds.len() - 1];
+        for (bucket, count) in &self.counts {
+            counts[bounds[1..bounds.len() - 1].partition_point(|it| *it <= value(bucket))] += count;
+        }
+        Distribution { statistics: self.statistics(), bounds, counts }
+    }
+
     pub(super) fn statistics(&self) -> Statistics {
         Statistics {
             sum: self.sum,
@@ -99,6 +134,18 @@ mod tests {
         assert_eq!(spread.statistics(), Statistics { sum: 0, mean: 0, p50: 0, p95: 0, max: 0 });
         spread.add(u64::MAX);
         assert!(spread.statistics().p50 >= u64::MAX / 100 * 99);
+    }
+
+    #[test]
+    fn bins_hold_every_value() {
+        for values in [&[][..], &[0], &[7, 7], &[0, 1, 2], &[5, 1 << 40, u64::MAX], &[1_000, 1_001]]
+        {
+            let mut histogram = Histogram::default();
+            values.iter().for_each(|it| histogram.add(*it));
+            let Distribution { bounds, counts, .. } = histogram.distribution();
+            assert_eq!(counts.iter().sum::<u64>(), values.len() as u64);
+            assert!(bounds.is_sorted() && bounds.len() == counts.len() + 1, "{bounds:?}");
+        }
     }
 
     #[test]

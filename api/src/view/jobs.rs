@@ -1,6 +1,6 @@
 //! The status of one job, and lists of jobs.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::JobRetention;
@@ -61,7 +61,7 @@ pub struct JobStatus {
     pub duration: Option<Duration>,
     /// The number of result segments that the masters list.
     pub segments: u64,
-    /// The jobs that it still waits for. Only `status` gives this field.
+    /// The jobs that it still waits for. Only `status` and searches give this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<Uuid>")]
     pub after: Option<Vec<Uuid>>,
@@ -197,6 +197,22 @@ pub struct JobList {
     pub jobs: Vec<JobStatus>,
     /// True if the limit has left out older jobs.
     pub is_cut: bool,
+    /// The place at which a [search](Cluster::search) continues.
+    pub next: Option<u64>,
+}
+
+/// The conditions that [`Cluster::search`] tests. The default matches every job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobSearch {
+    /// The states of which a job must have one, unless the list is empty.
+    pub states: Vec<JobState>,
+    /// The owner, unless it is empty.
+    pub owner: String,
+    /// Text that the name contains.
+    pub name: String,
+    /// The [`JobList::next`] of the previous page.
+    pub before: Option<u64>,
 }
 
 /// # Status
@@ -234,11 +250,44 @@ impl Cluster {
         }
         let is_cut = jobs.len() > limit;
         jobs.truncate(limit);
+        for (job, awaited) in self.awaited_by(&mut jobs)? {
+            job.is_waiting = !awaited.is_empty();
+        }
+        Ok(JobList { jobs, is_cut, next: None })
+    }
+
+    /// Lists up to `limit` jobs that meet conditions, the newest first. The masters do the search.
+    pub fn search(&self, search: &JobSearch, limit: u32) -> Result<JobList> {
+        let states = proto::status::JobState::ALL.iter().map(|(state, ..)| *state);
+        let is_wanted =
+            |state: &_| search.states.is_empty() || search.states.contains(&JobState::of(*state));
+        let (states, before): (Vec<_>, _) =
+            (states.filter(is_wanted).collect(), LogIndex(search.before.unwrap_or(0)));
+        let page =
+            self.client().search_jobs(&states, &search.owner, &search.name, before, limit)?;
+        let mut jobs: Vec<JobStatus> = page.items.iter().map(JobStatus::of).collect();
+        for (job, awaited) in self.awaited_by(&mut jobs)? {
+            (job.is_waiting, job.after) = (!awaited.is_empty(), Some(awaited));
+        }
+        Ok(JobList { jobs, is_cut: page.next.is_some(), next: page.next.map(|it| it.0) })
+    }
+
+    /// Returns each job with the jobs that it still waits for.
+    fn awaited_by<'a>(
+        &self,
+        jobs: &'a mut [JobStatus],
+    ) -> Result<Vec<(&'a mut JobStatus, Vec<Uuid>)>> {
         let queued = jobs.iter().filter(|it| it.state == JobState::Queued);
-        let awaited =
-            self.client().awaited(&queued.map(|it| JobId(it.job.as_u128())).collect::<Vec<_>>())?;
-        let waiting: BTreeSet<Uuid> = awaited.iter().map(|it| it.by.to_uuid()).collect();
-        jobs.iter_mut().for_each(|it| it.is_waiting = waiting.contains(&it.job));
-        Ok(JobList { jobs, is_cut })
+        let mut awaited = BTreeMap::<Uuid, Vec<Uuid>>::new();
+        for it in
+            self.client().awaited(&queued.map(|it| JobId(it.job.as_u128())).collect::<Vec<_>>())?
+        {
+            awaited.entry(it.by.to_uuid()).or_default().push(it.job.to_uuid());
+        }
+        let paired = |job: &'a mut JobStatus| {
+            let others = awaited.remove(&job.job).unwrap_or_default();
+            (job, others)
+        };
+        Ok(jobs.iter_mut().map(paired).collect())
     }
 }

@@ -36,6 +36,8 @@ pub struct Node {
     pub group: u64,
     /// The number of tasks that a worker runs at a time.
     pub slots: u32,
+    /// The slots in use, of a worker that responds.
+    pub busy_slots: Option<u64>,
     /// Its failure zone.
     pub zone: String,
     /// Its machine, the same for all nodes there; unknown for masters.
@@ -71,6 +73,11 @@ impl Cluster {
                 incarnation: node.incarnation.0,
                 group: node.group,
                 slots: node.slot_count,
+                busy_slots: status["slots"]
+                    .as_u64()
+                    .zip(status["free_slots"].as_u64())
+                    .filter(|_| node.role == proto::status::Role::Worker)
+                    .map(|(all, free)| all.saturating_sub(free)),
                 zone: node.zone.clone(),
                 machine: (!node.machine.is_nil()).then(|| node.machine.to_uuid()),
                 ring: ring

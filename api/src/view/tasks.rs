@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use client::logic::answers::OutcomeRun;
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
@@ -69,6 +70,20 @@ pub struct RunningTasks {
     pub unresponsive: Vec<String>,
 }
 
+impl TaskRun {
+    fn of(run: &OutcomeRun) -> TaskRun {
+        TaskRun {
+            first_task: run.tasks.start,
+            task_count: run.tasks.end - run.tasks.start,
+            state: TaskState::of(run.state),
+            exit_code: run.exit_code,
+            earlier_attempts: run.earlier_attempts,
+            cause: Cause::of(run.cause),
+            failed_on: Vec::new(),
+        }
+    }
+}
+
 /// # Tasks
 impl Job {
     /// Lists the tasks as runs of equal outcome: all, or those in one state.
@@ -82,18 +97,35 @@ impl Job {
             let state = TaskState::of(run.state);
             if is_wanted(state) {
                 let failed = failed.as_mut().filter(|_| state == TaskState::Failed);
-                runs.push(TaskRun {
-                    first_task: run.tasks.start,
-                    task_count: run.tasks.end - run.tasks.start,
-                    state,
-                    exit_code: run.exit_code,
-                    earlier_attempts: run.earlier_attempts,
-                    cause: Cause::of(run.cause),
-                    failed_on: failed.map(|it| it.of_tasks(run.tasks)).unwrap_or_default(),
-                });
+                let failed_on = failed.map(|it| it.of_tasks(run.tasks.clone())).unwrap_or_default();
+                runs.push(TaskRun { failed_on, ..TaskRun::of(&run) });
             }
         }
         Ok(runs)
+    }
+
+    /// Lists the runs among the next 10,000 from `first_task` on, up to `limit` of them. Returns the
+    /// task at which the list continues. It leaves out the workers of failed tasks.
+    pub fn tasks_from(
+        &self,
+        first_task: u64,
+        state: Option<TaskState>,
+        limit: usize,
+    ) -> Result<(Vec<TaskRun>, Option<u64>)> {
+        let task_count = self.summary()?.task_count;
+        let (mut runs, mut next) = (Vec::new(), first_task);
+        let mut outcomes =
+            Outcomes::new(self.client(), self.id, first_task.min(task_count)..task_count)
+                .take(10_000);
+        while runs.len() < limit
+            && let Some(run) = outcomes.next().transpose()?
+        {
+            next = run.tasks.end;
+            runs.extend(
+                Some(TaskRun::of(&run)).filter(|run| state.is_none_or(|it| it == run.state)),
+            );
+        }
+        Ok((runs, Some(next).filter(|it| *it < task_count)))
     }
 
     /// Asks all workers for the job's running tasks.

@@ -17,6 +17,9 @@ macro_rules! words {
         }
 
         impl $name {
+            /// All values.
+            pub const ALL: &[$name] = &[$($name::$variant),*];
+
             /// Returns the word that JSON and the command line use.
             #[must_use]
             pub fn name(self) -> &'static str {
@@ -180,6 +183,14 @@ words! {
         /// The standard output of a task.
         Stdout = "stdout",
         /// The standard error of a task.
+        Stderr = "stderr",
+    }
+
+    /// The streams to which a task prints.
+    Stream {
+        /// Standard output.
+        Stdout = "stdout",
+        /// Standard error.
         Stderr = "stderr",
     }
 

@@ -21,10 +21,13 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
     if let Some(name) = &flags.name {
         retry.name(name);
     }
+    flags.cause.map(|it| retry.cause(it));
+    flags.exit_code.map(|it| retry.exit_code(it));
+    let such = if flags.cause.is_some() || flags.exit_code.is_some() { "such " } else { "" };
     let cluster = cluster(&flags.listing.cluster_args)?;
     let other = cluster.job(&flags.job)?;
     let Some(job) = other.retry(&retry)? else {
-        return Err(Failure::usage(format!("job {} has no {states} tasks", other.id()))
+        return Err(Failure::usage(format!("job {} has no {such}{states} tasks", other.id()))
             .hint(format!("list its tasks: remuda tasks {}", other.id())));
     };
     match flags.listing.json {

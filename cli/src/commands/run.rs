@@ -1,9 +1,9 @@
 //! Runs the command that the flags select.
 
 use super::{
-    access, accounting, change, cluster, completion, config, df, doctor, drain, explain, files,
-    follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, progress, register,
-    retry, ring_change, serve, submit, tasks,
+    access, accounting, change, cluster, completion, config, dashboard, df, doctor, drain, explain,
+    files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, progress,
+    register, report, retry, ring_change, serve, submit, tasks, top,
 };
 use crate::failure::Failure;
 use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand};
@@ -20,6 +20,9 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Logs(flags) => logs::run(&flags),
         Command::Explain(flags) => explain::run(&flags),
         Command::Accounting(flags) => accounting::run(&flags),
+        Command::Report(flags) => report::run(&flags),
+        Command::Dashboard(flags) => dashboard::run(&flags),
+        Command::Top(flags) => top::run(&flags),
         Command::Progress(flags) => progress::run(&flags),
         Command::Cancel(flags) => jobs::cancel(&flags),
         Command::Hold(flags) => change::hold(&flags),

@@ -31,7 +31,15 @@ pub(crate) fn detach(flags: &DevStart) -> Result<(), Failure> {
         let status = child.wait().context(|| "wait for the supervisor".into())?;
         return Err(Failure::said(status.code()));
     }
+    suggest_dashboard();
     output::print(&addresses)
+}
+
+/// Scripts get no note, because those of earlier releases may expect silence.
+pub(super) fn suggest_dashboard() {
+    if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+        output::note("to see the cluster in a browser: remuda dashboard");
+    }
 }
 
 fn arguments(flags: &DevStart) -> Vec<OsString> {

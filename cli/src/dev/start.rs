@@ -388,6 +388,7 @@ fn announce(made: &PreparedCluster, reported: ReadyNotice, stop: &Stop) -> Resul
         ReadyNotice::DetachingParent => return detach::release_caller(&made.folder, &addresses),
         ReadyNotice::Person => {
             eprintln!("the cluster in {} answers; Ctrl-C ends it", made.folder.display());
+            super::detach::suggest_dashboard();
         }
         ReadyNotice::Program => {}
     }

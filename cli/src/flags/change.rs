@@ -1,6 +1,7 @@
 //! The flags of the commands that change a submitted job.
 
 use clap::Args;
+use remuda::view::Cause;
 
 use super::{Limits, OutputArgs};
 use crate::quantity::number;
@@ -63,6 +64,12 @@ pub(crate) struct Retry {
     /// Retry the cancelled tasks
     #[arg(long, group = "which")]
     pub(crate) cancelled: bool,
+    /// Only the tasks that ended for this reason, such as memory_limit or time_limit
+    #[arg(long, value_parser = cause)]
+    pub(crate) cause: Option<Cause>,
+    /// Only the tasks whose program ended with this exit code; -9 stands for signal 9
+    #[arg(long, value_name = "CODE", allow_negative_numbers = true)]
+    pub(crate) exit_code: Option<i32>,
     /// Name of the new job [default: name of the old job]
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -73,4 +80,10 @@ pub(crate) struct Retry {
     pub(crate) limits: Limits,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
+}
+
+fn cause(text: &str) -> Result<Cause, String> {
+    let names = || Cause::ALL.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
+    let found = Cause::ALL.iter().find(|it| it.name() == text);
+    found.copied().ok_or_else(|| format!("expected one of {}", names()))
 }

@@ -15,10 +15,13 @@ use crate::output::style;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Try it", &["dev", "bench"]),
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
-    ("Monitor jobs", &["jobs", "status", "tasks", "logs", "explain", "accounting", "progress"]),
+    (
+        "Monitor jobs",
+        &["jobs", "status", "tasks", "logs", "explain", "report", "accounting", "progress"],
+    ),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
-    ("Monitor the cluster", &["nodes", "health", "doctor", "df"]),
+    ("Monitor the cluster", &["dashboard", "top", "nodes", "health", "doctor", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "revoke"]),
     ("This program", &["completion", "man", "help"]),

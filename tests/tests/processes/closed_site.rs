@@ -165,6 +165,13 @@ impl Site {
         self.home.says(&format!("{AS}{script}"), exit, words);
     }
 
+    /// Builds a `remuda` command with the home of a person.
+    pub(crate) fn command_as(&self, name: &str, arguments: &[&str]) -> std::process::Command {
+        let mut command = self.home.command(arguments);
+        command.env("XDG_CONFIG_HOME", self.home.place().join(format!("home-{name}")));
+        command
+    }
+
     /// Lets a person join.
     #[track_caller]
     pub(crate) fn welcome(&self, name: &str) {

@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::third_party::repository;
 
 /// Returns a block of a page. `number` counts the blocks of that language from 0.
-fn block(page: &str, language: &str, number: usize) -> String {
+pub(crate) fn block(page: &str, language: &str, number: usize) -> String {
     let text = std::fs::read_to_string(repository(page)).expect("a page");
     let rest = text.split(&format!("```{language}\n")).nth(number + 1).expect("a block");
     rest.split("```").next().unwrap_or_default().to_owned()

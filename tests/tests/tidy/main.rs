@@ -23,6 +23,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("storage", &["proto", "node", "fake-disk"]),
     ("client", &["proto", "node"]),
     ("remuda", &["proto", "node", "client"]),
+    ("gateway", &["node", "remuda"]),
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client"]),
@@ -40,6 +41,7 @@ const EVERY_TIER: &[&str] = &[
     "storage",
     "client",
     "remuda",
+    "gateway",
     "mount",
     "worker",
 ];
@@ -53,7 +55,9 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("fuser", &["mount"]),
     ("clap", &["cli", "cluster-tests"]),
     ("pyo3", &["python"]),
-    ("tokio", &["remuda", "cluster-tests"]),
+    ("tokio", &["remuda", "gateway", "cluster-tests"]),
+    ("axum", &["gateway"]),
+    ("hyper", &["gateway"]),
 ];
 
 /// The only dependencies that `proto` may have outside its tests, so that it stays cheap to use.
@@ -232,6 +236,7 @@ fn tiers_speak_zeromq_and_nothing_else() {
         .filter(|file| !file.path.starts_with("tests/"))
         // It resolves host names, and tries ports for `remuda doctor`.
         .filter(|file| file.path != "node/src/network/resolver.rs")
+        .filter(|file| file.path != "gateway/src/server.rs")
         .flat_map(|file| file.uses_of(&["std::net", "tokio::net"]))
         .collect();
     none("a socket of its own", found);

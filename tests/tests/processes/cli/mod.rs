@@ -376,6 +376,8 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda release", &["release", "sleeps", "--json"]),
     ("remuda priority", &["priority", "sleeps", "--json", "3"]),
     ("remuda accounting", &["accounting", "prints", "--json"]),
+    ("remuda report", &["report", "first", "--json"]),
+    ("remuda report", &["report", "prints", "--json"]),
     ("remuda cancel", &["cancel", "sleeps", "--json"]),
     ("remuda retry", &["retry", "first", "--failed", "--json"]),
     ("remuda forget", &["forget", "sleeps", "--json"]),

@@ -1,0 +1,132 @@
+//! Compares the resources that a job requested with those that its tasks used.
+
+use node::display::{format_bytes, format_time};
+use node::text::quoted;
+use proto::ids::TaskIndex;
+use proto::time::Duration;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::description::Description;
+use super::failures::FailureGroup;
+use super::jobs::JobStatus;
+use super::usage::Usage;
+use super::words::Cause;
+
+/// Below this run time, starting a process is a notable part of a task (an estimate).
+const SHORT_US: u64 = 100_000;
+
+/// A change that would make a job succeed, finish sooner or leave more to others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Advice {
+    /// The observation, as sentences.
+    pub text: String,
+    /// The flag or command to copy.
+    pub flag: String,
+    /// The cause of the failures that a retry with this flag may avoid.
+    pub cause: Option<Cause>,
+}
+
+pub(super) fn advice(
+    status: &JobStatus,
+    job: &Description,
+    failures: &[FailureGroup],
+    usage: &Usage,
+) -> Vec<Advice> {
+    let limit = |cause, limit: Option<(String, String)>| {
+        let groups = failures.iter().filter(|it| it.cause == Some(cause));
+        let count = Some(groups.map(|it| it.tasks).sum::<u64>()).filter(|it| *it > 0)?;
+        let ((limit, flag), tasks) = (limit?, if count == 1 { "task" } else { "tasks" });
+        Some(Advice {
+            text: format!("{count} {tasks} reached the {limit}."),
+            flag,
+            cause: Some(cause),
+        })
+    };
+    let memory = job.memory_bytes.map(|bytes| {
+        (format!("memory limit of {}", format_bytes(bytes)), memory_flag(bytes.saturating_mul(2)))
+    });
+    let time = job.time_limit.map(Duration::from_std).map(|time| {
+        (
+            format!("time limit of {}", format_time(time)),
+            time_flag(time.as_micros().div_ceil(500_000)),
+        )
+    });
+    let memory = limit(Cause::MemoryLimit, memory).or_else(|| less_memory(status, job, usage));
+    let time = limit(Cause::TimeLimit, time);
+    let all = [memory, time, cpus(job, usage), short_tasks(status, job, usage), slow_worker(usage)];
+    all.into_iter().flatten().collect()
+}
+
+fn hint(text: String, flag: String) -> Advice {
+    Advice { text, flag, cause: None }
+}
+
+/// A lower limit could kill tasks, so it needs the peak of every task. The peak of a call is that of
+/// its interpreter.
+fn less_memory(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
+    let (limit, peak) = (job.memory_bytes?, usage.peak_memory_bytes.statistics.max);
+    let is_known = status.success() && usage.tasks == status.tasks && !job.is_python;
+    let needed = peak.saturating_add(peak / 4).max(64 << 20);
+    let text =
+        format!("No task used more than {} of its {}.", format_bytes(peak), format_bytes(limit));
+    (is_known && needed < limit / 2).then(|| hint(text, memory_flag(needed)))
+}
+
+fn cpus(job: &Description, usage: &Usage) -> Option<Advice> {
+    // The CPU time of a short task is mostly that of its start.
+    let requested = job.cpus.filter(|_| usage.wall_us.statistics.p50 >= SHORT_US)?;
+    let used = usage.cpu_milli.statistics;
+    let (typical, high) = (used.p50 as f64 / 1_000.0, used.p95 as f64 / 1_000.0);
+    let better = (high - 0.1).ceil().max(1.0);
+    let text = match () {
+        () if better <= requested / 2.0 => {
+            format!("95 % of the tasks kept at most {high:.1} of their {requested} CPUs busy.")
+        }
+        () if typical > requested.max(1.0) * 1.5 => {
+            format!("A typical task kept {typical:.1} CPUs busy, but requested {requested}.")
+        }
+        () => return None,
+    };
+    Some(hint(text, format!("--cpus {better}")))
+}
+
+fn short_tasks(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
+    let is_short = |typical: &u64| status.done >= 1_000 && (1..SHORT_US).contains(typical);
+    let (array, typical) = (job.array?, Some(usage.wall_us.statistics.p50).filter(is_short)?);
+    let step = if typical < SHORT_US / 10 { 100 } else { 10 };
+    let text = format!(
+        "A typical task took only {}. Let the program loop over {step} items, and step through them.",
+        format_time(Duration::from_micros(typical))
+    );
+    let last = array.number(TaskIndex(status.tasks - 1));
+    Some(hint(text, format!("--array {}-{last}:{}", array.first, array.step.saturating_mul(step))))
+}
+
+fn slow_worker(usage: &Usage) -> Option<Advice> {
+    let (worker, factor) =
+        usage.slow_worker.as_ref().filter(|_| usage.wall_us.statistics.p50 >= SHORT_US)?;
+    let text = format!("Tasks took {factor:.1} times as long on {worker} as on the other workers.");
+    Some(hint(text, format!("remuda nodes drain {}", quoted(worker))))
+}
+
+fn memory_flag(bytes: u64) -> String {
+    match bytes.div_ceil(1 << 20) {
+        mebibytes if mebibytes > 4_096 || mebibytes % 1_024 == 0 => {
+            format!("--mem {}G", mebibytes.div_ceil(1_024))
+        }
+        mebibytes => format!("--mem {mebibytes}M"),
+    }
+}
+
+fn time_flag(seconds: u64) -> String {
+    match seconds {
+        _ if seconds.is_multiple_of(3_600) => format!("--time-limit {}h", seconds / 3_600),
+        120.. => format!("--time-limit {}m", seconds.div_ceil(60)),
+        _ => format!("--time-limit {seconds}s"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,184 @@
+//! One task: its input, outcome, attempts and files, and the end of its output.
+
+use std::time::{Duration, SystemTime};
+
+use client::{ClientError, JobSection};
+use proto::ids::TaskIndex;
+use proto::limits::{OUTPUT_CHUNK_BYTES, STREAM_BYTES};
+use proto::segment::{AccountingEntry, Output};
+use proto::status::OutputKind;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::description::{line, origin};
+use super::files::Entry;
+use super::numbers::{micros, time_of, unix_micros};
+use super::outcomes::Outcomes;
+use super::text::{plain_text, tail};
+use super::words::{Cause, Stream, TaskState, failure_text};
+use crate::blocking::Job;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The most files of a task that the view lists.
+const FILES: usize = 1_000;
+
+/// The facts about one task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Task {
+    /// Its position in the job.
+    pub task: u64,
+    /// The value of `{index}`, as digits, because it may exceed 2^53.
+    pub index: String,
+    /// Its line or row, cut after 1,000 characters.
+    pub line: Option<String>,
+    /// Its state, as the masters know it.
+    pub state: TaskState,
+    /// The way in which it failed, such as `exit code 3` or `time_limit`.
+    pub failure: Option<String>,
+    /// The number of attempts that ended without an outcome.
+    pub earlier_attempts: u32,
+    /// Those of them that printed something.
+    pub attempts: Vec<Attempt>,
+    /// The accounting of the attempt with the outcome.
+    pub used: Option<Used>,
+    /// Its first 1,000 outputs.
+    pub outputs: Vec<Entry>,
+    /// The number of all its outputs.
+    pub output_count: usize,
+}
+
+/// An attempt that did not give its task an outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Attempt {
+    /// Its position among the task's attempts, from 1.
+    pub number: u32,
+    /// The way in which it ended.
+    pub ending: String,
+}
+
+/// The worker, time and memory of an attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Used {
+    /// The name of the worker; its UUID once it is forgotten.
+    pub worker: String,
+    /// The start time, by the worker's clock.
+    #[serde(rename = "start_unix_us", serialize_with = "unix_micros")]
+    #[schemars(with = "u64")]
+    pub started: SystemTime,
+    /// The time from its start to its end.
+    #[serde(rename = "wall_us", serialize_with = "micros")]
+    #[schemars(with = "u64")]
+    pub wall: Duration,
+    /// The CPU time of all its processes.
+    #[serde(rename = "cpu_us", serialize_with = "micros")]
+    #[schemars(with = "u64")]
+    pub cpu: Duration,
+    /// The most memory that it held at once.
+    pub peak_memory_bytes: u64,
+}
+
+/// The last 64 KiB of a task's standard output or standard error.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Tail {
+    /// The output as plain text, without escape sequences.
+    pub text: String,
+    /// The number of bytes before it.
+    pub offset: u64,
+    /// The name of the worker, while the task runs.
+    pub running_on: Option<String>,
+    /// True if a running task has printed more than its worker serves. The end arrives with the
+    /// outcome.
+    pub is_behind: bool,
+}
+
+/// # Single tasks
+impl Job {
+    /// Returns the facts about one task.
+    pub fn task(&self, task: u64) -> Result<Task> {
+        let (client, job) = (self.client(), self.definition()?);
+        let tasks = task..task.saturating_add(1);
+        let run = Outcomes::new(client, self.id, tasks.clone()).of(task)?;
+        let state = TaskState::of(run.state);
+        let (entry, outputs) = self.recorded(task)?;
+        let used = |it: AccountingEntry| -> Result<Used> {
+            Ok(Used {
+                worker: client.roster()?.name(it.node_uuid.into()),
+                started: time_of(it.start_unix_us),
+                wall: Duration::from_micros(it.wall_us),
+                cpu: Duration::from_micros(it.cpu_us),
+                peak_memory_bytes: it.peak_memory_bytes,
+            })
+        };
+        let attempts = client.other_attempts(self.id, tasks)?.into_iter().map(|it| Attempt {
+            number: it.number,
+            ending: failure_text(it.ended.exit_code, Cause::of(it.ended.cause)),
+        });
+        Ok(Task {
+            task,
+            index: job.array.number(origin(&job, task)).to_string(),
+            line: line(client, &job, task)?,
+            state,
+            failure: (state == TaskState::Failed)
+                .then(|| failure_text(run.exit_code, Cause::of(run.cause))),
+            earlier_attempts: run.earlier_attempts,
+            attempts: attempts.collect(),
+            used: entry.map(used).transpose()?,
+            outputs: outputs.iter().take(FILES).map(Entry::of_output).collect(),
+            output_count: outputs.len(),
+        })
+    }
+
+    /// Returns the end of a task's output, also while it runs. `attempt` selects an earlier attempt
+    /// by its [number](Attempt::number).
+    pub fn tail(&self, task: u64, stream: Stream, attempt: Option<u32>) -> Result<Tail> {
+        let (client, tasks) = (self.client(), task..task.saturating_add(1));
+        let kind = if stream == Stream::Stdout { OutputKind::Stdout } else { OutputKind::Stderr };
+        let state = || Outcomes::new(client, self.id, tasks.clone()).of(task).map(|it| it.state);
+        let outputs = match attempt {
+            Some(number) => {
+                let attempts = client.other_attempts(self.id, tasks.clone())?;
+                let text = format!("task {task} has no earlier attempt {number} with output");
+                let found = attempts.iter().find(|it| it.number == number);
+                client.attempt_streams(found.ok_or(Error::new(ErrorKind::NotFound, text))?)?
+            }
+            None if TaskState::of(state()?) == TaskState::Queued
+                && let Some(live) = self.live_tail(TaskIndex(task), kind)? =>
+            {
+                return Ok(live);
+            }
+            None => self.recorded(task)?.1,
+        };
+        let Some(output) = outputs.iter().find(|it| it.kind == kind) else {
+            return Ok(Tail::default());
+        };
+        let (offset, bytes) = tail(client, output, OUTPUT_CHUNK_BYTES as u64)?;
+        Ok(Tail { text: plain_text(&bytes), offset, ..Tail::default() })
+    }
+
+    fn live_tail(&self, task: TaskIndex, kind: OutputKind) -> Result<Option<Tail>, ClientError> {
+        let mut workers = self.client().workers()?;
+        let Some(worker) = workers.find(self.id, task, 0)? else { return Ok(None) };
+        let running_on = Some(self.client().roster()?.name(worker.node));
+        Ok(workers.tail(&worker, self.id, task, kind).map(|(offset, bytes)| Tail {
+            text: plain_text(&bytes),
+            offset,
+            running_on,
+            is_behind: offset + bytes.len() as u64 >= STREAM_BYTES / 2,
+        }))
+    }
+
+    /// Returns the accounting and the outputs of a task, as far as they are stored.
+    fn recorded(&self, task: u64) -> Result<(Option<AccountingEntry>, Vec<Output>), ClientError> {
+        let read = |section: JobSection| {
+            let mut outputs = section.outputs()?.pop().map(|it| it.outputs).unwrap_or_default();
+            self.client().expand(&mut outputs)?;
+            Ok((section.entries()?.pop(), outputs))
+        };
+        let mut sections = self.client().sections(self.id, task..task.saturating_add(1));
+        sections.next_section()?.map_or(Ok((None, Vec::new())), read)
+    }
+}

@@ -1,0 +1,132 @@
+//! `remuda report`: prints the failures of a job, its use of resources, and advice.
+
+use node::display::{format_bytes, format_time, span};
+use proto::time::Duration;
+use remuda::view::{Distribution, FailureGroup, Report, plain_text};
+
+use super::connect::cluster;
+use crate::failure::{Context, Failure};
+use crate::flags;
+use crate::output::human::Table;
+use crate::output::{self, json};
+
+pub(super) fn run(flags: &flags::Report) -> Result<(), Failure> {
+    let job = cluster(&flags.listing.cluster_args)?.job(&flags.job)?;
+    let report = if flags.all { job.full_report()? } else { job.report()? };
+    match &flags.html {
+        Some(path) => {
+            let page = gateway::report_page(&report, &job.map(0..u64::MAX)?);
+            std::fs::write(path, page).context(|| format!("write {}", path.display()))
+        }
+        None if flags.listing.json => json::print(&report),
+        None => output::print(&text(&report)),
+    }
+}
+
+pub(super) fn text(report: &Report) -> String {
+    let parts = [head(report), failures(report), usage(report), advice(report)];
+    parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+fn head(Report { status, description, .. }: &Report) -> String {
+    let name = plain_text(status.name.as_bytes());
+    let name = if name.is_empty() { name } else { format!(" ({name})") };
+    let time = span(Duration::from_std(status.duration.unwrap_or(status.age)));
+    format!(
+        "job {}{name} is {} after {time}: {} done and {} failed of {} tasks\n{}\n",
+        status.job,
+        status.label(),
+        status.done,
+        status.failed,
+        status.tasks,
+        description.command
+    )
+}
+
+fn failures(report: &Report) -> String {
+    let group = |group: &FailureGroup| {
+        let worker =
+            group.worker.as_ref().map(|it| format!(", mostly on {it}")).unwrap_or_default();
+        let mut text = format!("{} failed with {}{worker}\n", group.tasks, group.text);
+        for message in &group.messages {
+            let part = if group.sampled < group.tasks {
+                format!(" of {} sampled", group.sampled)
+            } else {
+                String::new()
+            };
+            let line = message.line.as_ref().map(|it| format!(" for {it:?}")).unwrap_or_default();
+            let said = if message.text.is_empty() { "(nothing on stderr)" } else { &message.text };
+            text += &format!(
+                "  {}{part}, such as task {}{line}: {said}\n",
+                message.tasks, message.task
+            );
+        }
+        text
+    };
+    report.failures.iter().map(group).collect()
+}
+
+fn usage(Report { status, description, usage, .. }: &Report) -> String {
+    let ended = status.done + status.failed;
+    let coverage = match usage.is_complete {
+        _ if usage.tasks >= ended => String::new(),
+        true => format!(
+            "from {} of {ended} finished tasks; the accounting of the others is late or lost\n",
+            usage.tasks
+        ),
+        false => {
+            format!(
+                "from {} of {ended} finished tasks; `remuda report --all` reads the others\n",
+                usage.tasks
+            )
+        }
+    };
+    if usage.tasks == 0 {
+        return coverage;
+    }
+    let time = |us| format_time(Duration::from_micros(us));
+    let mut table =
+        Table::new(&["use", "median", "95 %", "most", "requested", "from", "histogram"]);
+    let mut row = |name: &str,
+                   values: &Distribution,
+                   text: &dyn Fn(u64) -> String,
+                   requested: Option<String>| {
+        let all = values.statistics;
+        let numbers = [all.p50, all.p95, all.max].map(text);
+        let rest = [requested.unwrap_or_default(), text(values.bounds[0]), bars(&values.counts)];
+        if values.counts.iter().any(|it| *it > 0) {
+            table.row([name.to_owned()].into_iter().chain(numbers).chain(rest).collect());
+        }
+    };
+    row(
+        "time",
+        &usage.wall_us,
+        &time,
+        description.time_limit.map(|it| format_time(Duration::from_std(it))),
+    );
+    row(
+        "memory",
+        &usage.peak_memory_bytes,
+        &format_bytes,
+        description.memory_bytes.map(format_bytes),
+    );
+    row(
+        "CPUs",
+        &usage.cpu_milli,
+        &|it| format!("{:.2}", it as f64 / 1e3),
+        description.cpus.map(|it| it.to_string()),
+    );
+    table.render() + &coverage
+}
+
+fn bars(counts: &[u64]) -> String {
+    let most = counts.iter().copied().max().unwrap_or(0).max(1);
+    counts
+        .iter()
+        .map(|it| [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'][(it * 8).div_ceil(most) as usize])
+        .collect()
+}
+
+fn advice(report: &Report) -> String {
+    report.advice.iter().map(|it| format!("{} Try: {}\n", it.text, it.flag)).collect()
+}

@@ -1,0 +1,55 @@
+//! The routes that describe the cluster.
+
+use remuda::view::Name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::inputs::{Nothing, page_size};
+use crate::call::Call;
+use crate::problem::Result;
+use crate::route::Route;
+
+#[derive(Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NameQuery {
+    /// Only the names that begin with this text.
+    prefix: Option<String>,
+    /// Only the names that sort after this one.
+    after: Option<String>,
+    /// The default is 100.
+    #[schemars(range(min = 1, max = 1_000))]
+    limit: Option<u32>,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /api/v1/health", "Rate each tier", |call, Nothing {}| {
+            Ok(call.cluster().health()?)
+        }),
+        Route::new("GET /api/v1/nodes", "List the nodes", |call, Nothing {}| {
+            Ok(call.cluster().nodes()?)
+        }),
+        Route::new("GET /api/v1/ring", "Describe the ring of storage nodes", |call, Nothing {}| {
+            Ok(call.cluster().ring()?)
+        }),
+        Route::new(
+            "GET /api/v1/df",
+            "Show the space, and the use of each owner",
+            |call, Nothing {}| Ok(call.cluster().storage()?),
+        ),
+        Route::new(
+            "GET /api/v1/access",
+            "List the keys of a closed cluster",
+            |call, Nothing {}| Ok(call.cluster().access_keys()?),
+        ),
+        Route::new("GET /api/v1/names", "List the names of stored files and folders", names),
+    ]
+}
+
+fn names(call: &Call, query: NameQuery) -> Result<Vec<Name>> {
+    let (prefix, after) =
+        (query.prefix.as_deref().unwrap_or(""), query.after.as_deref().unwrap_or(""));
+    let (names, next) = call.cluster().names_after(prefix, after, page_size(query.limit)?)?;
+    call.continue_with(next.map(move |it| NameQuery { after: Some(it), ..query }));
+    Ok(names)
+}

@@ -1,0 +1,43 @@
+//! Keeps the reports of recent jobs. A report advances only while somebody polls it.
+
+use std::num::NonZero;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use lru::LruCache;
+use remuda::Uuid;
+use remuda::blocking::Job;
+use remuda::view::{Report, Scan};
+use tokio::time::Instant;
+
+use crate::problem::Result;
+
+const KEPT: NonZero<usize> = NonZero::new(32).unwrap();
+
+#[derive(Debug)]
+pub(crate) struct Scans(Mutex<LruCache<Uuid, Arc<Mutex<Option<Scan>>>>>);
+
+impl Scans {
+    pub(crate) fn new() -> Scans {
+        Scans(Mutex::new(LruCache::new(KEPT)))
+    }
+
+    /// Reads a little further, or for a second if `wants_all`, and reports.
+    pub(crate) fn report(&self, job: &Job, wants_all: bool) -> Result<Report> {
+        let kept = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_or_insert(job.id(), Arc::default)
+            .clone();
+        let (mut kept, began) =
+            (kept.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let scan = match &mut *kept {
+            Some(scan) => scan,
+            none => none.insert(job.scan()?),
+        };
+        while wants_all && began.elapsed().as_secs() < 1 && !scan.is_complete() {
+            scan.step()?;
+        }
+        Ok(scan.poll()?)
+    }
+}

@@ -1,0 +1,369 @@
+// Generated from the views, by `UPDATE=1 make test-rust TESTS=typescript`.
+export type AccessKey = {
+  address: string | null;
+  age_s: number;
+  invited_by: string | null;
+  key: string;
+  left_s: number | null;
+  name: string | null;
+  node: string | null;
+  node_name: string | null;
+  role: KeyRole;
+  state: KeyState;
+};
+export type Advice = {
+  cause: Cause | null;
+  flag: string;
+  text: string;
+};
+export type Attempt = {
+  ending: string;
+  number: number;
+};
+export type Bar = {
+  is_failed: boolean;
+  start_unix_us: number;
+  task: number;
+  wall_us: number;
+};
+export type Cause = "time_limit" | "memory_limit" | "cancelled" | "not_started" | "input_failed" | "shutdown" | "cut_off" | "output_failed" | "signal" | "process_limit" | "disk_full";
+export type Code = "invalid" | "no_login" | "not_allowed" | "not_found" | "wrong_method" | "too_slow" | "too_large" | "busy" | "unreachable" | "failed" | "outcome_unknown";
+export type Description = {
+  command: string;
+  cpus: number | null;
+  is_python: boolean;
+  memory_bytes: number | null;
+  resources: Record<string, unknown>;
+  retries: number;
+  time_limit_seconds: number | null;
+};
+export type Distribution = {
+  bounds: Array<number>;
+  counts: Array<number>;
+  statistics: Statistics;
+};
+export type Entry = {
+  bytes: number | null;
+  file: string | null;
+  is_cut?: boolean;
+  kind: EntryKind;
+  mode: number | null;
+  name: string;
+  target: string | null;
+};
+export type EntryKind = "file" | "folder" | "link" | "stdout" | "stderr";
+export type Explanation = {
+  job: string;
+  reasons: Array<Reason>;
+  share: string | null;
+  silent: Array<UnresponsiveNode>;
+  state: string;
+  task: number | null;
+};
+export type Extreme = {
+  task: number;
+  value: number;
+};
+export type FailureGroup = {
+  cause: Cause | null;
+  exit_code: number;
+  messages: Array<FailureMessage>;
+  sampled: number;
+  tasks: number;
+  text: string;
+  worker: string | null;
+};
+export type FailureMessage = {
+  line: string | null;
+  task: number;
+  tasks: number;
+  text: string;
+};
+export type Fault = {
+  address: string;
+  name: string;
+  node: string;
+  text: string;
+};
+export type Health = {
+  state: HealthState;
+  tiers: Array<TierHealth>;
+  warnings: Array<string>;
+};
+export type HealthState = "ok" | "degraded" | "down";
+export type InputWay = "erofs" | "mounted" | "materialised";
+export type JobState = "queued" | "running" | "done" | "failed" | "cancelled";
+export type JobStatus = {
+  after?: Array<string>;
+  age_seconds: number;
+  crashed_attempts: number;
+  done: number;
+  exit_code: number;
+  failed: number;
+  held: boolean;
+  job: string;
+  kept_seconds?: number;
+  lost_attempts: number;
+  name: string;
+  owner: string;
+  priority: number;
+  retry_of: string | null;
+  running: number;
+  seconds: number | null;
+  segments: number;
+  state: JobState;
+  tasks: number;
+};
+export type KeyRole = "person" | "admin" | "master" | "balancer" | "worker" | "personal_worker" | "storage" | "unknown";
+export type KeyState = "valid" | "revoked" | "invited" | "used" | "expired";
+export type Lane = {
+  bars: Array<Bar>;
+  busy: Array<number>;
+  worker: string;
+  workers: number;
+};
+export type Login = {
+  is_read_only: boolean;
+  login: string;
+};
+export type Name = {
+  bytes: number;
+  file: string;
+  kind: NameKind;
+  name: string;
+};
+export type NameKind = "file" | "tree";
+export type Node = {
+  address: string;
+  answers: boolean;
+  busy_slots: number | null;
+  drained: string | null;
+  group: number;
+  incarnation: number;
+  inputs: InputWay | null;
+  leads: boolean;
+  machine: string | null;
+  name: string;
+  node: string;
+  resources: Record<string, unknown> | null;
+  ring: RingState | null;
+  slots: number;
+  telemetry: string;
+  tier: Tier;
+  zone: string;
+};
+export type Owner = {
+  admin: boolean;
+  bytes: number | null;
+  jobs: number;
+  max_bytes: number | null;
+  max_jobs: number | null;
+  name: string;
+  running: number;
+  share: number;
+  system_user: string | null;
+  weight: number;
+};
+export type Problem = {
+  code: Code;
+  error: string;
+  hint: string | null;
+};
+export type Reason = {
+  advice: string | null;
+  first_task: number;
+  node: string;
+  number: number;
+  reason: string;
+  subject: string | null;
+  subject_name: string | null;
+  tasks: number;
+  text: string;
+  told_by: Tier;
+  words: string;
+};
+export type Register = {
+  hex: string | null;
+  operation: number;
+  register: number;
+  sequence: number;
+  text: string | null;
+  writer: string;
+  written: boolean;
+};
+export type Report = {
+  advice: Array<Advice>;
+  description: Description;
+  failures: Array<FailureGroup>;
+  status: JobStatus;
+  usage: Usage;
+};
+export type Retried = {
+  job: string;
+  retry_of: string;
+  tasks: number;
+};
+export type Ring = {
+  missed_nodes: number;
+  nodes: Array<RingNode>;
+  oldest_version: number;
+  partitions: number;
+  pass_round: number;
+  register_parts: number;
+  replicas: number;
+  scrub_round: number;
+  sweep_round: number;
+  sweep_target: number;
+  text: Array<string>;
+  version: number;
+};
+export type RingNode = {
+  address: string;
+  block_bytes: number;
+  blocks: number;
+  damaged: number;
+  foreign: number;
+  free_bytes: number;
+  lacking: number;
+  mended: number;
+  moved: number;
+  moved_bytes: number;
+  name: string;
+  node: string;
+  pass_done: number;
+  pass_round: number;
+  pass_total: number;
+  passed_version: number;
+  removal_seconds: number | null;
+  ring_version: number;
+  scrub_done: number;
+  scrub_round: number;
+  scrub_total: number;
+  silent_seconds: number | null;
+  state: RingState;
+  swept: number;
+  swept_round: number;
+  total_bytes: number;
+  weight: number;
+  zone: string;
+};
+export type RingState = "spare" | "member" | "draining" | "drained" | "removed";
+export type RunningTask = {
+  attempt: number;
+  progress: number | null;
+  start_unix_us: number;
+  task: number;
+  text: string;
+  worker: string;
+  worker_name: string;
+};
+export type Statistics = {
+  max: number;
+  mean: number;
+  p50: number;
+  p95: number;
+  sum: number;
+};
+export type Storage = {
+  nodes: Array<StorageNode>;
+  owners: Array<Owner>;
+  replicas: number;
+};
+export type StorageNode = {
+  address: string;
+  answers: boolean;
+  blocks: number | null;
+  damaged: number | null;
+  free_bytes: number | null;
+  lacking: number | null;
+  name: string;
+  node: string;
+  ring: RingState | null;
+  total_bytes: number | null;
+  used_bytes: number | null;
+  zone: string;
+};
+export type Tail = {
+  is_behind: boolean;
+  offset: number;
+  running_on: string | null;
+  text: string;
+};
+export type Task = {
+  attempts: Array<Attempt>;
+  earlier_attempts: number;
+  failure: string | null;
+  index: string;
+  line: string | null;
+  output_count: number;
+  outputs: Array<Entry>;
+  state: TaskState;
+  task: number;
+  used: Used | null;
+};
+export type TaskMap = {
+  cell_tasks: number;
+  done: Array<number>;
+  failed: Array<number>;
+  first_task: number;
+  repeated: Array<number>;
+  tasks: number;
+};
+export type TaskRun = {
+  cause?: Cause;
+  earlier_attempts: number;
+  exit_code: number;
+  failed_on?: Array<string>;
+  first_task: number;
+  state: TaskState;
+  task_count: number;
+};
+export type TaskState = "queued" | "done" | "failed" | "cancelled";
+export type Ticket = {
+  ticket: string;
+};
+export type Tier = "master" | "balancer" | "worker" | "storage" | "client";
+export type TierHealth = {
+  answering: number;
+  faults: Array<Fault>;
+  nodes: number;
+  silent: Array<string>;
+  silent_names: Array<string>;
+  state: HealthState;
+  text: string;
+  tier: Tier;
+};
+export type Timeline = {
+  bin_us: number;
+  lanes: Array<Lane>;
+  start_unix_us: number;
+};
+export type UnresponsiveNode = {
+  address: string;
+  name: string;
+  node: string;
+  tier: Tier;
+};
+export type Usage = {
+  cpu_milli: Distribution;
+  is_complete: boolean;
+  largest: Array<Extreme>;
+  peak_memory_bytes: Distribution;
+  slowest: Array<Extreme>;
+  tasks: number;
+  timeline: Timeline;
+  wall_us: Distribution;
+};
+export type Used = {
+  cpu_us: number;
+  peak_memory_bytes: number;
+  start_unix_us: number;
+  wall_us: number;
+  worker: string;
+};
+export type Value = {
+  hex: string;
+  key: string;
+  text: string | null;
+  version: number;
+};

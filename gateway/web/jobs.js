@@ -1,0 +1,90 @@
+// The list of jobs. Its filters are in the address.
+
+/** @import { JobStatus } from "./api.d.ts" */
+/** @import { Polled } from "./server.js" */
+import { element, h } from "./dom.js";
+import { ago, count, percent, span, time } from "./format.js";
+import { badge, empty, head, link, named, pace, progress, stateOf, table, titleOf } from "./parts.js";
+import { use } from "./server.js";
+
+export const FIRST_JOB = "remuda submit --array 1-100 -- echo {index}";
+
+const FILTERS = [["All", ""], ["Unfinished", "unfinished=true"], ["Failed", "state=failed"], [
+    "Done",
+    "state=done",
+]];
+
+/** @param {URLSearchParams} query */
+export function jobsPage(query) {
+    /** @type {Polled<JobStatus[]>} */
+    const { value: jobs, next } = use(`jobs?${query}`);
+    /** Returns the first page with other filters. @param {string[]} removed @param {string} added */
+    const changed = (removed, added) => {
+        const kept = [...query].filter(([name]) => ![...removed, "before"].includes(name));
+        return `#/jobs?${new URLSearchParams([...kept, ...new URLSearchParams(added)])}`;
+    };
+    const chosen = FILTERS.findLast(([, filter]) => `${query}`.includes(filter));
+    const tabs = FILTERS.map((it) =>
+        element("a", {
+            href: changed(["state", "unfinished"], it[1]),
+            "aria-current": it === chosen && "true",
+        }, it[0])
+    );
+    /** @param {Event} event */
+    const oninput = (event) => {
+        const name = /** @type {HTMLInputElement} */ (event.target).value;
+        location.replace(changed(["name"], name && `name=${encodeURIComponent(name)}`));
+    };
+    const owner = query.get("owner");
+    return [
+        head("Jobs", [owner && ["of ", named(owner), " · ", link(changed(["owner"], ""), "show all")]]),
+        h(
+            "div.heading.filters",
+            element("nav.tabs", { "aria-label": "States" }, tabs),
+            element("input", {
+                type: "search",
+                placeholder: "Name",
+                "aria-label": "Name",
+                value: query.get("name"),
+                oninput,
+            }),
+        ),
+        jobs &&
+        (jobs.length
+            ? jobTable(jobs)
+            : query.size
+            ? empty("No job matches.")
+            : empty("There is no job yet.", FIRST_JOB)),
+        next && h("p.more", link(`#/jobs?${next}`, "Older jobs")),
+    ];
+}
+
+/** @param {JobStatus[]} jobs */
+export function jobTable(jobs) {
+    const rows = jobs.map((job) => {
+        const estimate = pace(job);
+        return [
+            [link(`#/jobs/${job.job}`, named(titleOf(job))), job.retry_of && h("small", " retry")],
+            badge(stateOf(job)),
+            h("div.meter", progress(job), h("span", percent(job.done + job.failed, job.tasks))),
+            count(job.tasks),
+            job.failed > 0 ? h("span.bad", count(job.failed)) : h("span.muted", "–"),
+            estimate ? `${span(Math.max(1, estimate.left))} left` : job.seconds !== null && time(job.seconds),
+            element(
+                "a.quiet",
+                { href: `#/jobs?owner=${encodeURIComponent(job.owner)}` },
+                named(job.owner || "–"),
+            ),
+            h("span.muted", ago(job.age_seconds)),
+        ];
+    });
+    const columns = [
+        "Job.name",
+        "State",
+        "Progress",
+        "Tasks.number.wide",
+        "Failed.number.wide",
+        "Time.number.wide",
+    ];
+    return h("div.card.flush.jobs", table([...columns, "Owner.wide", "Submitted.number.wide"], rows));
+}

@@ -1,0 +1,105 @@
+// The page of the stored data: space, repair, owners and names.
+
+/** @import { Name, Ring, Storage } from "./api.d.ts" */
+/** @import { Polled } from "./server.js" */
+import { h } from "./dom.js";
+import { bytes, count, counted, percent, sentence, sum } from "./format.js";
+import { badge, bar, empty, head, link, named, section, table, tiles } from "./parts.js";
+import { use } from "./server.js";
+
+/** @param {URLSearchParams} query */
+export function storagePage(query) {
+    /** @type {Polled<Storage>} */
+    const { value: storage } = use("df", 3);
+    /** @type {Polled<Ring>} */
+    const { value: ring } = use("ring", 3);
+    /** @type {Polled<Name[]>} */
+    const { value: names, next } = use(`names?${query}`, 5);
+    if (!storage) return head("Storage", []);
+    /** @param {"used_bytes" | "free_bytes" | "blocks" | "lacking"} field */
+    const total = (field) => sum(storage.nodes.map((it) => it[field] ?? 0));
+    const silent = storage.nodes.filter((it) => !it.answers).length;
+    const nodes = storage.nodes.map((node) => {
+        const [size, free] = [node.total_bytes ?? 0, node.free_bytes ?? 0];
+        return [
+            named(node.name || node.node.slice(0, 8)),
+            node.answers
+                ? badge(node.ring === "member" ? "ok" : "held", node.ring ?? "unknown")
+                : badge("down", "no answer"),
+            ...(node.answers
+                ? [
+                    h(
+                        "div.meter",
+                        bar([[free < size / 10 ? "failed" : "done", size - free]], size),
+                        h("span", percent(size - free, size)),
+                    ),
+                    bytes(node.used_bytes ?? 0),
+                    bytes(free),
+                    count(node.damaged ?? 0),
+                ]
+                : ["", "", "", ""]),
+        ];
+    });
+    const owners = storage.owners.map((it) => [
+        link(`#/jobs?owner=${encodeURIComponent(it.name)}`, named(it.name || "–")),
+        percent(it.share, 1),
+        count(it.running),
+        count(it.jobs),
+        it.bytes === null ? "–" : bytes(it.bytes) + (it.max_bytes ? ` of ${bytes(it.max_bytes)}` : ""),
+    ]);
+    return [
+        head("Storage", ring?.text.map(sentence) ?? []),
+        tiles([
+            ["Stored", bytes(total("used_bytes")), `in ${counted(total("blocks"), "block")}, with replicas`],
+            ["Free", bytes(total("free_bytes")), `on ${counted(storage.nodes.length - silent, "node")}`],
+            ["Replicas", storage.replicas, "of a file, by default"],
+            [
+                "To repair",
+                count(total("lacking")),
+                silent ? `known so far; ${count(silent)} without answer` : "blocks with too few replicas",
+            ],
+        ]),
+        section(
+            "Nodes",
+            null,
+            h(
+                "div.card.flush",
+                table([
+                    "Name.name",
+                    "State",
+                    "Disk",
+                    "Stored.number.wide",
+                    "Free.number.wide",
+                    "Damaged blocks.number.wide",
+                ], nodes),
+            ),
+        ),
+        owners.length > 0 && section(
+            "Owners",
+            null,
+            h(
+                "div.card.flush",
+                table([
+                    "Owner.name",
+                    "Share.number",
+                    "Running.number",
+                    "Unfinished jobs.number.wide",
+                    "Stored.number.wide",
+                ], owners),
+            ),
+        ),
+        names && section(
+            "Names",
+            next && link(`#/storage?${next}`, "Next"),
+            names.length
+                ? h(
+                    "div.card.flush",
+                    table(
+                        ["Name.name", "Kind", "Size.number"],
+                        names.map((it) => [named(it.name), it.kind, bytes(it.bytes)]),
+                    ),
+                )
+                : empty("No file or folder has a name yet.", "remuda put FILE NAME"),
+        ),
+    ];
+}

@@ -1,0 +1,138 @@
+// The page of one task: its input, its attempts, its output and its files.
+
+/** @import { Explanation, JobStatus, Tail, Task } from "./api.d.ts" */
+/** @import { Polled } from "./server.js" */
+import { download } from "./actions.js";
+import { element, h } from "./dom.js";
+import { bytes, count, counted, date, rough, sentence, time } from "./format.js";
+import { badge, button, head, link, named, section, table, tiles, titleOf } from "./parts.js";
+import { use } from "./server.js";
+
+/** The stages through which the tasks of a running job pass all the time. */
+const USUAL = ["not_granted", "next", "at_worker", "asked", "running", "reporting", "finished"];
+
+/** @param {string} id @param {string} number @param {URLSearchParams} query */
+export function taskPage(id, number, query) {
+    const path = `jobs/${id}/tasks/${number}`;
+    /** @type {Polled<JobStatus>} */
+    const { value: job } = use(`jobs/${id}`, 5);
+    /** @type {Polled<Task>} */
+    const { value: task } = use(path, 2);
+    if (!job || !task) return null;
+    document.title = `Task ${task.task} · ${titleOf(job)} · Remuda`;
+    /** @type {Partial<Polled<Explanation>>} */
+    const { value: explanation } = task.state === "queued" ? use(`jobs/${id}/explain?task=${number}`, 2) : {};
+    const hasErrors = task.outputs.some((it) => it.kind === "stderr");
+    const stream = query.get("stream") ?? (task.failure && hasErrors ? "stderr" : "stdout");
+    const attempt = query.get("attempt") ?? "";
+    /** @param {string} label @param {string} toStream @param {string} toAttempt */
+    const tab = (label, toStream, toAttempt) =>
+        element("a", {
+            href: `#/${path}?stream=${toStream}${toAttempt && `&attempt=${toAttempt}`}`,
+            "aria-current": toStream === stream && toAttempt === attempt && "true",
+        }, label);
+    const attempts = task.attempts.map((it) =>
+        tab(`Attempt ${it.number}: ${it.ending}`, stream, `${it.number}`)
+    );
+    /** @type {Polled<Tail>} */
+    const { value: tail } = use(`${path}/log?stream=${stream}${attempt && `&attempt=${attempt}`}`);
+    const { used } = task;
+    return [
+        head([
+            link(`#/jobs/${id}`, named(titleOf(job))),
+            h("span.muted", "/"),
+            `Task ${task.task}`,
+            badge(explanation?.state ?? task.state),
+        ], [
+            task.line === null ? `index ${task.index}` : h("code", named(task.line)),
+            task.failure && h("span.bad", task.failure.replace("_", " ")),
+            task.earlier_attempts > 0 && counted(task.earlier_attempts, "earlier attempt"),
+        ]),
+        explanation && h("div.card.waiting", reasons(explanation)),
+        used && tiles([
+            ["Time", time(used.wall_us / 1e6), date(used.start_unix_us)],
+            ["Memory", bytes(used.peak_memory_bytes), "at its peak"],
+            ["CPUs", rough(used.cpu_us / (used.wall_us || 1)), `${time(used.cpu_us / 1e6)} of CPU time`],
+            ["Worker", named(used.worker)],
+        ]),
+        section(
+            "Output",
+            [
+                attempts.length > 0 &&
+                element("nav.tabs", { "aria-label": "Attempts" }, attempts, tab("Last", stream, "")),
+                element(
+                    "nav.tabs",
+                    { "aria-label": "Streams" },
+                    tab("stdout", "stdout", attempt),
+                    tab("stderr", "stderr", attempt),
+                ),
+            ],
+            h("div.card.flush", output(tail)),
+        ),
+        files(path, task),
+    ];
+}
+
+/** The reasons why a job or task waits. @param {Explanation} explanation */
+export function reasons({ task, state, reasons, silent, share }) {
+    const shown = reasons.filter((it) => task !== null || state !== "running" || !USUAL.includes(it.reason));
+    const rows = [
+        ...shown.slice(0, 5).map((it) =>
+            h(
+                "li",
+                task === null && it.tasks > 0 && h("b", `${counted(it.tasks, "task")}: `),
+                it.words,
+                it.advice && h("small", sentence(it.advice)),
+            )
+        ),
+        ...silent.slice(0, 5).map((it) => h("li", `The ${it.tier} `, named(it.name), " does not answer.")),
+        ...share ? [h("li", sentence(share))] : [],
+    ];
+    return rows.length > 0 && h("ul.reasons", rows);
+}
+
+/**
+ * The end of a stream. It follows new lines unless the reader has scrolled up.
+ * @param {Tail | undefined} tail
+ */
+export function output(tail, title = "") {
+    const remarks = [
+        title,
+        tail?.running_on && badge("running", ["live on ", named(tail.running_on)]),
+        !!tail?.offset && `${bytes(tail.offset)} before this are not shown`,
+        tail?.is_behind && "the rest arrives when the task ends",
+    ].filter(Boolean);
+    return h(
+        "div.output",
+        remarks.length > 0 && h("p.facts", remarks.map((it) => h("span", it))),
+        element(
+            "div.scroll",
+            { tabindex: 0, role: "log", "aria-label": "Output", "aria-live": "off" },
+            h("pre", tail && (tail.text || h("span.muted", "Nothing was printed."))),
+        ),
+    );
+}
+
+/** @param {string} path @param {Task} task */
+function files(path, task) {
+    const rows = task.outputs.map((it) => {
+        const address = `${path}/outputs/${it.name.split("/").map(encodeURIComponent).join("/")}`;
+        const isFile = it.kind !== "folder" && it.kind !== "link";
+        return [
+            [
+                named(it.name),
+                it.target && [" → ", named(it.target)],
+                it.is_cut && h("small", " too long; its middle is missing"),
+            ],
+            isFile ? bytes(it.bytes ?? 0) : it.kind,
+            isFile && button("Download", () => download(address)),
+        ];
+    });
+    const more = task.output_count > rows.length && `${count(rows.length)} of ${count(task.output_count)}`;
+    return rows.length > 0 &&
+        section(
+            "Files",
+            more,
+            h("div.card.flush", table(["Name.name", "Size.number", "Action.number"], rows)),
+        );
+}
