@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web pictures test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -53,8 +53,11 @@ wheel: setup ## build the wheel of the Python package into target/dist, for glib
 released: setup ## build the programs of the earlier releases into target/released, for the tests of upgrades
 	@timeout 7200 scripts/released
 
-check: setup-tests ## check formatting, clippy, ruff, mypy, and the rules of architecture and style
+deno := timeout 300 env -C gateway/web DENO_NO_UPDATE_CHECK=1 ../../.venv/bin/deno
+
+check: setup-tests ## check formatting, clippy, ruff, mypy, the browser code, and the rules of architecture and style
 	timeout 300 scripts/check-python
+	$(deno) fmt --quiet --check && $(deno) lint --quiet && $(deno) check --quiet .
 	timeout 120 cargo fmt --all --check
 	timeout $(BUILD_TIMEOUT) cargo clippy --locked --workspace --all-targets -- -D warnings
 	timeout $(BUILD_TIMEOUT) cargo test --locked --quiet --workspace --test tidy -- --nocapture
@@ -69,7 +72,7 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-closed test-install test-source test-snakemake test-slurm test-systemd test-containers sim years
+FURTHER := test-workflows test-closed test-web test-install test-source test-snakemake test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -92,6 +95,16 @@ test-python: setup-tests ## run only the tests of the Python package; TESTS="-k 
 test-pythons: setup-tests ## run the Python tests and 400 composed scripts with each of PYTHONS="python3.9 python3.14"
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 7200 scripts/test-pythons $(or $(PYTHONS),python3)
+
+test-web: setup-tests ## check the dashboard with schemathesis, axe and nginx; needs nginx
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout 600 .venv/bin/pip install --quiet --disable-pip-version-check 'schemathesis>=4,<5' axe-playwright-python
+	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 1200 tests/web_checks.py $(TESTS)
+
+pictures: setup-tests ## photograph each page of the dashboard into target/pictures, and renew the README's picture
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@scripts/develop target/debug
+	@timeout 900 .venv/bin/python scripts/pictures.py target/pictures docs/job-page.png
 
 test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
 	@timeout 5400 scripts/test-install

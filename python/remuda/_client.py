@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
 from . import _commands, _notebook, _resume, _task
 from ._call import Call
-from ._connection import Connection, Connector, HasConnector
+from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound
 from ._future import Future, gather
@@ -100,8 +100,17 @@ class Client:
                 "slots": sum(slots),
                 "unfinished jobs": len(active),
                 "running tasks": sum(it[6] for it in active),
+                "dashboard": "print(client.dashboard_link)",
             }
         )
+
+    @property
+    def dashboard_link(self) -> str:
+        """A new link to the dashboard, which works once and within five minutes.
+
+        The first use starts `remuda dashboard` on this machine. It ends with the client.
+        """
+        return self._connector.dashboard.link(find_program(), self._connection().address)
 
     def close(self) -> None:
         """Ends the connection, also for the clients from `options`. Submitted work goes on.

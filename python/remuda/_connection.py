@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from . import _native
+from ._dashboard import Dashboard
 from ._errors import ClusterError, ClusterNotFound
 
 # The environment that each open LocalCluster has inherited, by its address; the newest last.
@@ -74,6 +75,7 @@ class Connector:
         self.connect_timeout = connect_timeout
         # What was closed: the client, or its LocalCluster.
         self.closed = ""
+        self.dashboard = Dashboard()
         # By process and number of replicas.
         self._connections: dict[tuple[int, int], Connection] = {}
 
@@ -112,6 +114,7 @@ class Connector:
         for dispatcher in self._dispatchers():
             dispatcher.abandon(f"{what} was closed before the call ended")
         self._connections.clear()
+        self.dashboard.close()
 
 
 def find_program() -> str:

@@ -89,6 +89,11 @@ class LocalCluster:
         _by_folder[os.path.realpath(self.folder)] = self
         atexit.register(self._close_at_exit)
 
+    @property
+    def dashboard_link(self) -> str:
+        """A new link to the dashboard; see `Client.dashboard_link`."""
+        return self.client.dashboard_link
+
     def _runs(self) -> bool:
         return (
             self._owner == os.getpid()

@@ -1,0 +1,71 @@
+"""A person uses the dashboard in a real browser. See `dashboard.rs` for its HTTP interface."""
+
+import json
+import pathlib
+import socket
+import urllib.parse
+
+import pytest
+from browsing import browser_page, expect
+
+import remuda
+
+HTML = "<img src=x onerror=alert(1)></script>"
+
+# The sample `b` fails until the file exists.
+ALIGN = r"""
+printf '<script>alert(1)</script>' > "$REMUDA_OUTPUTS/a b#.html"
+test "$REMUDA_LINE" != b || test -e "$0" || { printf '\033[31m%s \377\033[0m\n' "$1" >&2; exit 3; }
+"""
+
+
+def test_a_link_leads_to_the_output_of_a_failed_task_and_to_its_retry(client, cli, tmp_path):
+    (tmp_path / "samples").write_text("a\nb\nc\n")
+    fixed, name = tmp_path / "fixed", f"align {HTML}"
+    options = ["--wait", "--name", name, "--each-line", tmp_path / "samples"]
+    assert "failed" in cli("submit", *options, "--", "sh", "-c", ALIGN, fixed, HTML)
+    cli("report", name, "--html", tmp_path / "report.html")
+
+    with browser_page() as page:
+        page.goto(link := client.dashboard_link)
+        page.get_by_role("link", name=name).click()
+        assert "login" not in page.url
+        expect(page.get_by_text("1 of 3 tasks failed.")).to_be_visible()
+        page.locator(".failure").get_by_role("link", name="task 1").click()
+        expect(page.get_by_role("log")).to_have_text(f"{HTML} \ufffd")
+        with page.expect_download() as download:
+            page.get_by_role("row", name="a b#.html").get_by_role("button").click()
+        assert pathlib.Path(download.value.path()).read_text() == "<script>alert(1)</script>"
+
+        fixed.touch()
+        page.go_back()
+        page.get_by_role("button", name="Retry", exact=True).click()
+        expect(page.get_by_role("dialog")).to_contain_text("--failed --exit-code 3")
+        page.get_by_role("button", name="Retry job").click()
+        expect(page.get_by_text("Its task succeeded")).to_be_visible()
+        assert json.loads(cli("status", "last", "--json"))["retry_of"]
+
+        for title, text in [("Cluster", "leader"), ("Storage", "To repair"), ("Jobs", "retry")]:
+            page.get_by_role("link", name=title, exact=True).click()
+            expect(page.locator("main")).to_contain_text(text)
+        page.get_by_label("Name").press_sequentially("align <i", delay=50)
+        expect(page.locator("tbody tr")).to_have_count(2)
+        expect(page.get_by_label("Name")).to_be_focused()
+
+        page.get_by_role("button", name="Log out").click()
+        expect(page.get_by_text("Open a link to log in")).to_be_visible()
+        page.goto(link)
+        expect(page.get_by_role("alert")).to_contain_text("This link was used")
+
+        page.goto((tmp_path / "report.html").as_uri())
+        expect(page.locator(".failure code")).to_have_text(f"{HTML} \ufffd")
+        expect(page.locator(".histogram")).to_have_count(3)
+
+
+def test_the_dashboard_of_a_client_gives_new_links_and_ends_with_it(cluster):
+    with remuda.Client(cluster) as client:
+        first, second = (urllib.parse.urlsplit(client.dashboard_link) for _ in range(2))
+        assert first.port == second.port and first.fragment != second.fragment
+        assert urllib.parse.urlsplit(cluster.dashboard_link).port != first.port
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", first.port), timeout=10)

@@ -1,0 +1,94 @@
+"""Checks the dashboard with outside tools. `make test-web` installs them, and runs this file."""
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from browsing import browser_page, expect
+
+BIN = os.path.dirname(sys.executable)
+
+NGINX = """
+daemon off; master_process off; pid nginx.pid; events {{}}
+http {{
+  access_log off;
+  server {{
+    listen 127.0.0.1:{outer};
+    location /team/remuda/ {{ proxy_pass http://127.0.0.1:{inner}/; }}
+  }}
+}}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _a_job_with_a_failure(cli):
+    code = 'echo hello; test "$REMUDA_INDEX" != 3 || { echo broken >&2; exit 1; }'
+    cli("submit", "--wait", "--name", "sample", "--array", "0-9", "--", "sh", "-c", code)
+
+
+@contextlib.contextmanager
+def running(*command):
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def test_answers_match_the_openapi_document(client, tmp_path):
+    base, secret = client.dashboard_link.split("/#/?login=")
+    body = json.dumps({"secret": secret}).encode()
+    with urllib.request.urlopen(f"{base}/api/v1/login", body, timeout=10) as answer:
+        login = json.load(answer)["login"]
+    checks = "not_a_server_error,status_code_conformance,content_type_conformance"
+    command = [f"{BIN}/schemathesis", "run", f"{base}/openapi.json", f"--url={base}", "--seed=1"]
+    command += [f"--checks={checks},response_schema_conformance,ignored_auth", "--max-examples=20"]
+    command += [f"--header=Authorization: Bearer {login}", "--exclude-path=/api/v1/logout"]
+    # The second run has a job that exists, so that the schemas of its views are checked too.
+    for more, parameters in [([], ""), (["--include-method=GET"], 'job = "sample"\ntask = 3\n')]:
+        (tmp_path / "schemathesis.toml").write_text(f"[parameters]\n{parameters}")
+        subprocess.run([*command, *more], cwd=tmp_path, timeout=600, check=True)
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 360)])
+def test_every_page_is_accessible_and_fits(client, scheme, width):
+    pages = {"": "Finished jobs", "jobs": "sample", "cluster": "leader", "storage": "Names"}
+    pages |= {"jobs/sample": "Resources of a task", "jobs/sample/tasks/3": "broken"}
+    viewport = {"width": width, "height": 800}
+    with browser_page(color_scheme=scheme, viewport=viewport) as page:
+        page.goto(link := client.dashboard_link)
+        for path, text in pages.items():
+            page.goto(f"{link.partition('#')[0]}#/{path}")
+            expect(page.locator("main")).to_contain_text(text)
+            found = Axe().run(page)
+            assert found.violations_count == 0, found.generate_report()
+            assert page.evaluate("document.documentElement.scrollWidth") <= width, path
+
+
+@pytest.mark.parametrize("flags", [[], ["--write"]])
+def test_nginx_serves_the_dashboard_below_a_path(cluster, tmp_path, until, flags):
+    outer, inner = free_port(), free_port()
+    (tmp_path / "nginx.conf").write_text(NGINX.format(outer=outer, inner=inner))
+    dashboard = [f"{BIN}/remuda", "dashboard", "sample", f"--cluster={cluster.address}", *flags]
+    dashboard += [f"--port={inner}", f"--url=http://127.0.0.1:{outer}/team/remuda"]
+    nginx = ["/usr/sbin/nginx", "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]
+    with running(*nginx), running(*dashboard) as server, browser_page() as page:
+        until((tmp_path / "nginx.pid").exists)
+        page.goto(server.stdout.readline().decode().strip())
+        expect(page.locator(".failure")).to_contain_text("broken")
+        expect(page.get_by_role("button", name="Retry all")).to_have_count(len(flags))
+        page.locator(".failure a").click()
+        with page.expect_download() as download:
+            page.get_by_role("row", name="stderr").get_by_role("button").click()
+        assert download.value.failure() is None
