@@ -174,7 +174,7 @@ images: build ## build a container image for each tier from `make build`: TAG=la
 test-containers: ## build the images, and kill one container of each tier of phase 4 while a job runs
 	@if docker info >/dev/null 2>&1; then \
 	  $(MAKE) --no-print-directory images TAG=test && \
-	  timeout $(BUILD_TIMEOUT) cargo build --locked --package cli && \
-	  timeout $(TEST_TIMEOUT) cargo test --locked --package cluster-tests --test processes -- --ignored --exact \
+	  timeout $(BUILD_TIMEOUT) $(build_tests) && \
+	  timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- --ignored --exact \
 	    phases::phase_4_survives_one_container_of_each_tier; \
 	else echo "skipped: there is no Docker engine"; fi
