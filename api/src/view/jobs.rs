@@ -250,9 +250,8 @@ impl Cluster {
         }
         let is_cut = jobs.len() > limit;
         jobs.truncate(limit);
-        for (job, awaited) in self.awaited_by(&mut jobs)? {
-            job.is_waiting = !awaited.is_empty();
-        }
+        let awaited = self.awaited_by(&jobs)?;
+        jobs.iter_mut().for_each(|it| it.is_waiting = awaited.contains_key(&it.job));
         Ok(JobList { jobs, is_cut, next: None })
     }
 
@@ -266,28 +265,22 @@ impl Cluster {
         let page =
             self.client().search_jobs(&states, &search.owner, &search.name, before, limit)?;
         let mut jobs: Vec<JobStatus> = page.items.iter().map(JobStatus::of).collect();
-        for (job, awaited) in self.awaited_by(&mut jobs)? {
-            (job.is_waiting, job.after) = (!awaited.is_empty(), Some(awaited));
+        let mut awaited = self.awaited_by(&jobs)?;
+        for job in &mut jobs {
+            job.is_waiting = awaited.contains_key(&job.job);
+            job.after = Some(awaited.remove(&job.job).unwrap_or_default());
         }
         Ok(JobList { jobs, is_cut: page.next.is_some(), next: page.next.map(|it| it.0) })
     }
 
-    /// Returns each job with the jobs that it still waits for.
-    fn awaited_by<'a>(
-        &self,
-        jobs: &'a mut [JobStatus],
-    ) -> Result<Vec<(&'a mut JobStatus, Vec<Uuid>)>> {
+    /// Maps each waiting job to the jobs that it still waits for.
+    fn awaited_by(&self, jobs: &[JobStatus]) -> Result<BTreeMap<Uuid, Vec<Uuid>>> {
         let queued = jobs.iter().filter(|it| it.state == JobState::Queued);
+        let queued: Vec<JobId> = queued.map(|it| JobId(it.job.as_u128())).collect();
         let mut awaited = BTreeMap::<Uuid, Vec<Uuid>>::new();
-        for it in
-            self.client().awaited(&queued.map(|it| JobId(it.job.as_u128())).collect::<Vec<_>>())?
-        {
+        for it in self.client().awaited(&queued)? {
             awaited.entry(it.by.to_uuid()).or_default().push(it.job.to_uuid());
         }
-        let paired = |job: &'a mut JobStatus| {
-            let others = awaited.remove(&job.job).unwrap_or_default();
-            (job, others)
-        };
-        Ok(jobs.iter_mut().map(paired).collect())
+        Ok(awaited)
     }
 }

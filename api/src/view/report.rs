@@ -231,12 +231,10 @@ impl Scan {
         let Some(entries) = &self.entries else { return Ok(Vec::new()) };
         let mut failed = BTreeSet::new();
         for run in Outcomes::new(self.job.client(), self.job.id, 0..status.tasks) {
-            failed.extend(
-                Some(run?)
-                    .filter(|it| it.state == TaskState::Failed)
-                    .into_iter()
-                    .flat_map(|it| it.tasks),
-            );
+            let run = run?;
+            if run.state == TaskState::Failed {
+                failed.extend(run.tasks);
+            }
         }
         let bar = |it: &AccountingEntry| {
             let (task, start_unix_us, wall_us) = (it.task_index, it.start_unix_us, it.wall_us);
