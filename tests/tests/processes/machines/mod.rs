@@ -30,8 +30,9 @@ impl Site {
 
     /// Starts a second node on a copy of a node's data folder, with the same command.
     fn clone_node(&mut self, original: &str, copy: &str) {
+        // A node that runs renames and removes files, and `cp` fails if it has seen the old name.
         let line = self.ok(&format!(
-            "cp -a {original} {copy}; sed 's/^exec env //; s/{original}/{copy}/g' {original}.sh"
+            "cp -a {original} {copy} || test -s {copy}/key.toml; sed 's/^exec env //; s/{original}/{copy}/g' {original}.sh"
         ));
         self.serve(copy, &line);
     }
