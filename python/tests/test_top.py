@@ -55,3 +55,17 @@ def test_top_opens_a_report_and_restores_the_terminal(option, until, ending):
             top.kill()
             os.close(outside)
             os.close(inside)
+
+
+def test_top_ends_when_its_terminal_is_closed(option, until):
+    outside, inside = pty.openpty()
+    fcntl.ioctl(inside, termios.TIOCSWINSZ, struct.pack("4H", 24, 80, 0, 0))
+    terminal = {"stdin": inside, "stdout": inside, "start_new_session": True}
+    with subprocess.Popen([PROGRAM, "top", option], **terminal) as top:
+        try:
+            until(lambda: select.select([outside], [], [], 0)[0])
+            os.close(outside)
+            top.wait(60)
+        finally:
+            top.kill()
+            os.close(inside)
