@@ -10,6 +10,7 @@ use proto::access::PublicKey;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::messages::access::{KeyOffer, KeyRequest};
 use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
+use proto::messages::history::{LogLines, LogQuery};
 use proto::messages::job::ListEnd;
 use proto::messages::node::{HeardList, HeardQuery, NodeList};
 use proto::messages::session::Ping;
@@ -119,6 +120,15 @@ impl Client {
     /// the node has published none, and `None` if it does not reply.
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
         Ok(ask_statuses(&mut self.connect_directly()?, nodes))
+    }
+
+    /// Returns the last lines of a node's log, or the reason why it gives none.
+    pub fn log_of(&self, node: &NodeSummary) -> Result<Result<Vec<u8>, String>, ClientError> {
+        let request = vec![(node, encode(&LogQuery::default(), &[]))];
+        let read = |record: &Record<'_>| {
+            Ok(record.open::<LogLines, 1>().map_err(|it| it.to_string())?.1[0].to_vec())
+        };
+        exchange(&mut self.connect_directly()?, request, read).pop().ok_or(ClientError::OtherAnswer)
     }
 
     /// Returns those of the workers that one of the balancers hears from. A worker behind NAT runs

@@ -21,6 +21,7 @@ pub struct FileWriter {
     planner: FilePlanner,
     block: Vec<u8>,
     begun: VecDeque<PendingResult<PutReport>>,
+    report: PutReport,
 }
 
 impl FileWriter {
@@ -43,21 +44,29 @@ impl FileWriter {
 
     /// Finishes the file and waits until all of it is durable. The result is the same file that
     /// [`Client::put_bytes`] would store.
-    pub fn finish(mut self, client: &Client) -> Result<Pointer, ClientError> {
+    pub fn finish(self, client: &Client) -> Result<Pointer, ClientError> {
+        Ok(self.finish_with_report(client)?.0)
+    }
+
+    /// Like [`FileWriter::finish`]. The report has the stamp that a name for the file needs.
+    pub fn finish_with_report(
+        mut self,
+        client: &Client,
+    ) -> Result<(Pointer, PutReport), ClientError> {
         self.send_block(client)?;
         for begun in self.begun {
-            begun.wait()??;
+            self.report.add(begun.wait()??);
         }
         let mut plan = self.planner.finish()?;
         let pointer = Pointer { is_tree: false, file: plan.file, length: plan.length };
         // Store the manifest last, so that a file that can be opened is complete.
         if plan.manifest.is_some() {
             let blocks = plan.blocks.pop().into_iter().collect();
-            client
-                .begin_put(FilePlan { blocks, ..plan }, Box::new(Memory(Arc::from([]))))
-                .wait()??;
+            let begun =
+                client.begin_put(FilePlan { blocks, ..plan }, Box::new(Memory(Arc::from([]))));
+            self.report.add(begun.wait()??);
         }
-        Ok(pointer)
+        Ok((pointer, self.report))
     }
 
     /// Stores the current block as if it were a single-block file.
@@ -67,7 +76,7 @@ impl FileWriter {
         if self.begun.len() > IN_FLIGHT
             && let Some(oldest) = self.begun.pop_front()
         {
-            oldest.wait()??;
+            self.report.add(oldest.wait()??);
         }
         Ok(())
     }

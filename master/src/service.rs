@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::{Disk, DiskError, DiskThread, Done, HaltReason, LogSpace, Member};
+use node::clock::time_of_day;
 use node::daemon::{self, Daemon, system};
 use node::files::{Files, RealFiles};
 use node::logic::network::Dismissal;
@@ -98,6 +99,7 @@ impl Service {
     fn run(mut self) -> Result<(), MasterError> {
         let mut effects = Vec::new();
         let mut status_due = Instant(0);
+        self.logic.set_time_of_day(self.daemon.clock.now(), time_of_day());
         // This sets the access list before the first peer is checked.
         self.logic.handle(self.daemon.clock.now(), Event::Tick, &mut effects);
         while !self.stop.is_requested() {
@@ -117,6 +119,7 @@ impl Service {
             }
             if status_due <= now {
                 status_due = now + STATUS_INTERVAL;
+                self.logic.set_time_of_day(now, time_of_day());
                 self.publish();
             }
             self.perform(&mut effects)?;

@@ -149,7 +149,8 @@ pub fn restore(
         first.close(key)?;
     }
     let age_s = (time_of_day().as_millis() / 1_000).saturating_sub(backup.taken_s);
-    let index = state.revive(backup.index, backup.log_time_us, age_s, master);
+    let index =
+        state.revive(backup.index, backup.log_time_us, (age_s, time_of_day().as_micros()), master);
     let address = first.address.clone();
     first.bootstrap(backup.cluster, (index, LogTime(backup.log_time_us)), &state)?;
     Ok(address)

@@ -11,6 +11,7 @@ use fastrand::Rng;
 use proto::access::key_of;
 use proto::ids::ClusterId;
 use proto::messages::access::{KeyOffer, KeyRequest};
+use proto::messages::history::{LogLines, LogQuery};
 use proto::messages::session::NodeCheck;
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
@@ -227,6 +228,13 @@ impl Daemon {
                 answers
                     .push(NetworkEffect::Send { to: sender.peer, record: checks.answer(record) });
             }
+            (_, NetworkEvent::Record { sender, record })
+                if record.message_type() == LogQuery::TYPE =>
+            {
+                let mut reply = encode(&LogLines::default(), &[&crate::log::recent_lines()]);
+                set_request_id(&mut reply, record.request_id());
+                answers.push(NetworkEffect::Send { to: sender.peer, record: reply });
+            }
             _ => deliver(clock.now(), event),
         });
         if let Some(dismissal) = network.take_dismissal() {
@@ -256,6 +264,10 @@ impl Daemon {
             self.publisher.alert(AlertLevel::Act, fault);
         }
         let mut status = status.strip_suffix('}').unwrap_or(status).to_owned();
+        status += &format!(r#","refused_count":{}"#, self.network.counters().not_allowed);
+        if let Some(free) = self.disk.free_bytes {
+            status += &format!(r#","disk_free_bytes":{free}"#);
+        }
         if let Some(warning) = &self.disk.warning {
             status += &format!(r#","disk_warning":{}"#, json_string(warning));
         }

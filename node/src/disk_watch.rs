@@ -19,6 +19,7 @@ pub(crate) struct DiskWatch {
     forecast: DiskForecast,
     check_due: Instant,
     announcement_due: Instant,
+    pub(crate) free_bytes: Option<u64>,
     /// The current warning.
     pub(crate) warning: Option<String>,
 }
@@ -38,6 +39,7 @@ impl DiskWatch {
             forecast: DiskForecast(samples.take(365).collect()),
             check_due: Instant(0),
             announcement_due: Instant(0),
+            free_bytes: None,
             warning: None,
         }
     }
@@ -56,7 +58,7 @@ impl DiskWatch {
             // A lost history only delays the forecast.
             let _ = std::fs::write(self.folder.join(FILE), lines.collect::<String>());
         }
-        self.warning = self.forecast.warning(total, free);
+        (self.free_bytes, self.warning) = (Some(free), self.forecast.warning(total, free));
         let warning = self.warning.clone().filter(|_| now >= self.announcement_due)?;
         self.announcement_due = now + REPEAT_INTERVAL;
         Some(warning)

@@ -20,12 +20,15 @@ pub const NODE_FILE: &str = "key.toml";
 /// The prefix of the entry that names a key file in a client's list of addresses.
 pub const KEY_ENTRY: &str = "key:";
 
+/// The prefix of a token. It lets a scanner find one that has leaked.
+const TOKEN_PREFIX: &str = "remuda_";
+
 unsafe extern "C" {
     /// A function of libzmq that `zmq-sys` does not export.
     fn zmq_curve_public(public: *mut c_char, secret: *const c_char) -> c_int;
 }
 
-/// A Curve25519 key pair. Only [`KeyPair::secret_text`] shows the secret.
+/// A Curve25519 key pair. Only [`KeyPair::secret_text`] and [`KeyPair::token`] show the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyPair {
     public: PublicKey,
@@ -72,6 +75,17 @@ impl KeyPair {
     #[must_use]
     pub fn secret_text(&self) -> String {
         PublicKey(self.secret).to_string()
+    }
+
+    /// Returns the secret half as a token.
+    #[must_use]
+    pub fn token(&self) -> String {
+        format!("{TOKEN_PREFIX}{}", self.secret_text())
+    }
+
+    #[must_use]
+    pub fn of_token(token: &str) -> Option<KeyPair> {
+        token.strip_prefix(TOKEN_PREFIX)?.parse().ok()
     }
 
     /// Makes a socket encrypt its connections: as a client of `server`, or else as a server.

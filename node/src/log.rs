@@ -3,6 +3,7 @@
 //! Code logs through `tracing`, with fields named after the glossary (`job=`, `task=`, `node=`,
 //! `epoch=`). `REMUDA_LOG` overrides the configured filter.
 
+mod recent;
 mod rotation;
 
 use std::fmt::Debug;
@@ -14,9 +15,12 @@ use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{EnvFilter, Layer};
 
+use self::recent::Recent;
+pub(crate) use self::recent::recent_lines;
 use self::rotation::RotatingFile;
 
 /// The default size at which a log file rotates.
@@ -134,7 +138,7 @@ where
 {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(writer)
+        .with_writer(writer.and(|| Recent))
         .with_ansi(colours)
         // Drop lines that do not fit on a full disk. Reporting that on standard error, which is on
         // the same disk, would end the process.

@@ -59,6 +59,12 @@ struct awaited_job {
     uint8_t state;
 };
 
+/* The tasks that have failed for good with one cause. */
+struct cause_count {
+    uint8_t cause;
+    uint64_t task_count;
+};
+
 /* The dispatch limit of a granted range. */
 struct deal_bound {
     uint64_t job_uuid_upper;
@@ -136,6 +142,12 @@ struct map_cell {
     uint64_t repeated_count;
 };
 
+/* The tasks that got their outcome in one minute. */
+struct minute_count {
+    uint64_t done_count;
+    uint64_t failed_count;
+};
+
 /* Consecutive tasks with most of their inputs' bytes on the same machine. */
 struct near_run {
     uint64_t machine_uuid_upper;
@@ -159,6 +171,13 @@ struct older_ring {
     uint64_t ring_version;
     uint64_t member_count;
     uint8_t holds_blocks;
+};
+
+/* A group of unfinished jobs. */
+struct open_count {
+    uint64_t job_count;
+    uint64_t task_count;
+    uint64_t running_count;
 };
 
 /* A key and its rights. */
@@ -1809,6 +1828,25 @@ struct cluster_secure {
     uint64_t permit_count;
 };
 
+/* Adds a token: a key with the role *viewer* or *deputy*, whose secret only the sender knows. A
+ * person who is not an admin may name only themselves. */
+struct access_token {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t public_key[32];
+    uint8_t role;
+    uint64_t lifetime_us;
+    uint64_t name_length;
+};
+
+/* Lists the tokens that are valid, always from the newest state. Answered by `access_entry`
+ * records, then `list_end`. */
+struct token_query {
+    struct generic_message header;
+    struct envelope envelope;
+};
+
 /* Changes the settings of a person. A number with all bits set leaves its setting unchanged. */
 struct owner_set {
     struct generic_message header;
@@ -2029,6 +2067,83 @@ struct failure_list {
     uint64_t sample_count;
 };
 
+/* Lists events. Answered by `event_list`, always from the newest state. */
+struct event_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t after_id;
+    uint64_t before_id;
+    uint64_t kinds;
+    uint64_t subject_uuid_upper;
+    uint64_t subject_uuid_lower;
+    uint32_t limit;
+    uint8_t is_backward;
+    uint64_t person_length;
+};
+
+/* Answers `event_query`. It has a *gap* wherever events of a selected kind may have been
+ * dropped. */
+struct event_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t last_id;
+    uint64_t events_length;
+};
+
+/* An event. */
+struct event_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t id;
+    uint64_t unix_us;
+    uint8_t kind;
+    uint64_t subject_uuid_upper;
+    uint64_t subject_uuid_lower;
+    uint8_t state;
+    uint8_t public_key[32];
+    uint64_t actor_length;
+    uint64_t name_length;
+    uint64_t owner_length;
+    uint64_t detail_length;
+};
+
+/* Counts the jobs and tasks of all users. Answered by `totals`. */
+struct totals_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+};
+
+/* Answers `totals_query`. The totals count from the cluster's first event, and never fall. */
+struct totals {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t done_jobs;
+    uint64_t failed_jobs;
+    uint64_t cancelled_jobs;
+    uint64_t done_tasks;
+    uint64_t cancelled_tasks;
+    uint64_t lost_attempts;
+    uint64_t failure_count;
+    uint64_t minute_count;
+    uint64_t open_count;
+};
+
+/* Asks a node for the last lines of its log. Answered by `log_lines`. */
+struct log_query {
+    struct generic_message header;
+    struct envelope envelope;
+};
+
+/* Answers `log_query`. */
+struct log_lines {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t text_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2161,6 +2276,8 @@ enum remuda_message_type {
     REMUDA_KEY_REQUEST = 0xa8,
     REMUDA_KEY_OFFER = 0xa9,
     REMUDA_CLUSTER_SECURE = 0xaa,
+    REMUDA_ACCESS_TOKEN = 0xab,
+    REMUDA_TOKEN_QUERY = 0xac,
     REMUDA_OWNER_SET = 0xb0,
     REMUDA_OWNER_QUERY = 0xb1,
     REMUDA_OWNER_ENTRY = 0xb2,
@@ -2183,6 +2300,13 @@ enum remuda_message_type {
     REMUDA_TASK_MAP = 0xcb,
     REMUDA_FAILURE_QUERY = 0xcc,
     REMUDA_FAILURE_LIST = 0xcd,
+    REMUDA_EVENT_QUERY = 0xd0,
+    REMUDA_EVENT_LIST = 0xd1,
+    REMUDA_EVENT_ENTRY = 0xd2,
+    REMUDA_TOTALS_QUERY = 0xd3,
+    REMUDA_TOTALS = 0xd4,
+    REMUDA_LOG_QUERY = 0xd5,
+    REMUDA_LOG_LINES = 0xd6,
 };
 
 enum remuda_role {
@@ -2221,6 +2345,65 @@ enum remuda_key_role {
     REMUDA_KEY_ROLE_PERSONAL_WORKER = 8,
     /* A storage node. */
     REMUDA_KEY_ROLE_STORAGE = 9,
+    /* A gateway, or a token that only reads. */
+    REMUDA_KEY_ROLE_VIEWER = 10,
+    /* A token that acts as its person. It never manages keys, and never counts as an admin. */
+    REMUDA_KEY_ROLE_DEPUTY = 11,
+};
+
+enum remuda_event_kind {
+    /* Events up to this ID were dropped. */
+    REMUDA_EVENT_KIND_GAP = 0,
+    /* A job was accepted. */
+    REMUDA_EVENT_KIND_JOB_SUBMITTED = 1,
+    /* A job is done, has failed or was cancelled. */
+    REMUDA_EVENT_KIND_JOB_ENDED = 2,
+    /* A node has started. */
+    REMUDA_EVENT_KIND_NODE_JOINED = 3,
+    /* The cluster has given up on a node that does not answer. */
+    REMUDA_EVENT_KIND_NODE_SILENT = 4,
+    /* A silent node answers again. */
+    REMUDA_EVENT_KIND_NODE_RETURNED = 5,
+    /* A node has left the roster by itself, or was silent for long. */
+    REMUDA_EVENT_KIND_NODE_LEFT = 6,
+    /* A master has become the leader, or an auxiliary the primary. */
+    REMUDA_EVENT_KIND_TAKEOVER = 7,
+    /* A job was cancelled. */
+    REMUDA_EVENT_KIND_JOB_CANCELLED = 16,
+    /* A job was put on hold. */
+    REMUDA_EVENT_KIND_JOB_HELD = 17,
+    /* A job was released. */
+    REMUDA_EVENT_KIND_JOB_RELEASED = 18,
+    /* The priority of a job was changed. */
+    REMUDA_EVENT_KIND_PRIORITY_CHANGED = 19,
+    /* A person has removed a finished job. */
+    REMUDA_EVENT_KIND_JOB_FORGOTTEN = 20,
+    /* A name was pointed at a file or folder. */
+    REMUDA_EVENT_KIND_NAME_SET = 21,
+    /* A name was removed. */
+    REMUDA_EVENT_KIND_NAME_REMOVED = 22,
+    /* A setting of the cluster was changed. */
+    REMUDA_EVENT_KIND_SETTING_CHANGED = 23,
+    /* A change of the ring, or a check of its nodes, was ordered. */
+    REMUDA_EVENT_KIND_RING_CHANGED = 24,
+    /* A worker was drained. */
+    REMUDA_EVENT_KIND_NODE_DRAINED = 25,
+    /* A worker was resumed. */
+    REMUDA_EVENT_KIND_NODE_RESUMED = 26,
+    /* A person has removed a node, or has asked to remove a master. */
+    REMUDA_EVENT_KIND_NODE_REMOVED = 27,
+    /* An invitation was made. */
+    REMUDA_EVENT_KIND_INVITED = 28,
+    /* A person, a node or a token got a key. */
+    REMUDA_EVENT_KIND_KEY_ADDED = 29,
+    /* A key or a person was revoked, or a token has expired. */
+    REMUDA_EVENT_KIND_KEY_REVOKED = 30,
+    /* The settings of a person were changed. */
+    REMUDA_EVENT_KIND_PERSON_CHANGED = 31,
+    /* The masters have refused a change for lack of a right, or at a limit. */
+    REMUDA_EVENT_KIND_REFUSED = 32,
+    /* The masters were restored from a backup. The events since that backup are lost. */
+    REMUDA_EVENT_KIND_RESTORED = 33,
 };
 
 enum remuda_error_code {
@@ -2550,6 +2733,7 @@ enum remuda_offer_state {
 static_assert(sizeof(struct generic_message) == 25, "packed");
 static_assert(sizeof(struct attempt_log) == 50, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
+static_assert(sizeof(struct cause_count) == 9, "packed");
 static_assert(sizeof(struct deal_bound) == 32, "packed");
 static_assert(sizeof(struct explanation) == 45, "packed");
 static_assert(sizeof(struct failed_task) == 8, "packed");
@@ -2559,9 +2743,11 @@ static_assert(sizeof(struct key_compare) == 16, "packed");
 static_assert(sizeof(struct key_write) == 17, "packed");
 static_assert(sizeof(struct lacking_replica) == 38, "packed");
 static_assert(sizeof(struct map_cell) == 24, "packed");
+static_assert(sizeof(struct minute_count) == 16, "packed");
 static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
+static_assert(sizeof(struct open_count) == 24, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
@@ -2711,6 +2897,8 @@ static_assert(sizeof(struct access_update) == 81, "packed");
 static_assert(sizeof(struct key_request) == 65, "packed");
 static_assert(sizeof(struct key_offer) == 89, "packed");
 static_assert(sizeof(struct cluster_secure) == 74, "packed");
+static_assert(sizeof(struct access_token) == 114, "packed");
+static_assert(sizeof(struct token_query) == 57, "packed");
 static_assert(sizeof(struct owner_set) == 103, "packed");
 static_assert(sizeof(struct owner_query) == 65, "packed");
 static_assert(sizeof(struct owner_entry) == 119, "packed");
@@ -2733,5 +2921,12 @@ static_assert(sizeof(struct task_map_query) == 101, "packed");
 static_assert(sizeof(struct task_map) == 73, "packed");
 static_assert(sizeof(struct failure_query) == 85, "packed");
 static_assert(sizeof(struct failure_list) == 81, "packed");
+static_assert(sizeof(struct event_query) == 110, "packed");
+static_assert(sizeof(struct event_list) == 81, "packed");
+static_assert(sizeof(struct event_entry) == 155, "packed");
+static_assert(sizeof(struct totals_query) == 65, "packed");
+static_assert(sizeof(struct totals) == 137, "packed");
+static_assert(sizeof(struct log_query) == 57, "packed");
+static_assert(sizeof(struct log_lines) == 65, "packed");
 
 #endif

@@ -10,7 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalogue::MESSAGES;
 use crate::ids::NodeId;
+use crate::layout::Message;
 use crate::messages::access::PermitItem;
+use crate::messages::{
+    access, file, history, job, keyspace, node, owner, register, session, summary, task, telemetry,
+};
 use crate::status::{KeyRole, Role};
 use crate::wire::WireUuid;
 
@@ -145,7 +149,8 @@ impl KeyRole {
     #[must_use]
     pub const fn of(tier: Role) -> KeyRole {
         match tier {
-            Role::Client | Role::Gateway => KeyRole::Person,
+            Role::Client => KeyRole::Person,
+            Role::Gateway => KeyRole::Viewer,
             Role::Master => KeyRole::Master,
             Role::Balancer => KeyRole::Balancer,
             Role::Worker => KeyRole::Worker,
@@ -161,6 +166,7 @@ impl KeyRole {
             KeyRole::Balancer => Role::Balancer,
             KeyRole::Worker | KeyRole::PersonalWorker => Role::Worker,
             KeyRole::Storage => Role::Storage,
+            KeyRole::Viewer => Role::Gateway,
             _ => Role::Client,
         }
     }
@@ -175,13 +181,15 @@ impl KeyRole {
 /// The senders of a message: a bit for each [`KeyRole`], and the tier that `hello` must name.
 type Senders = (u16, Option<Role>);
 
+const fn bit(role: KeyRole) -> u16 {
+    1 << role.to_wire()
+}
+
 /// Interprets a word of the catalogue's `from` column.
 const fn senders(word: &str) -> Senders {
-    const fn bit(role: KeyRole) -> u16 {
-        1 << role.to_wire()
-    }
     let admins = bit(KeyRole::Admin) | bit(KeyRole::Master);
-    let people = admins | bit(KeyRole::Person);
+    let key_holders = admins | bit(KeyRole::Person);
+    let people = key_holders | bit(KeyRole::Deputy);
     let workers = bit(KeyRole::Worker) | bit(KeyRole::PersonalWorker);
     let members = people | workers | bit(KeyRole::Balancer) | bit(KeyRole::Storage);
     match word.as_bytes() {
@@ -190,6 +198,7 @@ const fn senders(word: &str) -> Senders {
         b"worker" => (workers, Some(Role::Worker)),
         b"storage" => (bit(KeyRole::Storage), Some(Role::Storage)),
         b"admin" => (admins, None),
+        b"person" => (key_holders, None),
         b"client" => (people, None),
         b"reader" => (people | workers, None),
         b"upkeep" => (bit(KeyRole::Worker), None),
@@ -201,11 +210,56 @@ const fn senders(word: &str) -> Senders {
     }
 }
 
+/// The only messages that a viewer may send. No word of the catalogue fits, because `any` includes
+/// writes to storage.
+pub const VIEWED: &[u8] = &[
+    session::Hello::TYPE,
+    session::ErrorReply::TYPE,
+    session::Ping::TYPE,
+    session::Pong::TYPE,
+    job::JobQuery::TYPE,
+    job::JobList::TYPE,
+    job::JobDescribe::TYPE,
+    job::JobWatch::TYPE,
+    job::TaskQuery::TYPE,
+    job::SegmentQuery::TYPE,
+    job::ExplainQuery::TYPE,
+    job::AwaitedQuery::TYPE,
+    job::AttemptQuery::TYPE,
+    summary::JobSearch::TYPE,
+    summary::TaskMapQuery::TYPE,
+    summary::FailureQuery::TYPE,
+    keyspace::KeyRange::TYPE,
+    node::NodeList::TYPE,
+    node::RingQuery::TYPE,
+    node::RingStatusQuery::TYPE,
+    node::HeardQuery::TYPE,
+    task::ActivityQuery::TYPE,
+    task::OutputPull::TYPE,
+    file::BlockGet::TYPE,
+    file::BlockReceipt::TYPE,
+    file::StorageQuery::TYPE,
+    file::LackingQuery::TYPE,
+    register::RegisterRead::TYPE,
+    telemetry::TelemetrySnapshotRequest::TYPE,
+    access::AccessQuery::TYPE,
+    access::TokenQuery::TYPE,
+    owner::OwnerQuery::TYPE,
+    history::EventQuery::TYPE,
+    history::TotalsQuery::TYPE,
+    history::LogQuery::TYPE,
+];
+
 /// The senders of each message number.
 static SENDERS: [Senders; 256] = {
     let (mut table, mut at) = ([(0, None); 256], 0);
     while at < MESSAGES.len() {
         table[MESSAGES[at].message_type as usize] = senders(MESSAGES[at].from);
+        at += 1;
+    }
+    at = 0;
+    while at < VIEWED.len() {
+        table[VIEWED[at] as usize].0 |= bit(KeyRole::Viewer);
         at += 1;
     }
     table
@@ -221,7 +275,7 @@ pub fn required_tier(message_type: u8) -> Option<Role> {
 #[must_use]
 pub fn may_send(role: KeyRole, tier: Role, message_type: u8) -> bool {
     let (roles, required) = SENDERS[usize::from(message_type)];
-    roles & (1 << role.to_wire()) != 0 && required.is_none_or(|required| required == tier)
+    roles & bit(role) != 0 && required.is_none_or(|required| required == tier)
 }
 
 /// Checks the name of a person or of a system user.

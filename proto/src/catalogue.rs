@@ -7,12 +7,15 @@ use crate::layout::{Layout, Message};
 pub use crate::layout::{Numbered, Rule};
 use crate::messages::access::{
     AccessEntry, AccessInvite, AccessJoin, AccessJoined, AccessPull, AccessQuery, AccessRevoke,
-    AccessUpdate, ClusterSecure, KeyOffer, KeyRequest,
+    AccessToken, AccessUpdate, ClusterSecure, KeyOffer, KeyRequest, TokenQuery,
 };
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
     BlockQuery, BlockReceipt, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery,
     StorageQuery, StorageSpace,
+};
+use crate::messages::history::{
+    EventEntry, EventList, EventQuery, LogLines, LogQuery, Totals, TotalsQuery,
 };
 use crate::messages::job::{
     AttemptList, AttemptQuery, AwaitedList, AwaitedQuery, ExplainQuery, ExplainReply, JobAccepted,
@@ -225,8 +228,8 @@ catalogue! {
     // Keys.
     0xa0 access_join                AccessJoin               joiner   -> master: Again => AccessJoined;
     0xa1 access_joined              AccessJoined             master   -> client;
-    0xa2 access_invite              AccessInvite             client   -> master: Again => Done;
-    0xa3 access_revoke              AccessRevoke             client   -> master: Again => Done;
+    0xa2 access_invite              AccessInvite             person   -> master: Again => Done;
+    0xa3 access_revoke              AccessRevoke             person   -> master: Again => Done;
     0xa4 access_query               AccessQuery              client   -> master: List => AccessEntry;
     0xa5 access_entry               AccessEntry              master   -> client;
     0xa6 access_pull                AccessPull               any      -> master;
@@ -234,6 +237,8 @@ catalogue! {
     0xa8 key_request                KeyRequest               admin    -> any;
     0xa9 key_offer                  KeyOffer                 any      -> client;
     0xaa cluster_secure             ClusterSecure            admin    -> master: Again => Done;
+    0xab access_token               AccessToken              person   -> master: Again => Done;
+    0xac token_query                TokenQuery               client   -> master: List => AccessEntry;
     // Owners.
     0xb0 owner_set                  OwnerSet                 admin    -> master: Again => Done;
     0xb1 owner_query                OwnerQuery               reader   -> master: List => OwnerEntry;
@@ -260,6 +265,14 @@ catalogue! {
     0xcb task_map                   TaskMap                  master   -> client;
     0xcc failure_query              FailureQuery             reader   -> master: Read => FailureList;
     0xcd failure_list               FailureList              master   -> client;
+    // History.
+    0xd0 event_query                EventQuery               client   -> master: Read => EventList;
+    0xd1 event_list                 EventList                master   -> client;
+    0xd2 event_entry                EventEntry               master   -> client;
+    0xd3 totals_query               TotalsQuery              client   -> master: Read => Totals;
+    0xd4 totals                     Totals                   master   -> client;
+    0xd5 log_query                  LogQuery                 client   -> any;
+    0xd6 log_lines                  LogLines                 any      -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -97,6 +97,82 @@ wire_enum! {
         PersonalWorker = 8 "personal_worker",
         /// A storage node.
         Storage = 9 "storage",
+        /// A gateway, or a token that only reads.
+        Viewer = 10 "viewer",
+        /// A token that acts as its person. It never manages keys, and never counts as an admin.
+        Deputy = 11 "deputy",
+    }
+}
+
+wire_enum! {
+    /// The kind of an event. Kinds below 16 are routine; the others form the audit trail.
+    EventKind: u8 {
+        /// Events up to this ID were dropped.
+        Gap = 0 "gap",
+        /// A job was accepted.
+        JobSubmitted = 1 "job_submitted",
+        /// A job is done, has failed or was cancelled.
+        JobEnded = 2 "job_ended",
+        /// A node has started.
+        NodeJoined = 3 "node_joined",
+        /// The cluster has given up on a node that does not answer.
+        NodeSilent = 4 "node_silent",
+        /// A silent node answers again.
+        NodeReturned = 5 "node_returned",
+        /// A node has left the roster by itself, or was silent for long.
+        NodeLeft = 6 "node_left",
+        /// A master has become the leader, or an auxiliary the primary.
+        Takeover = 7 "takeover",
+        /// A job was cancelled.
+        JobCancelled = 16 "job_cancelled",
+        /// A job was put on hold.
+        JobHeld = 17 "job_held",
+        /// A job was released.
+        JobReleased = 18 "job_released",
+        /// The priority of a job was changed.
+        PriorityChanged = 19 "priority_changed",
+        /// A person has removed a finished job.
+        JobForgotten = 20 "job_forgotten",
+        /// A name was pointed at a file or folder.
+        NameSet = 21 "name_set",
+        /// A name was removed.
+        NameRemoved = 22 "name_removed",
+        /// A setting of the cluster was changed.
+        SettingChanged = 23 "setting_changed",
+        /// A change of the ring, or a check of its nodes, was ordered.
+        RingChanged = 24 "ring_changed",
+        /// A worker was drained.
+        NodeDrained = 25 "node_drained",
+        /// A worker was resumed.
+        NodeResumed = 26 "node_resumed",
+        /// A person has removed a node, or has asked to remove a master.
+        NodeRemoved = 27 "node_removed",
+        /// An invitation was made.
+        Invited = 28 "invited",
+        /// A person, a node or a token got a key.
+        KeyAdded = 29 "key_added",
+        /// A key or a person was revoked, or a token has expired.
+        KeyRevoked = 30 "key_revoked",
+        /// The settings of a person were changed.
+        PersonChanged = 31 "person_changed",
+        /// The masters have refused a change for lack of a right, or at a limit.
+        Refused = 32 "refused",
+        /// The masters were restored from a backup. The events since that backup are lost.
+        Restored = 33 "restored",
+    }
+}
+
+impl EventKind {
+    /// Returns true if events of this kind belong to the audit trail.
+    #[must_use]
+    pub const fn is_audit(self) -> bool {
+        self.to_wire() >= 16
+    }
+
+    /// Returns true if the subject of such an event is a job, and false if it is a node.
+    #[must_use]
+    pub const fn is_of_job(self) -> bool {
+        matches!(self.to_wire(), 1 | 2 | 16..=20 | 32)
     }
 }
 

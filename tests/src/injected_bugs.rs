@@ -82,6 +82,8 @@ mistakes! {
     StaleRead = "stale-read" Pipeline "invariant 3",
     /// A master overestimates how many segments a watching client knows.
     SkippedSegments = "skipped-segments" Pipeline "a watch tells of every result",
+    /// A master begins a page of events one too late.
+    SkippedEvent = "skipped-event" Pipeline "invariant 14",
     /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
     /// The masters treat an exclusive claim on a lock as shared.

@@ -10,6 +10,7 @@ mod devices;
 mod edge;
 mod events;
 pub(crate) mod files;
+mod follower;
 mod gather;
 pub(crate) mod id;
 pub(crate) mod jobs;

@@ -28,6 +28,7 @@ use crate::access::REVOKED_PLACE;
 use crate::checkers::attempts::Attempts;
 use crate::checkers::blocks::{Blocks, DiskId};
 use crate::checkers::dispatches::DispatchChecker;
+use crate::checkers::events::Events;
 use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
@@ -133,6 +134,7 @@ pub(crate) struct World {
     attempts: Attempts,
     lock_holders: LockHolders,
     revocation: Revocation,
+    events: Events,
     /// The worker whose key is revoked, until its end is scheduled.
     revoked_worker: Option<ProcessId>,
     /// The newest primary of each group, and its epoch.
@@ -222,6 +224,7 @@ impl World {
             attempts: Attempts::default(),
             lock_holders: LockHolders::default(),
             revocation: Revocation::default(),
+            events: Events::default(),
             revoked_worker: None,
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),

@@ -10,7 +10,7 @@ use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, NetworkL
 use node::logic::refusal::Refusal;
 use node::logic::sessions::{Sessions, Source};
 use node::network::Network;
-use proto::access::{Permit, key_of, with_key, without_key};
+use proto::access::{Permit, VIEWED, key_of, with_key, without_key};
 use proto::catalogue::MESSAGES;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::layout::Layout;
@@ -151,10 +151,12 @@ fn every_message_is_accepted_from_exactly_the_roles_of_the_catalogue() {
     let messages: Vec<&Layout> = MESSAGES.iter().filter(|it| !own.contains(&it.name)).collect();
     let cases = [
         (KeyRole::Invitation, Role::Client, "guest joiner"),
-        (KeyRole::Person, Role::Client, "any joiner client reader"),
-        (KeyRole::Admin, Role::Client, "any joiner client reader admin leaver"),
-        (KeyRole::Master, Role::Client, "any client reader admin leaver"),
-        (KeyRole::Master, Role::Master, "any client reader admin leaver master"),
+        (KeyRole::Person, Role::Client, "any joiner person client reader"),
+        (KeyRole::Deputy, Role::Client, "any client reader"),
+        (KeyRole::Viewer, Role::Client, ""),
+        (KeyRole::Admin, Role::Client, "any joiner person client reader admin leaver"),
+        (KeyRole::Master, Role::Client, "any person client reader admin leaver"),
+        (KeyRole::Master, Role::Master, "any person client reader admin leaver master"),
         (KeyRole::Balancer, Role::Balancer, "any balancer"),
         (KeyRole::Balancer, Role::Client, "any"),
         (KeyRole::Worker, Role::Worker, "any reader upkeep leaver worker"),
@@ -173,7 +175,18 @@ fn every_message_is_accepted_from_exactly_the_roles_of_the_catalogue() {
         for layout in &messages {
             let is_delivered = server.delivered.iter().any(|(_, it)| *it == layout.message_type);
             let is_allowed = words.split(' ').any(|word| word == layout.from);
-            assert_eq!(is_delivered, is_allowed, "{} from {role} as {tier}", layout.name);
+            let is_viewed = role == KeyRole::Viewer && VIEWED.contains(&layout.message_type);
+            assert!(
+                !is_viewed || layout.answer.is_none_or(|(rule, _)| !rule.is_change()),
+                "{}",
+                layout.name
+            );
+            assert_eq!(
+                is_delivered,
+                is_allowed || is_viewed,
+                "{} from {role} as {tier}",
+                layout.name
+            );
         }
     }
     let from = |name| MESSAGES.iter().find(|it| it.name == name).expect("a message").from;

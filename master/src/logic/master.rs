@@ -75,6 +75,7 @@ pub struct Master {
     /// The workers that were recently logged as unresponsive. Used only by the leader.
     pub(super) silences: UnresponsiveWorkers,
     pub(super) roster_watch: RosterWatch,
+    pub(super) clock_watch: ClockWatch,
     /// The introductions of the connected nodes.
     pub(super) introductions: BTreeMap<Peer, Introduction>,
     /// The probes of the addresses that nodes announce.
@@ -102,6 +103,14 @@ pub(super) struct Backup {
 #[derive(Debug, Default)]
 pub(super) struct RosterWatch {
     pub(super) unresponsive: BTreeMap<NodeId, Instant>,
+    pub(super) due: Instant,
+}
+
+/// The last reading of the time of day, and the term and time of the leader's next check of it.
+#[derive(Debug, Default)]
+pub(super) struct ClockWatch {
+    pub(super) reading: Option<(Instant, Duration)>,
+    pub(super) term: u64,
     pub(super) due: Instant,
 }
 
@@ -142,6 +151,7 @@ impl Master {
             assignments: Assignments::default(),
             silences: UnresponsiveWorkers::default(),
             roster_watch: RosterWatch::default(),
+            clock_watch: ClockWatch::default(),
             introductions: BTreeMap::new(),
             probes: Probes::default(),
             backup: None,
@@ -489,6 +499,7 @@ impl Master {
     /// Does the timed work: this master's own registration, links, joining, promotions and lease
     /// expiry.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.log_clock(now, effects);
         // Register only as a voter. A learner in the roster would suggest that the cluster can
         // survive the loss of another master.
         let members = self.member.members();

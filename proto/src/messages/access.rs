@@ -119,7 +119,7 @@ message! {
         entry_uuid: WireUuid,
         /// Microseconds of log time since the key was added or revoked.
         age_us: u64,
-        /// Microseconds until an invitation ends.
+        /// Microseconds until an invitation or a token ends.
         left_us: u64,
         /// How often an invitation can still be used.
         use_count: u64,
@@ -197,4 +197,31 @@ message! {
         /// The keys of nodes.
         permits: [PermitItem; "permit"] by permit_count,
     }
+}
+
+message! {
+    /// Adds a token: a key with the role *viewer* or *deputy*, whose secret only the sender knows. A
+    /// person who is not an admin may name only themselves.
+    AccessToken {
+        /// `applied_index` of the session's `hello_reply`.
+        session_index: u64,
+        /// The public key of the token.
+        public_key: [u8; 32],
+        /// See the list of key roles.
+        role: u8,
+        /// How long it lasts, in microseconds of the leader's time of day.
+        lifetime_us: u64,
+        /// Bytes of `name`.
+        name_length: u64,
+    }
+    parts {
+        /// The holder; empty for the sender. The holder of a deputy becomes a person.
+        name: [u8; "UTF-8"] by name_length,
+    }
+}
+
+message! {
+    /// Lists the tokens that are valid, always from the newest state. Answered by `access_entry`
+    /// records, then `list_end`.
+    TokenQuery {}
 }

@@ -3,13 +3,15 @@
 //! Every connection starts with the messages in [`session`]. Clients send [`job`], [`keyspace`] and
 //! [`lock`] requests to masters, and [`mod@file`] and [`register`] requests to storage. [`node`]
 //! covers membership, leases, grants and the ring, and [`task`] covers dispatch and results.
-//! [`raft`], [`sweep`] and [`telemetry`] cover consensus, garbage collection and monitoring.
+//! [`raft`] and [`sweep`] cover consensus and garbage collection, and [`telemetry`] and [`history`]
+//! monitoring.
 //!
 //! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
 //! changing one, run `UPDATE=1 cargo test --workspace --test protocol`.
 
 pub mod access;
 pub mod file;
+pub mod history;
 pub mod job;
 pub mod keyspace;
 pub mod lock;

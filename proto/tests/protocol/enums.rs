@@ -1,9 +1,9 @@
 //! The enumerations of the protocol as plain tables for the generators.
 
 use proto::status::{
-    AuxiliaryState, BlockKind, Cause, ErrorCode, FeedKind, JobChangeKind, JobState, KeyRole,
-    OfferState, Order, OutputKind, ProgramKind, Reason, RingAction, RingState, RingUse, Role,
-    RootKind, TaskState, Verdict,
+    AuxiliaryState, BlockKind, Cause, ErrorCode, EventKind, FeedKind, JobChangeKind, JobState,
+    KeyRole, OfferState, Order, OutputKind, ProgramKind, Reason, RingAction, RingState, RingUse,
+    Role, RootKind, TaskState, Verdict,
 };
 
 /// One enumeration.
@@ -37,6 +37,7 @@ macro_rules! enumerations {
 enumerations! {
     Role "role" "roles";
     KeyRole "key_role" "key roles";
+    EventKind "event_kind" "event kinds";
     ErrorCode "error_code" "error codes";
     TaskState "task_state" "task states";
     JobState "job_state" "job states";

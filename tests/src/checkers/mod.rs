@@ -3,11 +3,12 @@
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
 //! `jobs`, `attempts`, `dispatches` and `order` the execution of jobs, `blocks` storage, `linear`
-//! the registers, `locks` the named locks, and `revocations` the keys.
+//! the registers, `locks` the named locks, `revocations` the keys, and `events` the events.
 
 pub(crate) mod attempts;
 pub(crate) mod blocks;
 pub(crate) mod dispatches;
+pub(crate) mod events;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod leaders;

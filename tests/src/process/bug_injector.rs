@@ -4,6 +4,7 @@
 
 use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
+use proto::messages::history::EventQuery;
 use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch, WatchedJob};
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
@@ -53,6 +54,10 @@ impl BugInjector {
                 let mut jobs = items_of::<WatchedJob>(jobs)?.to_vec();
                 jobs.iter_mut().for_each(|job| job.position += 20);
                 Some(encode(&watch, &[bytes_of(&jobs)]))
+            }
+            InjectedBug::SkippedEvent if record.message_type() == EventQuery::TYPE => {
+                let (query, parts) = record.open::<EventQuery, 1>().ok()?;
+                Some(encode(&EventQuery { after_id: query.after_id + 1, ..query }, &parts))
             }
             InjectedBug::IgnoredOwner if record.message_type() == JobCancel::TYPE => {
                 sender.permit = None;

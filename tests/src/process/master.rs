@@ -115,7 +115,12 @@ impl MasterProcess {
             repair_grace: start.grace,
         };
         let (applied, snapshot) = (member.applied_index(), member.snapshot_index());
-        let logic = Master::new(setting, CLUSTER, member, rng);
+        let mut logic = Master::new(setting, CLUSTER, member, rng);
+        // The masters disagree on the time of day by minutes.
+        logic.set_time_of_day(
+            start.now,
+            Duration(start.now.0) + Duration::from_secs(1_800_000_000 + 100 * place as u64),
+        );
         let mut process = MasterProcess {
             edge: Edge::of_node(node, Role::Master, start),
             logic,

@@ -15,6 +15,7 @@ use proto::time::{Duration, Instant};
 
 use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
+use super::follower::Follower;
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::spec::{Start, masters};
@@ -35,6 +36,8 @@ pub(crate) struct PersonClient {
     edge: Edge,
     logic: Client,
     is_admin: bool,
+    /// `p2` also follows the events.
+    follower: Follower,
     /// Until the admin has revoked the worker: the pause between that and the revocation of `p2`.
     second_wait: Option<Duration>,
     /// The time and the content of the next request, or `None` while one is in flight.
@@ -57,6 +60,7 @@ impl PersonClient {
             edge: edge_of(node_id(b'p', place, start.life << 16), 1, start.limits),
             logic: Client::new(LINKS, masters(start.member_count), rng),
             is_admin,
+            follower: Follower::beginning((!is_admin).then_some(start.now)),
             second_wait: Some(second_wait),
             next: Some((start.now + wait, write())),
             is_finishing: false,
@@ -99,6 +103,11 @@ impl Tier for PersonClient {
         deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         self.is_finishing |= matches!(event, Event::Finish);
         while let Some(replied) = self.logic.session_mut().next_replied() {
+            if !self.is_admin {
+                let taken = self.follower.take(now, &replied.result.unwrap_or_default());
+                requests.extend(taken.err().map(|it| Request::Note(Observation::Broken(it))));
+                continue;
+            }
             let read = |bytes: Vec<u8>| Record::first(&bytes).ok()?.read::<session::Done>().ok();
             match replied.result.ok().and_then(read) {
                 Some(_) if let Some(wait) = self.second_wait.take() => {
@@ -130,13 +139,15 @@ impl Tier for PersonClient {
                 self.logic.call(now, question, TIMEOUT, &mut effects).expect("room");
             }
         }
+        self.follower.due.take_if(|_| self.is_finishing);
+        self.follower.ask(now, self.logic.session_mut(), &mut effects);
         effects.into_iter().for_each(|effect| self.edge.perform(now, effect, requests));
         self.now = now;
     }
 
     fn next_deadline(&self) -> Option<Instant> {
         let own = self.next.as_ref().map(|(due, _)| *due);
-        [own, self.logic.next_deadline(self.now), self.edge.next_deadline()]
+        [own, self.follower.due, self.logic.next_deadline(self.now), self.edge.next_deadline()]
             .into_iter()
             .flatten()
             .min()

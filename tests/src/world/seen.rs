@@ -172,6 +172,7 @@ impl World {
                 });
                 self.report.add(Counter::States, 1);
                 self.order.state(&cluster);
+                self.events.state(&cluster)?;
                 self.follow_rings(&cluster);
                 self.seat(&cluster);
                 self.watch_revoked_worker(&cluster)?;

@@ -107,6 +107,12 @@ pub struct Access {
     pub(crate) shares_index: LogIndex,
 }
 
+/// The end of each token in microseconds since 1970. A revoked one stays until the next is added.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Tokens(
+    #[serde(deserialize_with = "super::maps::read")] pub(crate) OrdMap<PublicKey, u64>,
+);
+
 pub(crate) fn not_allowed(text: impl Into<String>) -> Output {
     Output::refused(ErrorCode::NotAllowed, text)
 }

@@ -20,12 +20,14 @@ const RANKS: usize = 1_000;
 
 const OPEN: &str = "this cluster is open and has no keys: close it with `remuda cluster secure`";
 
-fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Wraps a change that needs an access list.
-fn closed(change: impl FnOnce(&mut Cluster, &Entry) -> Result<(), Output> + 'static) -> Change {
+pub(crate) fn closed(
+    change: impl FnOnce(&mut Cluster, &Entry) -> Result<(), Output> + 'static,
+) -> Change {
     Box::new(move |cluster, entry| match cluster.access.keys.is_empty() {
         true => Output::refused(ErrorCode::Invalid, OPEN),
         false => change(cluster, &entry).err().unwrap_or_else(|| Output::done(entry.index)),
@@ -34,7 +36,7 @@ fn closed(change: impl FnOnce(&mut Cluster, &Entry) -> Result<(), Output> + 'sta
 
 /// Returns the sender if it is not an admin. Until its masters restart, a cluster that is being closed
 /// treats everybody as an admin.
-fn restricted(entry: &Entry) -> Option<&Actor> {
+pub(crate) fn restricted(entry: &Entry) -> Option<&Actor> {
     entry.actor.as_ref().filter(|actor| !actor.is_admin())
 }
 
@@ -48,7 +50,8 @@ fn no_person(name: &str) -> Output {
 pub(crate) fn invite(record: &Record<'_>) -> Result<Change, RecordError> {
     let (invite, [name]) = record.open::<AccessInvite, 1>()?;
     let is_given = |role: &KeyRole| {
-        role.is_valid() && !matches!(role, KeyRole::Invitation | KeyRole::PersonalWorker)
+        role.is_valid()
+            && !matches!(role, KeyRole::Invitation | KeyRole::PersonalWorker | KeyRole::Deputy)
     };
     let role = KeyRole::from_wire(invite.role).filter(is_given);
     let role =
@@ -71,7 +74,7 @@ pub(crate) fn invite(record: &Record<'_>) -> Result<Change, RecordError> {
 
 pub(crate) fn join(record: &Record<'_>) -> Result<Change, RecordError> {
     let (join, [name]) = record.open::<AccessJoin, 1>()?;
-    let tier = Role::from_wire(join.role).filter(|tier| *tier != Role::Gateway);
+    let tier = Role::from_wire(join.role);
     let tier = tier.ok_or(RecordError::Value { message_type: AccessJoin::TYPE, field: "role" })?;
     let name = text(name);
     Ok(Box::new(move |cluster, entry| match cluster.join(&join, tier, &name, &entry) {
@@ -98,7 +101,8 @@ impl Cluster {
         let (role, inviter) = match (used.invitation, tier) {
             (Some(_), _) if used.role.tier() == tier => (used.role, &used.inviter),
             (Some(_), _) => {
-                let text = format!("this invitation is for a {}, not for a {tier}", used.role);
+                let meant = if used.role == KeyRole::Viewer { "gateway" } else { used.role.name() };
+                let text = format!("this invitation is for a {meant}, not for a {tier}");
                 return Err(not_allowed(text));
             }
             (None, Role::Client) => (KeyRole::Person, &used.name),
@@ -191,7 +195,10 @@ pub(crate) fn secure(record: &Record<'_>) -> Result<Change, RecordError> {
     let (secure, [items]) = record.open::<ClusterSecure, 1>()?;
     let items = items_of::<PermitItem>(items).unwrap_or_default();
     let permits: Vec<Permit> = items.iter().map(Permit::from).collect();
-    if permits.iter().any(|it| it.role.tier() == Role::Client || it.node.is_nil()) {
+    if permits
+        .iter()
+        .any(|it| matches!(it.role.tier(), Role::Client | Role::Gateway) || it.node.is_nil())
+    {
         return Err(RecordError::Part { message_type: ClusterSecure::TYPE, part: "permits" });
     }
     Ok(Box::new(move |cluster, entry| {

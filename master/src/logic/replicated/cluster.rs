@@ -17,10 +17,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use proto::ids::{JobId, LogIndex};
 use proto::name;
-use proto::status::{ErrorCode, JobState, Role};
+use proto::status::{ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
-use super::access::{Access, Actor};
+use super::access::{Access, Actor, Tokens};
 use super::attempt_logs::AttemptLogs;
 use super::collections::Collections;
 use super::commands::{
@@ -31,6 +31,7 @@ use super::entry::Entry;
 use super::expiry::Expiry;
 pub use super::grants::FeedEntry;
 use super::grants::Grants;
+use super::history::History;
 use super::jobs::Job;
 use super::keyspace::Keyspace;
 use super::limited::Limited;
@@ -129,6 +130,15 @@ pub struct Cluster {
     /// The introductions of the nodes, and the drains.
     #[serde(skip)]
     pub(crate) profiles: Profiles,
+    /// The events and the totals.
+    #[serde(skip)]
+    pub history: History,
+    /// The ends of the tokens in the access list.
+    #[serde(skip)]
+    pub(crate) tokens: Tokens,
+    /// The jobs that the current entry has ended. Empty between entries.
+    #[serde(skip)]
+    pub(crate) just_ended: Vec<JobId>,
 }
 
 /// A decoded request, ready to be applied.
@@ -150,12 +160,19 @@ impl Cluster {
     /// Applies one entry.
     pub fn apply(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
         self.applied = index;
+        let standings = self.standings_before(&command);
+        let output = self.carry_out(index, log_time_us, command);
+        self.add_consequences(standings, log_time_us);
+        output
+    }
+
+    fn carry_out(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
         match command {
             Command::Client(requester, change) => {
                 self.apply_client(None, requester, change, index, log_time_us)
             }
             Command::Keyed(key, requester, change) => match self.access.actor(key) {
-                Ok(actor) => self.apply_client(Some(actor), requester, change, index, log_time_us),
+                Ok(actor) => self.apply_client(Some(&actor), requester, change, index, log_time_us),
                 Err(refusal) => refusal,
             },
             Command::FromNode(key, inner) => {
@@ -260,6 +277,10 @@ impl Cluster {
                 self.format = self.format.max(format);
                 Output::Noted
             }
+            Command::Clock { unix_us, leader, term } => {
+                self.set_clock(unix_us, (leader, term), (index, log_time_us));
+                Output::Noted
+            }
             Command::Expire { jobs } => self.expire(&jobs, log_time_us),
             Command::LocksExpired { claims } => {
                 for (name, token) in claims {
@@ -286,7 +307,7 @@ impl Cluster {
 
     fn apply_client(
         &mut self,
-        actor: Option<Actor>,
+        actor: Option<&Actor>,
         requester: RequestKey,
         change: ClientChange,
         index: LogIndex,
@@ -294,90 +315,100 @@ impl Cluster {
     ) -> Output {
         // The job UUID makes a submission idempotent even after its request number has left the
         // window.
-        let reply = match self.sessions.admit(&requester) {
+        match self.sessions.admit(&requester) {
             Admission::Known(reply) => return reply,
             Admission::TooOld(refusal) if !matches!(change, ClientChange::Submit { .. }) => {
                 return refusal;
             }
-            _ if let Some(Err(refusal)) = actor.as_ref().map(|it| self.authorize(it, &change)) => {
-                return refusal;
+            Admission::TooOld(_) | Admission::New => {}
+        }
+        let events = self.intended(&change, actor);
+        let reply = match actor.map(|it| self.authorize(it, &change)) {
+            Some(Err(refusal)) => refusal,
+            _ => self.apply_change(actor.cloned(), requester, change, index, log_time_us),
+        };
+        self.add_outcome(events, &reply, actor, log_time_us);
+        reply
+    }
+
+    /// Applies a change that is new and allowed, and remembers its reply.
+    fn apply_change(
+        &mut self,
+        actor: Option<Actor>,
+        requester: RequestKey,
+        change: ClientChange,
+        index: LogIndex,
+        log_time_us: u64,
+    ) -> Output {
+        let reply = match change {
+            ClientChange::Submit { job, record, stored_round } => {
+                self.submit(job, &record, stored_round, &Entry { index, log_time_us, actor })
             }
-            Admission::TooOld(_) | Admission::New => match change {
-                ClientChange::Submit { job, record, stored_round } => {
-                    self.submit(job, &record, stored_round, &Entry { index, log_time_us, actor })
+            ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
+            ClientChange::Change { job, change } => self.change(job, change, index, log_time_us),
+            ClientChange::Transaction { compares, writes, stored_round } => {
+                let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
+                let names = names.map(|it| it.key.clone()).collect();
+                let output = self.transact(&compares, writes, stored_round, index);
+                if matches!(output, Output::Transaction { is_applied: true, .. }) {
+                    self.own_names(actor.as_ref(), names);
                 }
-                ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
-                ClientChange::Change { job, change } => {
-                    self.change(job, change, index, log_time_us)
+                output
+            }
+            ClientChange::Merge { worker, incarnation, .. }
+            | ClientChange::LiveSet { worker, incarnation, .. }
+                if !self.nodes.is_worker(worker, incarnation) =>
+            {
+                let text = "the masters' own tasks are carried out by registered workers only";
+                Output::refused(ErrorCode::NotAllowed, text)
+            }
+            ClientChange::Merge { job, merge, file, segment_count, stored_round, .. } => {
+                if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
+                    return refusal;
                 }
-                ClientChange::Transaction { compares, writes, stored_round } => {
-                    let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
-                    let names = names.map(|it| it.key.clone()).collect();
-                    let output = self.transact(&compares, writes, stored_round, index);
-                    if matches!(output, Output::Transaction { is_applied: true, .. }) {
-                        self.own_names(actor.as_ref(), names);
+                let output = self.end_merge(job, merge, file, segment_count, index, log_time_us);
+                self.begin_merges(&[job], index, log_time_us);
+                output
+            }
+            ClientChange::LiveSet { round, pages, .. } => self.store_live_set(round, pages, index),
+            ClientChange::ForgetNode { node, incarnation } => {
+                let removal_blocker = self.rings.removal_blocker(node);
+                let output = self.nodes.forget(node, incarnation, removal_blocker, index);
+                if matches!(output, Output::NodeForgotten { .. }) {
+                    self.rings.forget(node);
+                    // A temporary worker needs its key for the reply. It goes a moment later.
+                    if !self.profiles.is_temporary(node) {
+                        self.profiles.forget(node);
                     }
-                    output
                 }
-                ClientChange::Merge { worker, incarnation, .. }
-                | ClientChange::LiveSet { worker, incarnation, .. }
-                    if !self.nodes.is_worker(worker, incarnation) =>
-                {
-                    let text = "the masters' own tasks are carried out by registered workers only";
-                    Output::refused(ErrorCode::NotAllowed, text)
+                self.grant_more_of_all(index);
+                output
+            }
+            ClientChange::Ring { change: RingChange::Collection, .. }
+                if self.format >= 2 && self.is_deletion_paused() =>
+            {
+                let text = "deletion is paused since a restore: `remuda cluster resume-deletion`";
+                Output::refused(ErrorCode::NotAllowed, text)
+            }
+            ClientChange::Ring { change: RingChange::Collection, .. } => {
+                self.collections.ask();
+                Output::RingChanged { version: self.rings.newest(), index }
+            }
+            ClientChange::Ring { change, is_forced } => {
+                match self.rings.change(&change, is_forced) {
+                    Ok(()) => Output::RingChanged { version: self.rings.newest(), index },
+                    Err(refusal) => refusal,
                 }
-                ClientChange::Merge { job, merge, file, segment_count, stored_round, .. } => {
-                    if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
+            }
+            ClientChange::Message { record } => {
+                match self.apply_message(Entry { index, log_time_us, actor }, &record) {
+                    // Do not remember the reply: the same request may succeed later.
+                    refusal @ Output::Refused { code, .. } if code.is_retryable() => {
                         return refusal;
                     }
-                    let output =
-                        self.end_merge(job, merge, file, segment_count, index, log_time_us);
-                    self.begin_merges(&[job], index, log_time_us);
-                    output
+                    reply => reply,
                 }
-                ClientChange::LiveSet { round, pages, .. } => {
-                    self.store_live_set(round, pages, index)
-                }
-                ClientChange::ForgetNode { node, incarnation } => {
-                    let removal_blocker = self.rings.removal_blocker(node);
-                    let output = self.nodes.forget(node, incarnation, removal_blocker, index);
-                    if matches!(output, Output::NodeForgotten { .. }) {
-                        self.rings.forget(node);
-                        // A temporary worker needs its key for the reply. It goes a moment later.
-                        if !self.profiles.is_temporary(node) {
-                            self.profiles.forget(node);
-                        }
-                    }
-                    self.grant_more_of_all(index);
-                    output
-                }
-                ClientChange::Ring { change: RingChange::Collection, .. }
-                    if self.format >= 2 && self.is_deletion_paused() =>
-                {
-                    let text =
-                        "deletion is paused since a restore: `remuda cluster resume-deletion`";
-                    Output::refused(ErrorCode::NotAllowed, text)
-                }
-                ClientChange::Ring { change: RingChange::Collection, .. } => {
-                    self.collections.ask();
-                    Output::RingChanged { version: self.rings.newest(), index }
-                }
-                ClientChange::Ring { change, is_forced } => {
-                    match self.rings.change(&change, is_forced) {
-                        Ok(()) => Output::RingChanged { version: self.rings.newest(), index },
-                        Err(refusal) => refusal,
-                    }
-                }
-                ClientChange::Message { record } => {
-                    match self.apply_message(Entry { index, log_time_us, actor }, &record) {
-                        // Do not remember the reply: the same request may succeed later.
-                        refusal @ Output::Refused { code, .. } if code.is_retryable() => {
-                            return refusal;
-                        }
-                        reply => reply,
-                    }
-                }
-            },
+            }
         };
         // The same request may succeed later. Before format 3, masters remember such a reply too.
         let is_passing = matches!(reply, Output::Refused { code, .. } if code.is_retryable());
@@ -508,10 +539,17 @@ impl Cluster {
                 refused.push(answer(run.tasks.clone()));
                 continue;
             };
-            let (recorded, is_settled) = self.with_segments(run.job, |job| {
-                let recorded = job.record(run);
-                (recorded, job.settle(log_time_us))
+            let (recorded, lost_count, is_settled) = self.with_segments(run.job, |job| {
+                let (lost_before, recorded) = (job.lost_attempts, job.record(run));
+                (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
+            if self.history.has_begun() && !self.is_internal(run.job) {
+                let failure = (run.state != TaskState::Done).then_some(run.cause);
+                for (_, count) in &recorded.finished {
+                    self.history.count_tasks(failure, *count, log_time_us);
+                }
+                self.history.totals.lost_attempts += lost_count;
+            }
             for (group, count) in recorded.finished {
                 self.grants.subtract(group, count, is_held);
             }

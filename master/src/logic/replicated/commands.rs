@@ -277,6 +277,12 @@ pub enum Command {
     FromNode(PublicKey, Vec<u8>),
     /// Registers a node, and keeps its introduction. Format 3.
     Introduce(Registration, Introduction),
+    /// Gives the leader's time of day, and revokes the tokens that have expired. Format 3.
+    Clock {
+        unix_us: u64,
+        leader: NodeId,
+        term: u64,
+    },
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.

@@ -5,18 +5,20 @@
 //! never change which records it accepts or how it applies them. See `CONTRIBUTING.md`.
 
 use proto::ids::JobId;
-use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, ClusterSecure};
+use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToken, ClusterSecure};
 use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
+use proto::messages::recovery::MemberRemove;
 use proto::record::{Message, Record, RecordError};
+use proto::status::{KeyRole, Role};
 
 use super::cluster::{Change, Cluster};
 use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
-use super::{access_changes, arrivals};
+use super::{access_changes, arrivals, tokens};
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -24,14 +26,23 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         JobsRead::TYPE => (2, jobs_read(record)?),
         LockTake::TYPE => (2, lock_take(record)?),
         LockRelease::TYPE => (2, lock_release(record)?),
-        AccessInvite::TYPE => (2, access_changes::invite(record)?),
-        AccessJoin::TYPE => (2, access_changes::join(record)?),
+        AccessInvite::TYPE => {
+            let is_gateway = record.open::<AccessInvite, 1>()?.0.role == KeyRole::Viewer.to_wire();
+            (if is_gateway { 3 } else { 2 }, access_changes::invite(record)?)
+        }
+        AccessJoin::TYPE => {
+            let is_gateway = record.open::<AccessJoin, 1>()?.0.role == Role::Gateway.to_wire();
+            (if is_gateway { 3 } else { 2 }, access_changes::join(record)?)
+        }
         AccessRevoke::TYPE => (2, access_changes::revoke(record)?),
         ClusterSecure::TYPE => (2, access_changes::secure(record)?),
         OwnerSet::TYPE => (2, access_changes::owner_set(record)?),
         OwnerBytes::TYPE => (2, access_changes::owner_bytes(record)?),
         JobRank::TYPE => (2, access_changes::job_rank(record)?),
         NodeDrain::TYPE => (3, arrivals::drain(record)?),
+        AccessToken::TYPE => (3, tokens::add(record)?),
+        // Raft removes the member. The entry is only for the audit trail.
+        MemberRemove::TYPE => (3, Box::new(|_, entry| Output::done(entry.index))),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

@@ -33,7 +33,7 @@ pub(crate) fn job_status(
         is_held: u8::from(job.is_held),
         crashed_attempts: job.crashed_attempts,
         retry_of_uuid: job.retry_of.unwrap_or_default().to_wire(),
-        age_us: log_time_us.saturating_sub(job.submitted_us),
+        age_us: cluster.history.elapsed_us(job.submitted_us, log_time_us),
         ..JobStatus::default()
     };
     encode(&status, &[job.name.as_bytes(), job.owner.as_bytes()])

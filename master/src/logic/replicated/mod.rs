@@ -18,6 +18,8 @@ pub(crate) mod expiry;
 pub mod grants;
 pub mod groups;
 pub(crate) mod handlers;
+pub(crate) mod happenings;
+pub mod history;
 pub(crate) mod job_status;
 pub mod jobs;
 pub mod keyspace;
@@ -42,3 +44,4 @@ pub mod submissions;
 pub mod tasks;
 #[cfg(test)]
 pub(crate) mod test_cluster;
+pub(crate) mod tokens;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::access::{OwnerId, may_send};
+use proto::access::{OwnerId, PublicKey, may_send};
 use proto::ids::JobId;
 use proto::messages::access::AccessEntry;
 use proto::messages::node::RingChange;
@@ -15,14 +15,14 @@ use proto::record::{Message, Record, encode};
 use proto::status::Role;
 use proto::wire::{WireUuid, bytes_of};
 
-use super::access::{Actor, Person, not_allowed};
+use super::access::{Actor, Key, Person, not_allowed};
 use super::cluster::Cluster;
 use super::commands::{ClientChange, Write};
 use super::open_jobs::OpenJobs;
 use super::output::Output;
 
 /// The prefix of the keys that only admins write.
-const SETTINGS: &[u8] = b"setting/";
+pub(crate) const SETTINGS: &[u8] = b"setting/";
 
 impl Cluster {
     pub(crate) fn count_open_jobs(&self) -> OpenJobs {
@@ -167,21 +167,26 @@ impl Cluster {
 
     /// Encodes an `access_entry` for each key.
     pub(crate) fn access_entries(&self, log_time_us: u64) -> Vec<Vec<u8>> {
-        let entries = self.access.keys.iter().map(|(key, it)| {
-            let (use_count, until_us) = it.invitation.unwrap_or_default();
-            let entry = AccessEntry {
-                public_key: key.0,
-                role: self.access.role_of(it).to_wire(),
-                is_invitation: it.invitation.is_some().into(),
-                is_revoked: it.is_revoked.into(),
-                entry_uuid: it.node.to_wire(),
-                age_us: log_time_us.saturating_sub(it.since_us),
-                left_us: until_us.saturating_sub(log_time_us),
-                use_count,
-                ..AccessEntry::default()
-            };
-            encode(&entry, &[it.name.as_bytes(), it.inviter.as_bytes()])
-        });
-        entries.collect()
+        self.access.keys.iter().map(|(key, it)| self.access_entry(*key, it, log_time_us)).collect()
+    }
+
+    pub(crate) fn access_entry(&self, key: PublicKey, it: &Key, log_time_us: u64) -> Vec<u8> {
+        let (use_count, until_us) = it.invitation.unwrap_or_default();
+        let left_us = match self.tokens.0.get(&key) {
+            Some(end_us) => end_us.saturating_sub(self.history.unix_us(log_time_us)),
+            None => until_us.saturating_sub(log_time_us),
+        };
+        let entry = AccessEntry {
+            public_key: key.0,
+            role: self.access.role_of(it).to_wire(),
+            is_invitation: it.invitation.is_some().into(),
+            is_revoked: it.is_revoked.into(),
+            entry_uuid: it.node.to_wire(),
+            age_us: self.history.elapsed_us(it.since_us, log_time_us),
+            left_us,
+            use_count,
+            ..AccessEntry::default()
+        };
+        encode(&entry, &[it.name.as_bytes(), it.inviter.as_bytes()])
     }
 }

@@ -6,11 +6,12 @@
 use proto::access::PublicKey;
 use proto::ids::{Epoch, LogIndex, NodeId};
 use proto::name::PAUSED_KEY;
-use proto::status::{KeyRole, Role};
+use proto::status::{EventKind, KeyRole, Role};
 
 use super::access::Key;
 use super::cluster::Cluster;
 use super::commands::Write;
+use super::history::Event;
 
 /// An upper bound on the log entries of one second. Each other counter grows by at most one.
 const ENTRIES_PER_SECOND: u64 = 100_000;
@@ -19,13 +20,13 @@ const ENTRIES_PER_SECOND: u64 = 100_000;
 const MARGIN_S: u64 = 3_600;
 
 impl Cluster {
-    /// Prepares the state of a backup at `index` that is `age_s` old. `master` is the key of the new
+    /// Prepares the state of a backup at `index` that is `age_s` old at the time `unix_us`. `master` is the key of the new
     /// master of a closed cluster. Returns the log index at which the new log begins.
     pub fn revive(
         &mut self,
         index: LogIndex,
         log_time_us: u64,
-        age_s: u64,
+        (age_s, unix_us): (u64, u64),
         master: Option<(PublicKey, NodeId)>,
     ) -> LogIndex {
         let leap = age_s + MARGIN_S;
@@ -47,6 +48,13 @@ impl Cluster {
             }
         }
         self.rings.leap(leap);
+        if self.history.has_begun() {
+            let history = &mut self.history;
+            (history.last_id, history.term) = (history.last_id + leap * ENTRIES_PER_SECOND, 0);
+            history.set_clock(log_time_us + 1, unix_us);
+            let text = format!("from a backup that was {age_s} s old");
+            history.add(Event::new(EventKind::Restored, "", text), log_time_us + 1);
+        }
         self.collections.begun += leap;
         self.collections.live_set = [].into();
         let pause = Write { key: PAUSED_KEY.to_vec(), value: Some(b"1".to_vec()) };

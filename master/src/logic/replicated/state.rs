@@ -67,6 +67,8 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.locks, &mut bytes, &mut end);
         write_piece(&snapshot.access, &mut bytes, &mut end);
         write_piece(&snapshot.profiles, &mut bytes, &mut end);
+        write_piece(&snapshot.history, &mut bytes, &mut end);
+        write_piece(&snapshot.tokens, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -84,6 +86,8 @@ impl StateMachine for Cluster {
         cluster.locks = read_piece(&mut bytes)?;
         cluster.access = read_piece(&mut bytes)?;
         cluster.profiles = read_piece(&mut bytes)?;
+        cluster.history = read_piece(&mut bytes)?;
+        cluster.tokens = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -8,9 +8,11 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::ErrorCode;
 
 use super::queries::listing;
+use super::routing::client_command;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, ReplyTarget};
+use crate::logic::replicated::commands::ClientChange;
 use crate::logic::replicated::output::Output;
 
 impl Master {
@@ -56,6 +58,11 @@ impl Master {
             None => MemberChange::Remove { member },
         };
         tracing::info!(?change, "an admin removes a master");
+        if self.cluster().format >= 3 && members.contains_key(&member) {
+            let command =
+                client_command(sender, record, ClientChange::Message { record: record.to_keep()? });
+            self.invoke(self.now, command, Some(sender), ReplyTarget::Discard, effects);
+        }
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Removal);
         self.change_members(self.now, change, who, effects);
         Ok(())

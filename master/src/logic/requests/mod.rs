@@ -4,6 +4,7 @@
 //! `replies.rs` sends the results.
 
 mod backups;
+mod clock_upkeep;
 pub mod explain;
 mod lock_requests;
 mod member_requests;

@@ -4,11 +4,13 @@
 //! until it has caught up, so a client never sees the state of a job go back.
 
 mod context;
+mod history;
 mod summaries;
 mod watch;
 
 use proto::ids::{JobId, LogIndex};
-use proto::messages::access::AccessQuery;
+use proto::messages::access::{AccessQuery, TokenQuery};
+use proto::messages::history::{EventQuery, TotalsQuery};
 use proto::messages::job::{
     AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
     JobSubmit, JobWatch, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes,
@@ -94,6 +96,12 @@ pub(crate) fn answer(
             keys(cluster, prefix, after, limit(query.limit))
         }
         AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
+        TokenQuery::TYPE => {
+            let entry = |(key, it, _)| cluster.access_entry(key, it, around.log_time_us);
+            listing(cluster, cluster.valid_tokens().map(entry).collect())
+        }
+        EventQuery::TYPE => vec![history::events(record, cluster)?],
+        TotalsQuery::TYPE => vec![history::totals(cluster, around)],
         OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
         NodeList::TYPE => nodes(cluster, around),
         RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.collections.round())],

@@ -182,11 +182,8 @@ impl Master {
         change: ClientChange,
         effects: &mut Vec<Effect>,
     ) {
-        let session_index = LogIndex(record.number("session_index"));
-        let requester =
-            RequestKey { client: sender.node, request: record.request_id(), session_index };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
-        self.invoke(self.now, Command::Client(requester, change), Some(sender), who, effects);
+        self.invoke(self.now, client_command(sender, record, change), Some(sender), who, effects);
     }
 
     /// Handles any query in the message catalogue.
@@ -548,6 +545,18 @@ impl Master {
         );
         Ok(())
     }
+}
+
+pub(super) fn client_command(
+    sender: &Sender,
+    record: &Record<'_>,
+    change: ClientChange,
+) -> Command {
+    let session_index = LogIndex(record.number("session_index"));
+    Command::Client(
+        RequestKey { client: sender.node, request: record.request_id(), session_index },
+        change,
+    )
 }
 
 /// Refuses a request that needs a newer data format. Uses `Busy`, because the upgrade entry may be

@@ -103,6 +103,7 @@ impl Cluster {
                 self.expiry.add(id, job);
                 self.open_jobs.remove(job);
                 self.access.ranks.remove(&id);
+                self.just_ended.push(id);
             }
         }
         self.limited.remove(id);
