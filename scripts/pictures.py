@@ -73,7 +73,7 @@ def main(folder: pathlib.Path, readme_picture: str) -> None:
         task = page.locator(".failure a").first.get_attribute("href") or ""
         pages = {"job": "jobs/align", "task": task[2:], "overview": "", "jobs": "jobs"}
         pages |= {"large-job": "jobs/simulate", "cluster": "cluster", "storage": "storage"}
-        take(page, link, folder, pages)
+        take(page, link, folder, pages | {"events": "events"})
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 //!
 //! Each method blocks its thread, and is described at its twin in [`crate::Cluster`] or
 //! [`crate::Job`]. Any number of threads may share a cluster. Inside async code, use the twins.
-//! The views that only the dashboard needs, such as [`Job::map`], have none.
+//! The views that only the gateway needs, such as [`Job::map`], have none.
 //!
 //! ```no_run
 //! use remuda::Command;
@@ -17,6 +17,7 @@
 //! ```
 
 mod cluster;
+mod content;
 mod control;
 mod feed;
 mod files;
@@ -28,6 +29,7 @@ mod values;
 mod waiting;
 
 pub use self::cluster::Cluster;
+pub use self::content::Content;
 pub use self::feed::Feed;
 pub use self::job::Job;
 pub(crate) use self::waiting::Look;

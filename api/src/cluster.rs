@@ -17,8 +17,8 @@ use crate::source::Source;
 use crate::transaction::Transaction;
 use crate::transfer::{Stored, Transferred, Upload};
 use crate::view::{
-    AccessKey, Diagnosis, Entry, Health, JobFilter, JobList, LackingBlocks, Name, Node, NodeUpdate,
-    Register, Ring, Storage, Value,
+    AccessKey, Diagnosis, Entry, EventFilter, Events, Health, JobFilter, JobList, LackingBlocks,
+    Name, Node, NodeUpdate, Register, Ring, Storage, Value,
 };
 
 /// The interval at which a waiting claim is checked. That needs no request.
@@ -29,6 +29,12 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(5);
 /// It finds the leading master by itself, and repeats requests that a failure has cut off.
 #[derive(Clone, Debug)]
 pub struct Cluster(blocking::Cluster);
+
+impl From<blocking::Cluster> for Cluster {
+    fn from(cluster: blocking::Cluster) -> Cluster {
+        Cluster(cluster)
+    }
+}
 
 /// # Connecting
 impl Cluster {
@@ -296,6 +302,13 @@ impl Cluster {
     /// Lists the blocks that have fewer replicas than they should.
     pub async fn lacking_blocks(&self) -> Result<LackingBlocks> {
         self.call(blocking::Cluster::lacking_blocks).await
+    }
+
+    /// Lists up to 1,000 events after an ID, the oldest first. 0 begins with the first event. To follow
+    /// the events, ask again with the cursor of the answer.
+    pub async fn events_after(&self, id: u64, filter: &EventFilter) -> Result<Events> {
+        let filter = filter.clone();
+        self.call(move |it| it.events_after(id, &filter, u32::MAX)).await
     }
 
     /// Lists the keys and invitations of a closed cluster. An open cluster has none.

@@ -37,6 +37,9 @@ pub(crate) enum Root {
 }
 
 impl Source {
+    /// The most bytes of a stored file: almost 4 TiB.
+    pub const LARGEST_FILE: u64 = proto::limits::FILE_BYTES;
+
     /// Returns the address of the file or folder that has this name.
     pub fn name(name: impl Into<String>) -> Source {
         Source { root: Root::Name(name.into()), path: Vec::new() }

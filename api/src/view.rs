@@ -9,6 +9,7 @@ mod accounting;
 mod advice;
 mod description;
 mod diagnosis;
+mod events;
 mod explanation;
 mod failed_workers;
 mod failures;
@@ -16,6 +17,7 @@ mod files;
 mod health;
 mod histogram;
 mod jobs;
+mod metrics;
 mod nodes;
 mod numbers;
 mod outcomes;
@@ -31,6 +33,8 @@ mod tasks;
 mod tests;
 mod text;
 mod timeline;
+mod tokens;
+mod totals;
 mod updates;
 mod usage;
 mod values;
@@ -41,6 +45,7 @@ pub use self::accounting::{Accounting, TaskUsage, UsageSummary};
 pub use self::advice::Advice;
 pub use self::description::Description;
 pub use self::diagnosis::{Diagnosis, Finding};
+pub use self::events::{Event, EventFilter, Events};
 pub use self::explanation::{Explanation, Reason, UnresponsiveNode};
 pub(crate) use self::failed_workers::FailedWorkers;
 pub use self::failures::{FailureGroup, FailureMessage};
@@ -48,6 +53,7 @@ pub use self::files::{Entry, Name, OutputSize};
 pub use self::health::{Fault, Health, TierHealth};
 pub use self::histogram::{Distribution, Statistics};
 pub use self::jobs::{JobFilter, JobList, JobSearch, JobStatus, Retried, Submitted};
+pub use self::metrics::Metric;
 pub use self::nodes::Node;
 pub(crate) use self::outcomes::Outcomes;
 pub use self::plan::{Plan, PlannedInput};
@@ -59,10 +65,12 @@ pub use self::task_map::TaskMap;
 pub use self::tasks::{RunningTask, RunningTasks, TaskRun};
 pub use self::text::plain_text;
 pub use self::timeline::{Bar, Lane, Timeline};
+pub use self::tokens::Token;
+pub use self::totals::Totals;
 pub use self::updates::NodeUpdate;
 pub use self::usage::{Extreme, Usage};
 pub use self::values::{Register, Value};
 pub use self::words::{
-    AlertLevel, BlockKind, Cause, EntryKind, Grade, HealthState, InputWay, JobState, KeyRole,
-    KeyState, NameKind, ProgramOrigin, RingState, Stream, TaskState, Tier, failure_text,
+    AlertLevel, BlockKind, Cause, EntryKind, EventKind, Grade, HealthState, InputWay, JobState,
+    KeyRole, KeyState, NameKind, ProgramOrigin, RingState, Stream, TaskState, Tier, failure_text,
 };

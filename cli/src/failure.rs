@@ -60,6 +60,10 @@ impl Failure {
         Failure { exit: Exit::Interrupted, signal: stop.signal(), ..Failure::failed("") }
     }
 
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Creates a failure for an error in writing to standard output.
     pub(crate) fn output(error: &io::Error) -> Failure {
         let exit = match error.kind() {

@@ -7,6 +7,7 @@ mod change;
 mod cluster;
 mod coordination;
 mod dashboard;
+mod events;
 mod live;
 mod machines;
 mod overview;
@@ -22,13 +23,18 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::status::Role;
 
-pub(crate) use self::access::{Access, AccessCommand, Invite, Join, Revoke, SetPerson};
+pub(crate) use self::access::{
+    Access, AccessCommand, Invite, Join, NewToken, Revoke, SetPerson, Token,
+};
 pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
 pub(crate) use self::cluster::Cluster;
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
+pub(crate) use self::events::Events;
 pub(crate) use self::live::{Logs, Progress};
-pub(crate) use self::machines::{Doctor, DrainNodes, ForgetNodes, Nodes, NodesCommand, Workers};
+pub(crate) use self::machines::{
+    Doctor, DrainNodes, ForgetNodes, NodeLog, Nodes, NodesCommand, Workers,
+};
 pub(crate) use self::overview::{command, parse};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
@@ -71,6 +77,8 @@ pub(crate) enum Command {
     Dashboard(Dashboard),
     /// Show the jobs and the cluster's health in the terminal; in a pipe, print them once
     Top(ClusterArgs),
+    /// List or follow the events: who submitted, cancelled or changed what
+    Events(Events),
     /// Report the progress of a task, from inside the task
     Progress(Progress),
     /// Cancel the unfinished tasks of a job
@@ -130,6 +138,9 @@ pub(crate) enum Command {
     Join(Join),
     /// List the keys of a closed cluster, or change a person's weight and limits
     Access(Access),
+    /// Make tokens, with which people and programs use a gateway
+    #[command(subcommand)]
+    Token(Token),
     /// Take away the access of a person, a node or a key
     Revoke(Revoke),
     /// Create, secure, back up or restore a cluster, and change its masters
@@ -311,7 +322,7 @@ pub(crate) struct Mount {
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but keys, python and script, one after the other
+    /// All of them but keys, gateway, python and script, one after the other
     All,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
@@ -339,6 +350,8 @@ pub(crate) enum Figure {
     Scale,
     /// Cost of encryption, compared with an open cluster, and the time to add a worker
     Keys,
+    /// The pages of a job of 10^8 tasks and of 100,000 jobs, fifty open tabs, and a download
+    Gateway,
     /// Calls per second, latency and memory of the Python package
     Python,
     /// How much faster a Python script that scores answers gets by 2 to 5 workers
@@ -368,7 +381,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
     pub(crate) slots: Option<u32>,
-    /// Tasks per job for noop, python and spawn, and in the largest job of scale [default: 10^6, 10^6, 10000, 10^8]
+    /// Tasks per job for noop, python and spawn, and in the largest job of scale and gateway [default: 10^6, 10^6, 10000, 10^8]
     #[arg(long, value_name = "N", value_parser = number(1..=TASKS_PER_JOB, ""))]
     pub(crate) tasks: Option<u64>,
     /// Jobs to run for noop and spawn; the median is reported
@@ -392,6 +405,8 @@ pub(crate) enum Tier {
     Worker,
     /// Keeps the blocks of files
     Storage,
+    /// Serves the dashboard, the HTTP interface and metrics to the holders of tokens
+    Gateway,
 }
 
 impl Tier {
@@ -402,6 +417,7 @@ impl Tier {
             Tier::Balancer => Role::Balancer,
             Tier::Worker => Role::Worker,
             Tier::Storage => Role::Storage,
+            Tier::Gateway => Role::Gateway,
         }
     }
 }
@@ -414,8 +430,8 @@ pub(crate) struct Serve {
     /// Configuration file; environment variables REMUDA_<TABLE>_<KEY> override it
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Join this cluster: its name, its file or its masters' addresses. A worker then needs no
-    /// configuration file
+    /// Join this cluster: its name, its file or its masters' addresses. A worker or a gateway then
+    /// needs no configuration file
     #[arg(long, value_name = "CLUSTER")]
     pub(crate) cluster: Option<String>,
     /// A worker is gone by then: 4h, or 2027-01-31T18:00:00Z [default: the end of its Slurm or PBS job]
@@ -424,6 +440,9 @@ pub(crate) struct Serve {
     /// A worker leaves after this long without a task, such as 10m [default: never]
     #[arg(long, value_name = "DURATION")]
     pub(crate) idle_timeout: Option<String>,
+    /// A gateway accepts the token in this file, and creates it if it is missing
+    #[arg(long, value_name = "FILE", conflicts_with = "install")]
+    pub(crate) token_file: Option<String>,
     /// Print the effective configuration with the origin of each value, and exit
     #[arg(long)]
     pub(crate) show_config: bool,
@@ -465,17 +484,20 @@ pub(crate) enum ConfigKind {
     Worker,
     /// A storage node
     Storage,
+    /// A gateway
+    Gateway,
     /// A client
     Client,
 }
 
 impl ConfigKind {
     /// The table or top-level key that identifies each kind of file.
-    pub(crate) const TABLES: [(&str, ConfigKind); 5] = [
+    pub(crate) const TABLES: [(&str, ConfigKind); 6] = [
         ("master", ConfigKind::Master),
         ("balancer", ConfigKind::Balancer),
         ("worker", ConfigKind::Worker),
         ("storage", ConfigKind::Storage),
+        ("gateway", ConfigKind::Gateway),
         ("addresses", ConfigKind::Client),
     ];
 
@@ -486,6 +508,7 @@ impl ConfigKind {
             ConfigKind::Balancer => "balancer",
             ConfigKind::Worker => "worker",
             ConfigKind::Storage => "storage node",
+            ConfigKind::Gateway => "gateway",
             ConfigKind::Client => "client",
         }
     }

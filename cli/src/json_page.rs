@@ -78,6 +78,8 @@ fn page() -> String {
          [checks](machines.md#check).",
     );
     page.add::<view::AccessKey>("access", "An array of objects, one for each key.");
+    page.add::<view::Token>("token new", "One object.");
+    page.add::<view::Event>("events", "One object a line, the oldest event first.");
     page.add::<view::Storage>("df", "One object.");
     page.add::<view::Ring>(
         "ring status",

@@ -1,4 +1,4 @@
-# Images of Remuda's tiers, one target each: master, balancer, storage, client, worker.
+# Images of Remuda's tiers, one target each: master, balancer, storage, gateway, client, worker.
 #
 # `deploy/images/build` (make images) fills the context. `root.tar` holds only the program and its
 # libraries, and is the whole content of every image except the worker's. Workers run users'
@@ -10,6 +10,8 @@ FROM scratch AS small
 ADD root.tar /
 # This user owns /var/lib/remuda. Only the worker needs more privileges.
 USER 10001:10001
+# An invited node without `data` then finds its folder there.
+ENV XDG_STATE_HOME=/var/lib
 WORKDIR /var/lib/remuda
 ENTRYPOINT ["/usr/bin/remuda"]
 
@@ -24,6 +26,10 @@ CMD ["serve", "balancer", "--config", "/etc/remuda/balancer.toml"]
 FROM small AS storage
 EXPOSE 7401
 CMD ["serve", "storage", "--config", "/etc/remuda/storage.toml"]
+
+FROM small AS gateway
+EXPOSE 7410
+CMD ["serve", "gateway", "--config", "/etc/remuda/gateway.toml"]
 
 FROM small AS client
 CMD ["help"]

@@ -5,24 +5,105 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::body::Bytes;
+use node::keys::KeyPair;
 use percent_encoding::percent_decode_str;
 use remuda::blocking::{Cluster, Job};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::problem::{Code, Result};
+use crate::cache::Cache;
+use crate::metrics::Metrics;
+use crate::problem::{Code, Problem, Result};
 use crate::scans::Scans;
-use crate::secrets::Secrets;
+use crate::secrets::{Grant, Holder, Secrets};
+use crate::threads::Threads;
+use crate::tokens::Tokens;
+
+/// The body of a JSON answer, and the query of its next page.
+pub(crate) type Answer = (Bytes, Option<String>);
 
 /// The state that all requests share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
     pub(crate) secrets: Arc<Secrets>,
+    /// The tokens of a closed cluster, unless this is a dashboard.
+    pub(crate) tokens: Option<Tokens>,
+    /// True if browsers may only read, because other pages of the host can take their login.
+    pub(crate) has_read_only_logins: bool,
+    pub(crate) cache: Cache<Result<Answer>>,
     pub(crate) scans: Scans,
-    pub(crate) is_read_only: bool,
+    pub(crate) metrics: Metrics,
+    pub(crate) view_threads: Threads,
+    /// Anybody may try to log in, and must not take the threads of the views.
+    pub(crate) login_threads: Threads,
+    pub(crate) scan_threads: Threads,
+    pub(crate) download_threads: Threads,
+    pub(crate) upload_threads: Threads,
+    /// The streams of events, and the waits for jobs. They have no thread.
+    pub(crate) streams: Arc<Semaphore>,
+}
+
+impl Shared {
+    /// The views, scans and downloads together stay below the client's window of 64 requests.
+    pub(crate) fn new(cluster: Cluster, secrets: Arc<Secrets>) -> Shared {
+        Shared {
+            cluster,
+            secrets,
+            tokens: None,
+            has_read_only_logins: false,
+            cache: Cache::new(),
+            scans: Scans::new(),
+            metrics: Metrics::default(),
+            view_threads: Threads::new(24),
+            login_threads: Threads::new(4),
+            scan_threads: Threads::new(2),
+            download_threads: Threads::new(4),
+            upload_threads: Threads::new(4),
+            streams: Arc::new(Semaphore::new(128)),
+        }
+    }
+
+    /// Finds the holder of a secret: a token, or one that this process gave out for `grant`.
+    pub(crate) async fn holder(&self, secret: &str, grant: &Grant) -> Result<Holder> {
+        let own = self
+            .secrets
+            .holder(secret, grant)
+            .or_else(|| self.secrets.holder(secret, &Grant::FileToken));
+        let found = match (own, &self.tokens, KeyPair::of_token(secret)) {
+            (Some(own), ..) => Some(own).filter(|it| self.is_valid(it)),
+            (None, Some(tokens), Some(key)) => tokens.holder(key).await?,
+            _ => None,
+        };
+        found.ok_or_else(|| {
+            Code::NoLogin.because("the token or login is missing, wrong or has ended").hint(
+                "for a gateway: `remuda token new`; for a dashboard: press Enter where it runs",
+            )
+        })
+    }
+
+    /// Returns false once the holder's token is revoked or has expired.
+    pub(crate) fn is_valid(&self, holder: &Holder) -> bool {
+        holder
+            .token
+            .as_ref()
+            .zip(self.tokens.as_ref())
+            .is_none_or(|((key, _), tokens)| tokens.known(key).is_some())
+    }
+
+    pub(crate) fn stream_permit(&self) -> Result<OwnedSemaphorePermit> {
+        self.streams
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Code::Busy.because("the server has too many streams and waits"))
+    }
 }
 
 pub(crate) struct Call {
+    /// The connection with the holder's key during [`Call::run_as_holder`], otherwise the server's.
+    pub(crate) cluster: Cluster,
+    pub(crate) holder: Holder,
     pub(crate) shared: Arc<Shared>,
     /// The route's path, with its parameters in braces.
     pub(crate) pattern: &'static str,
@@ -37,7 +118,40 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn cluster(&self) -> &Cluster {
-        &self.shared.cluster
+        &self.cluster
+    }
+
+    /// Runs work with the holder's own key. After a change, later reads see it.
+    pub(crate) async fn run_as_holder<T: Send + 'static>(
+        mut self,
+        threads: Threads,
+        is_change: bool,
+        work: impl FnOnce(&Call) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let run = move || {
+            let deputy = self.holder.token.as_ref().zip(self.shared.tokens.as_ref());
+            if let Some(((key, _), tokens)) = deputy {
+                self.cluster = tokens.cluster_of(key)?;
+            }
+            let result = work(&self);
+            // The server's own connection may lead to a master that lags. Registers need no master.
+            if deputy.is_some() && result.is_ok() && self.path.starts_with("/api/") {
+                let _ = self.shared.cluster.last_event_id();
+            }
+            is_change.then(|| self.shared.cache.clear());
+            result.map_err(|problem| match problem.code {
+                Code::Unreachable if is_change => Problem { code: Code::OutcomeUnknown, ..problem },
+                _ => problem,
+            })
+        };
+        threads.run(run).await
+    }
+
+    pub(crate) fn parameters<T: DeserializeOwned>(&self) -> Result<T> {
+        let wrong = |why| {
+            Code::Invalid.because(format!("the query is wrong: {why}")).hint("see /openapi.json")
+        };
+        serde_urlencoded::from_str(&self.query).map_err(wrong)
     }
 
     pub(crate) fn job(&self) -> Result<Job> {

@@ -20,7 +20,9 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// The address under which browsers reach the server through a proxy.
+const URL_HINT: &str = "name the server's address: --url for a dashboard, `url` in [gateway]";
+
+/// The address under which clients reach the server.
 #[derive(Clone, Debug)]
 pub struct PublicUrl {
     /// The URL, which ends with a slash.
@@ -57,17 +59,16 @@ pub(crate) fn check(headers: &HeaderMap, url: Option<&PublicUrl>) -> Result<()> 
     let text =
         |name| headers.get(name).map(|it: &HeaderValue| String::from_utf8_lossy(it.as_bytes()));
     let host = text(header::HOST).unwrap_or_default();
-    // A tunnel may have any port.
+    // A tunnel may have any port. Only a name can be rebound, so every IP address is accepted.
     let is_ours = |it: &Authority| {
-        let mut names = ["localhost", "127.0.0.1", "[::1]"]
-            .into_iter()
-            .chain(url.map(|it| it.authority.host()));
+        let mut names = ["localhost"].into_iter().chain(url.map(|it| it.authority.host()));
         names.any(|name| name.eq_ignore_ascii_case(it.host()))
+            || it.host().trim_matches(['[', ']']).parse::<core::net::IpAddr>().is_ok()
     };
     let Some(host) = host.parse::<Authority>().ok().filter(is_ours) else {
         let problem =
             Code::NotAllowed.because(format!("this server does not serve the host {host:?}"));
-        return Err(problem.hint("behind a proxy, start it with --url"));
+        return Err(problem.hint(URL_HINT));
     };
     let is_same = |origin: &str| {
         let origin = origin.parse::<Uri>().ok().and_then(|it| it.authority().cloned());
@@ -76,7 +77,7 @@ pub(crate) fn check(headers: &HeaderMap, url: Option<&PublicUrl>) -> Result<()> 
     match text(header::ORIGIN).filter(|it| !is_same(it)) {
         Some(origin) => Err(Code::NotAllowed
             .because(format!("pages of {origin:?} may not use this server"))
-            .hint("behind a proxy, start it with --url")),
+            .hint(URL_HINT)),
         None => Ok(()),
     }
 }

@@ -3,9 +3,8 @@
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::downloads;
 use crate::problem::Problem;
-use crate::route::{Right, Route, has_body};
+use crate::route::{Output, Right, Route, has_body};
 
 pub(crate) fn document(table: &[Route]) -> Value {
     // With `for_serialize`, "null" and "missing" stay different.
@@ -20,18 +19,20 @@ pub(crate) fn document(table: &[Route]) -> Value {
         json!({ "summary": summary, "parameters": parameters, "responses": responses })
     };
     let mut paths = json!({});
-    let bytes =
-        json!({ "description": "The file.", "content": { "application/octet-stream": {} } });
-    let ticket = json!({ "name": "ticket", "in": "query", "schema": { "type": "string" } });
-    paths[downloads::PATH.replace('*', "")]["get"] =
-        operation(downloads::PATH, "Download an output of a task", vec![ticket], bytes);
+    let as_bytes = |kind: &str| json!({ "description": "The content.", "content": { kind: {} } });
     for route in table {
-        let (input, has_body) = ((route.input)(), has_body(&route.method));
-        let query = if has_body { Vec::new() } else { query_parameters(input.as_value()) };
-        let answer = as_json("Success.", (route.output)(&mut types));
+        let query = route.query.map(|it| query_parameters(it().as_value())).unwrap_or_default();
+        let answer = match route.output {
+            Output::Json(schema) => as_json("Success.", schema(&mut types)),
+            Output::Other(kind) => as_bytes(kind),
+        };
         let mut described = operation(route.path, route.summary, query, answer);
-        if has_body {
-            described["requestBody"] = as_json("An empty body counts as `{}`.", input);
+        if route.right == Right::Download {
+            described["responses"]["206"] = described["responses"]["200"].clone();
+        }
+        if has_body(&route.method) {
+            let json = route.body.map(|schema| as_json("An empty body counts as `{}`.", schema()));
+            described["requestBody"] = json.unwrap_or_else(|| as_bytes("application/octet-stream"));
         }
         if route.right == Right::Open {
             described["security"] = json!([]);
@@ -57,6 +58,7 @@ fn path_parameters(path: &str) -> impl Iterator<Item = Value> {
         let schema = match name {
             "task" | "addr" => json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
             "job" => json!({ "type": "string", "description": "A UUID, a prefix of one, a name, or `last`." }),
+            "file" | "node" => json!({ "type": "string", "format": "uuid" }),
             _ => json!({ "type": "string" }),
         };
         json!({ "name": name, "in": "path", "required": true, "schema": schema })

@@ -22,6 +22,7 @@ const REPORT_MODULES: &[(&str, &str)] =
 const OTHER_MODULES: &[(&str, &str)] = &files![
     "actions.js",
     "cluster.js",
+    "events.js",
     "job.js",
     "jobs.js",
     "main.js",

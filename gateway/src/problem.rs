@@ -28,6 +28,9 @@ pub(crate) enum Code {
     NotFound,
     WrongMethod,
     TooSlow,
+    NotEnded,
+    Stuck,
+    WrongRange,
     TooLarge,
     Busy,
     Unreachable,
@@ -47,7 +50,9 @@ impl Code {
             Code::NotAllowed => StatusCode::FORBIDDEN,
             Code::NotFound => StatusCode::NOT_FOUND,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
-            Code::TooSlow => StatusCode::REQUEST_TIMEOUT,
+            Code::TooSlow | Code::NotEnded => StatusCode::REQUEST_TIMEOUT,
+            Code::Stuck => StatusCode::CONFLICT,
+            Code::WrongRange => StatusCode::RANGE_NOT_SATISFIABLE,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Code::Busy | Code::Unreachable | Code::Failed => StatusCode::SERVICE_UNAVAILABLE,
             Code::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
@@ -69,6 +74,7 @@ impl From<remuda::Error> for Problem {
             ErrorKind::NotAllowed => Code::NotAllowed,
             ErrorKind::Unreachable => Code::Unreachable,
             ErrorKind::OutcomeUnknown => Code::OutcomeUnknown,
+            ErrorKind::Unsuccessful => Code::Stuck,
             _ => Code::Failed,
         };
         Problem { code, error: error.to_string(), hint: error.hint().map(str::to_owned) }
@@ -88,7 +94,7 @@ impl IntoResponse for Problem {
         let mut response = (self.code.status(), headers, body).into_response();
         let more = match self.code {
             Code::NoLogin => Some((header::WWW_AUTHENTICATE, "Bearer")),
-            Code::Busy | Code::Unreachable => Some((header::RETRY_AFTER, "2")),
+            Code::Busy | Code::Unreachable | Code::NotEnded => Some((header::RETRY_AFTER, "2")),
             _ => None,
         };
         response.headers_mut().extend(more.map(|(name, it)| (name, HeaderValue::from_static(it))));

@@ -1,16 +1,27 @@
-//! The table of all routes with JSON answers. See `downloads.rs` for the outputs of tasks.
+//! The table of all routes.
 
 mod cluster;
+mod events;
+mod files;
 mod inputs;
 mod jobs;
 mod logins;
+mod submissions;
 mod values;
 
 use crate::route::Route;
 
 pub(crate) fn table() -> Vec<Route> {
-    [logins::routes(), cluster::routes(), jobs::routes(), values::routes()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        logins::routes(),
+        cluster::routes(),
+        events::routes(),
+        jobs::routes(),
+        submissions::routes(),
+        files::routes(),
+        values::routes(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }

@@ -1,4 +1,9 @@
 // Generated from the views, by `UPDATE=1 make test-rust TESTS=typescript`.
+export type Accepted = {
+  job: string;
+  notes: Array<string>;
+  tasks: number;
+};
 export type AccessKey = {
   address: string | null;
   age_s: number;
@@ -10,6 +15,11 @@ export type AccessKey = {
   node_name: string | null;
   role: KeyRole;
   state: KeyState;
+};
+export type Accounting = {
+  job: string;
+  summary: UsageSummary;
+  tasks: Array<TaskUsage>;
 };
 export type Advice = {
   cause: Cause | null;
@@ -27,7 +37,7 @@ export type Bar = {
   wall_us: number;
 };
 export type Cause = "time_limit" | "memory_limit" | "cancelled" | "not_started" | "input_failed" | "shutdown" | "cut_off" | "output_failed" | "signal" | "process_limit" | "disk_full";
-export type Code = "invalid" | "no_login" | "not_allowed" | "not_found" | "wrong_method" | "too_slow" | "too_large" | "busy" | "unreachable" | "failed" | "outcome_unknown";
+export type Code = "invalid" | "no_login" | "not_allowed" | "not_found" | "wrong_method" | "too_slow" | "not_ended" | "stuck" | "wrong_range" | "too_large" | "busy" | "unreachable" | "failed" | "outcome_unknown";
 export type Description = {
   command: string;
   cpus: number | null;
@@ -52,6 +62,20 @@ export type Entry = {
   target: string | null;
 };
 export type EntryKind = "file" | "folder" | "link" | "stdout" | "stderr";
+export type Event = {
+  actor: string | null;
+  id: number;
+  job: string | null;
+  key: string | null;
+  kind: EventKind;
+  name: string | null;
+  node: string | null;
+  owner: string | null;
+  state: JobState | null;
+  text: string;
+  unix_us: number;
+};
+export type EventKind = "gap" | "job_submitted" | "job_ended" | "node_joined" | "node_silent" | "node_returned" | "node_left" | "takeover" | "job_cancelled" | "job_held" | "job_released" | "priority_changed" | "job_forgotten" | "name_set" | "name_removed" | "setting_changed" | "ring_changed" | "node_drained" | "node_resumed" | "node_removed" | "invited" | "key_added" | "key_revoked" | "person_changed" | "refused" | "restored" | "unknown";
 export type Explanation = {
   job: string;
   reasons: Array<Reason>;
@@ -114,7 +138,7 @@ export type JobStatus = {
   state: JobState;
   tasks: number;
 };
-export type KeyRole = "person" | "admin" | "master" | "balancer" | "worker" | "personal_worker" | "storage" | "unknown";
+export type KeyRole = "person" | "admin" | "master" | "balancer" | "worker" | "personal_worker" | "storage" | "viewer" | "deputy" | "unknown";
 export type KeyState = "valid" | "revoked" | "invited" | "used" | "expired";
 export type Lane = {
   bars: Array<Bar>;
@@ -125,6 +149,7 @@ export type Lane = {
 export type Login = {
   is_read_only: boolean;
   login: string;
+  name: string;
 };
 export type Name = {
   bytes: number;
@@ -319,6 +344,19 @@ export type TaskRun = {
   task_count: number;
 };
 export type TaskState = "queued" | "done" | "failed" | "cancelled";
+export type TaskUsage = {
+  attempt: number;
+  attempts: number;
+  cpu_us: number;
+  exit_code: number;
+  node: string;
+  node_name: string;
+  peak_memory_bytes: number;
+  start_unix_us: number;
+  state: TaskState;
+  task: number;
+  wall_us: number;
+};
 export type Ticket = {
   ticket: string;
 };
@@ -338,11 +376,21 @@ export type Timeline = {
   lanes: Array<Lane>;
   start_unix_us: number;
 };
+export type Totals = {
+  done_by_minute: Array<number>;
+  failed_by_minute: Array<number>;
+  unfinished_jobs: number;
+  unfinished_tasks: number;
+};
 export type UnresponsiveNode = {
   address: string;
   name: string;
   node: string;
   tier: Tier;
+};
+export type Uploaded = {
+  bytes: number;
+  source: string;
 };
 export type Usage = {
   cpu_milli: Distribution;
@@ -353,6 +401,13 @@ export type Usage = {
   tasks: number;
   timeline: Timeline;
   wall_us: Distribution;
+};
+export type UsageSummary = {
+  cpu_us: Statistics;
+  peak_memory_bytes: Statistics;
+  tasks: number;
+  wall_us: Statistics;
+  without_accounting: number;
 };
 export type Used = {
   cpu_us: number;

@@ -4,7 +4,7 @@
 /** @import { Child } from "./dom.js" */
 import { element, h } from "./dom.js";
 import { count, counted, rough, sum, time } from "./format.js";
-import { named, table } from "./parts.js";
+import { named, section, table } from "./parts.js";
 
 /** Returns the address of some tasks, if the page has a server. @typedef {(first: number, tasks: number) => string | undefined} Address */
 
@@ -202,6 +202,42 @@ export function histogram(title, { statistics, bounds, counts }, text, request, 
                 counts.flatMap((tasks, bin) => tasks ? [[range(bin), count(tasks)]] : []),
             ),
             extremes.length > 0 && table(["Highest", `${title}.number`], extremes),
+        ),
+    );
+}
+
+/**
+ * Draws the tasks that ended in each minute of the last hour, unless there are none.
+ * @param {number[]} done
+ * @param {number[]} failed
+ */
+export function lastHour(done, failed) {
+    const [most, width] = [Math.max(...done.map((it, at) => it + failed[at])), WIDTH / done.length];
+    /** @param {number} at */
+    const age = (at) => at === done.length - 1 ? "this minute" : `${done.length - 1 - at} min ago`;
+    const columns = done.map((_, at) => {
+        const [good, bad] = [done[at], failed[at]].map((it) => it && Math.max(2, 78 * it / most));
+        const place = { x: at * width + 2, width: width - 4 };
+        return h(
+            "svg:g",
+            h("svg:title", `${age(at)}: ${count(done[at])} done, ${count(failed[at])} failed`),
+            element("svg:rect", { ...place, y: 80 - good, height: good, "data-state": "done" }),
+            element("svg:rect", { ...place, y: 80 - good - bad, height: bad, "data-state": "failed" }),
+        );
+    });
+    const rows = done.flatMap((it, at) => it + failed[at] ? [[age(at), count(it), count(failed[at])]] : []);
+    return most > 0 && section(
+        "The last hour",
+        `${counted(sum(done), "task")} done, ${count(sum(failed))} failed`,
+        h(
+            "div.card.histogram.hour",
+            drawing(80, columns),
+            h("div.ends", h("span", "an hour ago"), h("span", "now")),
+            h(
+                "details",
+                h("summary", "Numbers"),
+                table(["Minute", "Done.number", "Failed.number"], rows.reverse()),
+            ),
         ),
     );
 }

@@ -2,9 +2,9 @@
 
 /** @import { Health, Node, TierHealth } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
-import { h } from "./dom.js";
+import { element, h } from "./dom.js";
 import { count, sentence } from "./format.js";
-import { badge, bar, empty, head, named, section, table } from "./parts.js";
+import { badge, bar, empty, head, link, named, section, table } from "./parts.js";
 import { use } from "./server.js";
 
 /** The most rows of a tier. */
@@ -49,6 +49,24 @@ export function clusterPage() {
     ];
 }
 
+/** @param {string} id */
+export function nodePage(id) {
+    /** @type {Polled<Node[]>} */
+    const { value: nodes } = use("nodes", 5);
+    /** @type {Polled<string>} */
+    const { value: log } = use(`nodes/${id}/log`, 2);
+    const node = nodes?.find((it) => it.node === id);
+    const newestFirst = log?.trimEnd().split("\n").reverse().join("\n");
+    return [
+        head(named(node?.name || id), [node?.tier, node?.address, link(`#/events?subject=${id}`, "Events")]),
+        log !== undefined && section(
+            "Log",
+            "the last 200 lines, newest first",
+            element("div.card.flush.log", { tabindex: 0 }, h("pre", newestFirst || "Nothing was logged.")),
+        ),
+    ];
+}
+
 /** @param {TierHealth} tier @param {Node[]} nodes */
 function tierSection(tier, nodes) {
     const sick = new Set(tier.faults.map((it) => it.node));
@@ -64,7 +82,7 @@ function tierSection(tier, nodes) {
         rank(one) - rank(other) || one.name.localeCompare(other.name, "en", { numeric: true })
     );
     const rows = sorted.slice(0, ROWS).map((node) => [
-        named(node.name || node.node.slice(0, 8)),
+        link(`#/cluster/${node.node}`, named(node.name || node.node.slice(0, 8))),
         state(node),
         role(node),
         h("code.muted", node.address),

@@ -4,8 +4,20 @@
 /** @import { Polled } from "./server.js" */
 import { element, h } from "./dom.js";
 import { ago, count, percent, span, time } from "./format.js";
-import { badge, empty, head, link, named, pace, progress, stateOf, table, titleOf } from "./parts.js";
-import { use } from "./server.js";
+import {
+    badge,
+    empty,
+    head,
+    link,
+    named,
+    pace,
+    progress,
+    section,
+    stateOf,
+    table,
+    titleOf,
+} from "./parts.js";
+import { currentLogin, use } from "./server.js";
 
 export const FIRST_JOB = "remuda submit --array 1-100 -- echo {index}";
 
@@ -35,9 +47,19 @@ export function jobsPage(query) {
         const name = /** @type {HTMLInputElement} */ (event.target).value;
         location.replace(changed(["name"], name && `name=${encodeURIComponent(name)}`));
     };
-    const owner = query.get("owner");
+    const [owner, me] = [query.get("owner"), currentLogin()?.name];
+    /** @type {Polled<JobStatus[]> | undefined} */
+    const own = !query.size && me && jobs?.some((it) => it.owner !== me)
+        ? use(`jobs?unfinished=true&limit=10&owner=${encodeURIComponent(me)}`)
+        : undefined;
     return [
         head("Jobs", [owner && ["of ", named(owner), " · ", link(changed(["owner"], ""), "show all")]]),
+        !!own?.value?.length &&
+        section(
+            "Yours",
+            link(changed([], `owner=${encodeURIComponent(me ?? "")}`), "All of yours"),
+            jobTable(own.value),
+        ),
         h(
             "div.heading.filters",
             element("nav.tabs", { "aria-label": "States" }, tabs),

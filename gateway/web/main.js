@@ -1,8 +1,9 @@
 // Logs in, and shows the page that the address names.
 
 /** @import { Problem } from "./api.d.ts" */
-import { clusterPage } from "./cluster.js";
+import { clusterPage, nodePage } from "./cluster.js";
 import { element, h, show } from "./dom.js";
+import { eventsPage } from "./events.js";
 import { span } from "./format.js";
 import { jobPage } from "./job.js";
 import { jobsPage } from "./jobs.js";
@@ -14,7 +15,10 @@ import { taskPage } from "./task.js";
 
 const [header, main] = /** @type {HTMLElement[]} */ ([...document.querySelectorAll("header, main")]);
 
-const PAGES = [["", "Overview"], ["jobs", "Jobs"], ["cluster", "Cluster"], ["storage", "Storage"]];
+const PAGES = [["", "Overview"], ["jobs", "Jobs"], ["cluster", "Cluster"], ["storage", "Storage"], [
+    "events",
+    "Events",
+]];
 
 /** The reason why the last link did not work. @type {Problem | undefined} */
 let refusal;
@@ -29,14 +33,39 @@ function page() {
     const { parts: [name, job, , task], query } = address();
     if (name === "jobs" && task) return taskPage(job, task, query);
     if (name === "jobs") return job ? jobPage(job, query) : jobsPage(query);
-    if (name === "cluster") return clusterPage();
+    if (name === "cluster") return job ? nodePage(job) : clusterPage();
+    if (name === "events") return eventsPage(query);
     if (name === "storage") return storagePage(query);
     return name ? empty("There is no such page.") : overviewPage();
 }
 
+/** @param {Event} event */
+async function onsubmit(event) {
+    event.preventDefault();
+    const form = /** @type {HTMLFormElement} */ (event.target);
+    await tryLogIn(String(new FormData(form).get("token")));
+    form.reset();
+    schedule();
+}
+
+/** @param {string} secret */
+const tryLogIn = async (secret) => refusal = await logIn(secret).then(() => undefined, (problem) => problem);
+
 /** @param {Problem} [problem] */
 const loginPage = (problem) => [
-    head("Open a link to log in", []),
+    head("Open a link to log in", [["Or paste a token from ", h("code", "remuda token new"), "."]]),
+    element(
+        "form.token",
+        { onsubmit },
+        element("input", {
+            type: "password",
+            name: "token",
+            placeholder: "Token",
+            "aria-label": "Token",
+            required: true,
+        }),
+        h("button", "Log in"),
+    ),
     problem && trouble(problem),
     empty(
         "This command prints a link that works once. While it runs, Enter prints another.",
@@ -100,7 +129,7 @@ async function enter() {
     const secret = query.get("login");
     if (secret) {
         history.replaceState(null, "", `#/${path}`);
-        refusal = await logIn(secret).then(() => undefined, (problem) => problem);
+        await tryLogIn(secret);
     }
     schedule();
 }

@@ -1,7 +1,8 @@
 // The first page: the cluster's health and load, and the jobs that need attention.
 
-/** @import { Health, JobStatus, Node, Storage } from "./api.d.ts" */
+/** @import { Health, JobStatus, Node, Storage, Totals } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
+import { lastHour } from "./charts.js";
 import { complaints, healthSentence } from "./cluster.js";
 import { bytes, count, counted, rough, sum } from "./format.js";
 import { FIRST_JOB, jobTable } from "./jobs.js";
@@ -19,6 +20,8 @@ export function overviewPage() {
     const { value: active, next } = use("jobs?unfinished=true&limit=200");
     /** @type {Polled<JobStatus[]>} */
     const { value: ended } = use("jobs?unfinished=false&limit=8", 2);
+    /** @type {Polled<Totals>} */
+    const { value: totals } = use("totals", 2);
 
     const workers = (nodes ?? []).filter((it) => it.tier === "worker" && it.answers);
     const [slots, busy] = [sum(workers.map((it) => it.slots)), sum(workers.map((it) => it.busy_slots ?? 0))];
@@ -26,7 +29,6 @@ export function overviewPage() {
         sum(storage?.nodes.map((it) => it.used_bytes ?? 0) ?? []),
         sum(storage?.nodes.map((it) => it.free_bytes ?? 0) ?? []),
     ];
-    const left = sum(active?.map((it) => it.tasks - it.done - it.failed) ?? []);
     const rate = sum(active?.map((it) => pace(it)?.rate ?? 0) ?? []);
     const more = next ? "+" : "";
     return [
@@ -43,12 +45,13 @@ export function overviewPage() {
             ]],
             [
                 "Tasks to do",
-                active ? count(left) + more : "–",
-                `in ${counted(active?.length ?? 0, "job")}${next ? " and more" : ""}`,
+                totals ? count(totals.unfinished_tasks) : "–",
+                `in ${counted(totals?.unfinished_jobs ?? 0, "job")}`,
             ],
             ["Tasks a second", active ? rough(rate) + more : "–", "of the running jobs"],
             ["Stored", storage ? bytes(stored) : "–", `${bytes(free)} free`],
         ]),
+        totals && lastHour(totals.done_by_minute, totals.failed_by_minute),
         !!active?.length && section(
             "Unfinished jobs",
             active.length > 12 && link("#/jobs?unfinished=true", "All"),

@@ -52,7 +52,7 @@ export async function request(method, path, body) {
     const gone = {
         code: "unreachable",
         error: "the dashboard does not answer",
-        hint: "check that `remuda dashboard` runs",
+        hint: "check that `remuda dashboard` or the gateway runs",
     };
     const response = await fetch(`api/v1/${path}`, options).catch(() => Promise.reject(gone));
     if (!response.ok) throw await response.json().catch(() => gone);

@@ -45,8 +45,11 @@ def test_a_link_leads_to_the_output_of_a_failed_task_and_to_its_retry(client, cl
         expect(page.get_by_text("Its task succeeded")).to_be_visible()
         assert json.loads(cli("status", "last", "--json"))["retry_of"]
 
-        for title, text in [("Cluster", "leader"), ("Storage", "To repair"), ("Jobs", "retry")]:
-            page.get_by_role("link", name=title, exact=True).click()
+        page.get_by_role("link", name="Cluster", exact=True).click()
+        page.get_by_role("link", name="master-1").click()
+        expect(page.locator("pre")).to_contain_text("the node listens")
+        for title, text in [("Events", name), ("Storage", "To repair"), ("Jobs", "retry")]:
+            page.get_by_role("navigation", name="Pages").get_by_text(title).click()
             expect(page.locator("main")).to_contain_text(text)
         page.get_by_label("Name").press_sequentially("align <i", delay=50)
         expect(page.locator("tbody tr")).to_have_count(2)
@@ -55,7 +58,10 @@ def test_a_link_leads_to_the_output_of_a_failed_task_and_to_its_retry(client, cl
         page.get_by_role("button", name="Log out").click()
         expect(page.get_by_text("Open a link to log in")).to_be_visible()
         page.goto(link)
-        expect(page.get_by_role("alert")).to_contain_text("This link was used")
+        expect(page.get_by_role("alert")).to_contain_text("wrong or has ended")
+        page.get_by_label("Token").fill(client.dashboard_link.partition("login=")[2])
+        page.get_by_role("button", name="Log in").click()
+        expect(page.get_by_text("The last hour")).to_be_visible()
 
         page.goto((tmp_path / "report.html").as_uri())
         expect(page.locator(".failure code")).to_have_text(f"{HTML} \ufffd")

@@ -3,9 +3,12 @@
 import contextlib
 import json
 import os
+import pathlib
+import signal
 import socket
 import subprocess
 import sys
+import urllib.parse
 import urllib.request
 
 import pytest
@@ -13,6 +16,8 @@ from axe_playwright_python.sync_playwright import Axe
 from browsing import browser_page, expect
 
 BIN = os.path.dirname(sys.executable)
+
+ROOT = pathlib.Path(__file__).parents[2]
 
 NGINX = """
 daemon off; master_process off; pid nginx.pid; events {{}}
@@ -55,6 +60,7 @@ def test_answers_match_the_openapi_document(client, tmp_path):
     command = [f"{BIN}/schemathesis", "run", f"{base}/openapi.json", f"--url={base}", "--seed=1"]
     command += [f"--checks={checks},response_schema_conformance,ignored_auth", "--max-examples=20"]
     command += [f"--header=Authorization: Bearer {login}", "--exclude-path=/api/v1/logout"]
+    command += ["--exclude-path=/api/v1/events/stream", "--exclude-path=/api/v1/jobs/{job}/wait"]
     # The second run has a job that exists, so that the schemas of its views are checked too.
     for more, parameters in [([], ""), (["--include-method=GET"], 'job = "sample"\ntask = 3\n')]:
         (tmp_path / "schemathesis.toml").write_text(f"[parameters]\n{parameters}")
@@ -64,7 +70,11 @@ def test_answers_match_the_openapi_document(client, tmp_path):
 @pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 360)])
 def test_every_page_is_accessible_and_fits(client, scheme, width):
     pages = {"": "Finished jobs", "jobs": "sample", "cluster": "leader", "storage": "Names"}
-    pages |= {"jobs/sample": "Resources of a task", "jobs/sample/tasks/3": "broken"}
+    pages |= {
+        "jobs/sample": "Resources of a task",
+        "jobs/sample/tasks/3": "broken",
+        "events": "job failed",
+    }
     viewport = {"width": width, "height": 800}
     with browser_page(color_scheme=scheme, viewport=viewport) as page:
         page.goto(link := client.dashboard_link)
@@ -92,3 +102,42 @@ def test_nginx_serves_the_dashboard_below_a_path(cluster, tmp_path, until, flags
         with page.expect_download() as download:
             page.get_by_role("row", name="stderr").get_by_role("button").click()
         assert download.value.failure() is None
+
+
+def test_prometheus_scrapes_a_gateway_and_alerts_when_a_worker_is_killed(tmp_path, until):
+    inner, outer = free_port(), free_port()
+    example = (ROOT / "docs/monitoring.md").read_text().split("```yaml\n")[1].split("```")[0]
+    example = example.replace("7410", str(inner)).replace("[prom", f"[{ROOT}/deploy/prom")
+    intervals = "global: {scrape_interval: 10s, evaluation_interval: 2s}\n"
+    (tmp_path / "prometheus.yml").write_text(intervals + example)
+
+    def query(text):
+        address = f"http://127.0.0.1:{outer}/api/v1/query?query={urllib.parse.quote(text)}"
+        with contextlib.suppress(OSError), urllib.request.urlopen(address, timeout=10) as answer:
+            return json.load(answer)["data"]["result"]
+        return []
+
+    folder = tmp_path / "cluster"
+    dev = [f"{BIN}/remuda", "dev", f"--dir={folder}", "--workers=2", "--no-restart", "--detach"]
+    with contextlib.ExitStack() as stack:
+        subprocess.run(dev, timeout=120, check=True)
+        stack.callback(subprocess.run, [*dev[:2], "stop", dev[2]], timeout=60)
+        gateway = ["env", f"REMUDA_NODE_LISTEN=tcp://127.0.0.1:{inner}", f"{BIN}/remuda", "serve"]
+        gateway += ["gateway", f"--cluster={folder}", f"--token-file={tmp_path}/token"]
+        prometheus = ["prometheus", f"--config.file={tmp_path}/prometheus.yml"]
+        prometheus += [f"--storage.tsdb.path={tmp_path}/data"]
+        prometheus += [f"--web.listen-address=127.0.0.1:{outer}"]
+        with running(*gateway):
+            until((tmp_path / "token").exists)
+            with running(*prometheus):
+                until(lambda: query("rate(remuda_attempts_lost_total[1m])"))
+                assert not query("ALERTS{alertstate='firing'}")
+                panels = json.loads((ROOT / "deploy/grafana-dashboard.json").read_text())["panels"]
+                for panel in (it for it in panels if "owner" not in it["title"]):
+                    text = panel["targets"][0]["expr"].replace("$job", "remuda")
+                    assert query(text.replace("$__rate_interval", "1m")), text
+                status = [f"{BIN}/remuda", "dev", "status", "--json", f"--dir={folder}"]
+                nodes = json.loads(subprocess.check_output(status, timeout=60))
+                os.kill(next(it["pid"] for it in nodes if it["tier"] == "worker"), signal.SIGKILL)
+                alert = "ALERTS{alertname='RemudaNodeSilent',tier='worker',alertstate='firing'}"
+                until(lambda: query(alert), 120)

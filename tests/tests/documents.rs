@@ -40,6 +40,7 @@ fn every_example_config_loads_and_mentions_every_setting() {
     check::<balancer::config::Config>("balancer");
     check::<worker::config::Config>("worker");
     check::<storage::config::Config>("storage");
+    check::<gateway::config::Config>("gateway");
 }
 
 #[test]
@@ -58,7 +59,7 @@ fn an_unknown_key_is_refused_with_a_suggestion() {
 fn every_node_config_of_the_deployment_phases_loads() {
     let deploy = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     for (phase, node_count) in
-        [("phase-1", 6), ("phase-2", 7), ("phase-3", 9), ("phase-4", 11), ("phase-5", 11)]
+        [("phase-1", 6), ("phase-2", 7), ("phase-3", 9), ("phase-4", 11), ("phase-5", 12)]
     {
         let files = std::fs::read_dir(deploy.join(phase)).expect("a folder");
         let files = files.map(|entry| entry.expect("an entry").path());
@@ -71,6 +72,7 @@ fn every_node_config_of_the_deployment_phases_loads() {
                 Some("master") => read::<master::Config>(&path),
                 Some("balancer") => read::<balancer::config::Config>(&path),
                 Some("worker") => read::<worker::config::Config>(&path),
+                Some("gateway") => read::<gateway::config::Config>(&path),
                 _ => read::<storage::config::Config>(&path),
             };
             assert_eq!(read, Ok(()), "{}", path.display());

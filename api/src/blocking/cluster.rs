@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use client::find::ClusterLookup;
 use client::{Client, ClientError};
+use node::keys::{Credentials, KeyPair};
 use proto::ids::JobId;
 
 use crate::background::SlowDrop;
@@ -60,6 +61,18 @@ impl Cluster {
         let mut client = self.client().with_replicas(0);
         client.set_timeout(proto::time::Duration::from_std(timeout));
         Cluster::of(client, self.0.addresses.clone())
+    }
+
+    /// Opens a connection to the same closed cluster with another key.
+    #[doc(hidden)]
+    pub fn with_key(&self, key: KeyPair) -> Result<Cluster> {
+        let found = client::credentials::resolve(self.0.addresses.clone());
+        let (masters, _) = found.map_err(|error| Error::cannot("find the masters", &error))?;
+        let credentials = Credentials { key, masters: masters.clone(), file: None };
+        Ok(Cluster::of(
+            Client::connect_as(masters.clone(), Some(credentials), node::machine::id(""))?,
+            masters,
+        ))
     }
 
     /// Returns the client below this connection, for the commands of administrators.

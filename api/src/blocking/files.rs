@@ -1,14 +1,11 @@
 //! Stores, fetches and lists files and folders. See `outputs.rs` for those of jobs.
 
-use std::collections::BTreeMap;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use client::logic::transfer::PutReport;
-use client::{Client, FolderOptions, Links, Resolved};
+use client::logic::transfer::{PutReport, TransferError};
+use client::{Client, ClientError, FolderOptions, Links, Resolved};
 use node::display::format_bytes;
-use proto::ids::FileId;
 use proto::name::Pointer;
 
 use super::cluster::Cluster;
@@ -92,7 +89,7 @@ impl Cluster {
                 refuse_used(&to)?;
                 client.get_folder(&folder, &to, &mut |it| progress(Transferred::of_folder(it)))?;
             }
-            Resolved::Link(target) => return Err(is_link(&target)),
+            Resolved::Link(target) => return Err(is_link(ErrorKind::Other, &target)),
         }
         Ok(Vec::new())
     }
@@ -103,22 +100,6 @@ impl Cluster {
         match self.read_into(source, &mut content)?.pop() {
             None => Ok(content),
             Some(cut) => Err(Error::new(ErrorKind::Other, cut)),
-        }
-    }
-
-    /// Writes a file of any size to `target`, in order. Returns a remark if a part of a task's
-    /// output is missing.
-    pub fn read_into(&self, source: &Source, target: &mut dyn Write) -> Result<Vec<String>> {
-        if let Root::Job(job) = &source.root {
-            return self.job(job)?.read_into(&source.path, target);
-        }
-        match self.resolve(source)? {
-            Resolved::File { file, .. } => self.stream(file, target).map(|()| Vec::new()),
-            Resolved::Folder(_) => {
-                Err(Error::new(ErrorKind::Other, format!("{:?} is a folder", source.to_string()))
-                    .with_hint("list it: remuda ls SOURCE; or fetch it: remuda get SOURCE"))
-            }
-            Resolved::Link(target) => Err(is_link(&target)),
         }
     }
 
@@ -135,10 +116,15 @@ impl Cluster {
         Ok(self.client().remove_name(name)?)
     }
 
-    fn resolve(&self, source: &Source) -> Result<Resolved> {
+    pub(super) fn resolve(&self, source: &Source) -> Result<Resolved> {
         let (client, path) = (self.client(), source.rooted_path());
         Ok(match &source.root {
-            Root::File(file) => client.resolve_file(*file, &path)?,
+            Root::File(file) => client.resolve_file(*file, &path).map_err(|error| match error {
+                ClientError::Transfer(TransferError::NotFound { .. }) => {
+                    Error::new(ErrorKind::NotFound, error.to_string())
+                }
+                other => other.into(),
+            })?,
             Root::Name(name) | Root::Job(name) => {
                 client.resolve(client.name(name)?.pointer, &path)?
             }
@@ -151,24 +137,6 @@ impl Cluster {
         client.obey_umask();
         client
     }
-
-    /// Buffers the pieces that arrive out of order. The client's window bounds that buffer.
-    pub(super) fn stream(&self, file: FileId, target: &mut dyn Write) -> Result<()> {
-        let mut pieces = self.client().stream(file, 0..u64::MAX);
-        let (mut early, mut at) = (BTreeMap::new(), 0);
-        while let Some(piece) = pieces.next_piece()? {
-            early.insert(piece.offset, piece.content);
-            while let Some(content) = early.remove(&at) {
-                write(target, &content)?;
-                at += content.len() as u64;
-            }
-        }
-        Ok(())
-    }
-}
-
-pub(super) fn write(target: &mut dyn Write, content: &[u8]) -> Result<()> {
-    target.write_all(content).map_err(|error| Error::cannot("write the output", &error))
 }
 
 pub(super) fn check_name(name: &str) -> Result<()> {
@@ -185,12 +153,11 @@ pub(super) fn refuse_used(to: &Path) -> Result<()> {
 }
 
 /// Returns the error for a symbolic link in place of a file.
-pub(super) fn is_link(target: &[u8]) -> Error {
+pub(super) fn is_link(kind: ErrorKind, target: &[u8]) -> Error {
     let target = String::from_utf8_lossy(target);
     let text =
         format!("this is a symbolic link to {target:?}; links in stored folders are not followed");
-    Error::new(ErrorKind::Other, text)
-        .with_hint("use the path of the link's target, or get the whole folder")
+    Error::new(kind, text).with_hint("use the path of the link's target, or get the whole folder")
 }
 
 fn already_stored(report: &PutReport) -> Option<String> {

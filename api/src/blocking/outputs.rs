@@ -1,6 +1,5 @@
 //! Fetches, lists and keeps the outputs of a job. A path here is `[TASK[/PATH]]`.
 
-use std::io::Write;
 use std::path::Path;
 
 use client::logic::answers::JobSummary;
@@ -9,9 +8,9 @@ use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
 use super::cluster::Cluster;
-use super::files::{check_name, is_link, refuse_used, write};
+use super::files::{check_name, is_link, refuse_used};
 use super::job::Job;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::source::{Root, Source, task_and_path};
 use crate::transfer::{Stored, Transferred};
 use crate::view::Entry;
@@ -63,7 +62,7 @@ impl Job {
         };
         match &output.content {
             OutputContent::Packed(target) if output.kind == OutputKind::Link => {
-                return Err(is_link(target));
+                return Err(is_link(ErrorKind::Other, target));
             }
             // A device such as /dev/stdout must not be replaced.
             OutputContent::Packed(bytes)
@@ -73,23 +72,6 @@ impl Job {
                 std::fs::write(to, bytes).map_err(failed)?;
             }
             _ => client.get_output(&output, to, &mut |it| progress(Transferred::of_file(it)))?,
-        }
-        Ok(cut(&output).into_iter().collect())
-    }
-
-    pub(super) fn read_into(&self, path: &[u8], target: &mut dyn Write) -> Result<Vec<String>> {
-        let found =
-            task_and_path(path)?.map(|(task, path)| self.client().output_at(self.id, task, path));
-        let Some(OutputAt::One(output)) = found.transpose()? else {
-            return Err(Error::invalid("the outputs of a task are a folder")
-                .with_hint("print a file of it: remuda cat job:JOB/TASK/stdout"));
-        };
-        match &output.content {
-            OutputContent::Packed(link) if output.kind == OutputKind::Link => {
-                return Err(is_link(link));
-            }
-            OutputContent::Packed(bytes) => write(target, bytes)?,
-            OutputContent::File { file, .. } => self.cluster.stream(*file, target)?,
         }
         Ok(cut(&output).into_iter().collect())
     }
@@ -123,7 +105,7 @@ fn unfinished(job: &JobSummary) -> Option<String> {
     crate::view::JobStatus::of(job).unfinished_note()
 }
 
-fn cut(output: &Output) -> Option<String> {
+pub(super) fn cut(output: &Output) -> Option<String> {
     let path = String::from_utf8_lossy(output_path(output));
     output
         .is_cut

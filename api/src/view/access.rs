@@ -25,7 +25,7 @@ pub struct AccessKey {
     pub role: KeyRole,
     /// The last three states are for invitations.
     pub state: KeyState,
-    /// The person, or the owner of a personal worker.
+    /// The person, the holder of a token, or the owner of a personal worker.
     pub name: Option<String>,
     /// The node that has the key.
     pub node: Option<Uuid>,
@@ -33,13 +33,13 @@ pub struct AccessKey {
     pub node_name: Option<String>,
     /// The node's address, if it is in the roster.
     pub address: Option<String>,
-    /// The person who made the invitation.
+    /// The person who made the invitation or token.
     pub invited_by: Option<String>,
     /// The time since the key was added or revoked.
     #[serde(rename = "age_s", serialize_with = "whole_seconds")]
     #[schemars(with = "u64")]
     pub age: Duration,
-    /// The time until the invitation ends.
+    /// The time until the invitation or token ends.
     #[serde(rename = "left_s", serialize_with = "whole_seconds")]
     #[schemars(with = "Option<u64>")]
     pub left: Option<Duration>,
@@ -70,7 +70,8 @@ impl Cluster {
                 address: addresses.get(&Some(key)).map(|it| (*it).to_owned()),
                 invited_by,
                 age: Duration::from_micros(entry.age_us),
-                left: (entry.is_invitation == 1).then(|| Duration::from_micros(entry.left_us)),
+                left: (entry.is_invitation == 1 || entry.left_us > 0 && entry.is_revoked == 0)
+                    .then(|| Duration::from_micros(entry.left_us)),
             });
         }
         keys.sort_by_cached_key(|it| {

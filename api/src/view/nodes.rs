@@ -6,9 +6,10 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::ring::report_if_quick;
+use super::text::plain_text;
 use super::words::{InputWay, RingState, Tier};
 use crate::blocking::Cluster;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -91,5 +92,17 @@ impl Cluster {
         let mut nodes: Vec<Node> = nodes.collect();
         nodes.sort_by_cached_key(|it| (it.tier.name(), it.address.clone()));
         Ok(nodes)
+    }
+
+    /// Returns the last 200 lines that a node has logged since its start, as plain text.
+    pub fn node_log(&self, node: Uuid) -> Result<String> {
+        let roster = self.client().roster()?;
+        let found = roster.nodes.iter().find(|it| it.node.to_uuid() == node);
+        let found = found
+            .ok_or_else(|| Error::new(ErrorKind::NotFound, format!("there is no node {node}")))?;
+        let failed = |why| {
+            Error::new(ErrorKind::Other, format!("{} gives no log: {why}", roster.name(found.node)))
+        };
+        Ok(plain_text(&self.client().log_of(found)?.map_err(failed)?))
     }
 }

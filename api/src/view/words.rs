@@ -20,6 +20,12 @@ macro_rules! words {
             /// All values.
             pub const ALL: &[$name] = &[$($name::$variant),*];
 
+            /// Returns the value that has this word.
+            #[must_use]
+            pub fn named(word: &str) -> Option<$name> {
+                $name::ALL.iter().copied().find(|it| it.name() == word)
+            }
+
             /// Returns the word that JSON and the command line use.
             #[must_use]
             pub fn name(self) -> &'static str {
@@ -154,7 +160,69 @@ words! {
         PersonalWorker = "personal_worker",
         /// A storage node.
         Storage = "storage",
+        /// A gateway, or a token that only reads.
+        Viewer = "viewer",
+        /// A token that acts as its person, but never as an admin.
+        Deputy = "deputy",
         /// A role of a later version.
+        Unknown = "unknown",
+    }
+
+    /// The kinds of events. Those from `job_cancelled` on form the audit trail.
+    EventKind {
+        /// Events up to this one were dropped.
+        Gap = "gap",
+        /// A job was accepted.
+        JobSubmitted = "job_submitted",
+        /// A job has ended, in any way.
+        JobEnded = "job_ended",
+        /// A node has started.
+        NodeJoined = "node_joined",
+        /// The cluster has given up on a node.
+        NodeSilent = "node_silent",
+        /// A silent node answers again.
+        NodeReturned = "node_returned",
+        /// A node has left the roster.
+        NodeLeft = "node_left",
+        /// A master or a balancer has begun to lead.
+        Takeover = "takeover",
+        /// `remuda cancel`.
+        JobCancelled = "job_cancelled",
+        /// `remuda hold`.
+        JobHeld = "job_held",
+        /// `remuda release`.
+        JobReleased = "job_released",
+        /// `remuda priority`.
+        PriorityChanged = "priority_changed",
+        /// `remuda forget`.
+        JobForgotten = "job_forgotten",
+        /// `remuda put` with a name.
+        NameSet = "name_set",
+        /// `remuda rm`.
+        NameRemoved = "name_removed",
+        /// A setting of the cluster was changed.
+        SettingChanged = "setting_changed",
+        /// A change by `remuda ring`.
+        RingChanged = "ring_changed",
+        /// `remuda nodes drain`.
+        NodeDrained = "node_drained",
+        /// `remuda nodes resume`.
+        NodeResumed = "node_resumed",
+        /// `remuda nodes forget` or `remuda cluster remove`.
+        NodeRemoved = "node_removed",
+        /// `remuda invite`.
+        Invited = "invited",
+        /// A person or a node has joined, or a token was made.
+        KeyAdded = "key_added",
+        /// `remuda revoke`, or the end of a token.
+        KeyRevoked = "key_revoked",
+        /// `remuda access set`.
+        PersonChanged = "person_changed",
+        /// The masters have refused a change.
+        Refused = "refused",
+        /// `remuda cluster restore`. The events since the backup are lost.
+        Restored = "restored",
+        /// A kind of a later version.
         Unknown = "unknown",
     }
 
@@ -314,6 +382,8 @@ impl KeyRole {
             Some(wire::KeyRole::Worker) => KeyRole::Worker,
             Some(wire::KeyRole::PersonalWorker) => KeyRole::PersonalWorker,
             Some(wire::KeyRole::Storage) => KeyRole::Storage,
+            Some(wire::KeyRole::Viewer) => KeyRole::Viewer,
+            Some(wire::KeyRole::Deputy) => KeyRole::Deputy,
             _ => KeyRole::Unknown,
         }
     }

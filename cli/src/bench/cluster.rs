@@ -287,11 +287,16 @@ fn spawn(
 
 /// Returns the resident memory of a process, in bytes.
 pub(super) fn resident_memory(pid: u32) -> Result<u64, Failure> {
+    memory(pid, "VmRSS:")
+}
+
+/// Returns a size in the status of a process, in bytes.
+pub(super) fn memory(pid: u32, field: &str) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let resident = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = resident.and_then(|rest| rest.trim().trim_end_matches("kB").trim().parse().ok());
-    let kib: u64 = kib.ok_or_else(|| Failure::failed(format!("{path} has no VmRSS")))?;
+    let kib: u64 = kib.ok_or_else(|| Failure::failed(format!("{path} has no {field}")))?;
     Ok(kib << 10)
 }
 

@@ -82,9 +82,12 @@ fn take(
 /// Says what the tasks of a benchmark do, because its figures mean little without that.
 fn work_of_tasks(figure: Figure) -> Option<&'static str> {
     Some(match figure {
-        Figure::Noop | Figure::Latency | Figure::Submit | Figure::Scale | Figure::Dependencies => {
-            "these tasks start no process and have no output"
-        }
+        Figure::Noop
+        | Figure::Latency
+        | Figure::Submit
+        | Figure::Scale
+        | Figure::Dependencies
+        | Figure::Gateway => "these tasks start no process and have no output",
         Figure::Spawn => "each task runs /bin/true and has no output",
         Figure::Speedup => "each task sleeps for 50 ms, so the workers do not compete for CPUs",
         Figure::Script => "each call sleeps for 50 ms, so the workers do not compete for CPUs",
@@ -119,6 +122,7 @@ fn run_on_new_cluster(
         Figure::Submit => submit::run(&cluster, printer)?,
         Figure::Files => files::run(&cluster, printer)?,
         Figure::Registers => registers::run(&cluster, sync, printer)?,
+        Figure::Gateway => super::gateway::run(&cluster, flags, printer)?,
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Speedup

@@ -11,6 +11,7 @@ mod dependencies;
 mod disk;
 mod figures;
 mod files;
+mod gateway;
 mod idle;
 mod keys;
 mod latency;

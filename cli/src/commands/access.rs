@@ -10,7 +10,7 @@ use remuda::view::{AccessKey, KeyState};
 
 use super::connect::{OrFail, cluster, connect};
 use crate::failure::Failure;
-use crate::flags::{Access, Revoke, SetPerson};
+use crate::flags::{Access, NewToken, Revoke, SetPerson};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
@@ -37,12 +37,11 @@ pub(super) fn list(flags: &Access) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["key", "role", "name", "state", "age", "invited by", "node"]);
     for it in keys {
-        let state = match it
-            .left
-            .filter(|left| it.state == KeyState::Invited && left.as_secs() < ENDLESS_S)
-        {
-            Some(left) => format!("invited for {}", span(Duration::from_std(left))),
-            None => it.state.to_string(),
+        let state = match (it.state, it.left.filter(|left| left.as_secs() < ENDLESS_S)) {
+            (KeyState::Invited | KeyState::Valid, Some(left)) => {
+                format!("{} for {}", it.state, span(Duration::from_std(left)))
+            }
+            _ => it.state.to_string(),
         };
         let [name, inviter, node] = [
             it.name.or(it.node_name),
@@ -77,6 +76,23 @@ pub(super) fn set(flags: &SetPerson) -> Result<(), Failure> {
     let parts =
         [flags.name.as_bytes(), flags.system_user.as_deref().unwrap_or_default().as_bytes()];
     connect(&flags.cluster_args)?.ask(&set, &parts).or_fail().map(drop)
+}
+
+/// Runs `remuda token new`.
+pub(super) fn new_token(flags: &NewToken) -> Result<(), Failure> {
+    let token = cluster(&flags.listing.cluster_args)?.new_token(
+        &flags.name,
+        flags.write,
+        flags.lifetime.to_std(),
+    )?;
+    if flags.listing.json {
+        return json::print(&token);
+    }
+    let (role, name, key, time) = (token.role, token.name, token.key, span(flags.lifetime));
+    output::note(&format!(
+        "this {role} token of {name} is a secret, and works for {time}; to end it: remuda revoke {key:.12}"
+    ));
+    output::print(&(token.token.unwrap_or_default() + "\n"))
 }
 
 /// Runs `remuda revoke`.

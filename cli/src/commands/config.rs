@@ -23,6 +23,16 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         ConfigKind::Balancer => check(file, kind, |it: &balancer::config::Config| &it.node)?,
         ConfigKind::Worker => check(file, kind, |it: &worker::config::Config| &it.node)?,
         ConfigKind::Storage => check(file, kind, |it: &storage::config::Config| &it.node)?,
+        ConfigKind::Gateway => {
+            check(file, kind, |it: &gateway::config::Config| &it.node)?;
+            let data = Override { flag: String::new(), key: "node.data".into(), value: "/".into() };
+            let loaded = config::load::<gateway::config::Config>(Some(file), &[], &[data]);
+            loaded
+                .map_err(|it| node::log::chain(&it))
+                .and_then(|it| it.settings.check())
+                .map_err(Failure::usage)?;
+            Vec::new()
+        }
         ConfigKind::Client => {
             fail_on_errors(file, &config::check_flat::<node::keys::KeyFile>(file))?;
             client::find::read_cluster_file(file)
@@ -95,7 +105,7 @@ fn kind_of(file: &Path) -> Result<ConfigKind, Failure> {
     let kind = ConfigKind::TABLES.into_iter().find(|(name, _)| Some(*name) == table);
     kind.map(|(_, kind)| kind).ok_or_else(|| {
         Failure::usage(format!("cannot tell which kind of node {} is for", file.display()))
-            .hint("name the kind with --for master, balancer, worker, storage or client")
+            .hint("name the kind with --for master, balancer, worker, storage, gateway or client")
     })
 }
 

@@ -2,14 +2,13 @@
 
 use std::io::{self, ErrorKind, IsTerminal};
 
+use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
 use remuda::Uuid;
 
 use super::connect::cluster;
 use crate::failure::{Context, Failure};
 use crate::{flags, output};
-
-const USUAL_PORT: u16 = 7410;
 
 pub(super) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;

@@ -25,7 +25,7 @@ pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// Runs `remuda invite`.
 pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
-    let tiers = [Role::Worker, Role::Storage, Role::Balancer, Role::Master];
+    let tiers = [Role::Worker, Role::Storage, Role::Balancer, Role::Master, Role::Gateway];
     let tier = tiers.into_iter().find(|tier| tier.name() == flags.name);
     let role = match (tier, flags.admin) {
         (Some(_), true) => return Err(Failure::usage("--admin is for people, not for nodes")),

@@ -17,6 +17,7 @@ mod df;
 mod doctor;
 mod drain;
 mod dry_run;
+mod events;
 mod explain;
 mod files;
 mod follow;

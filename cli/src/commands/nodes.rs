@@ -12,7 +12,7 @@ use remuda::view::{Health, Tier};
 use super::connect::{OrFail, cluster};
 use super::roster::{described, select};
 use crate::failure::Failure;
-use crate::flags::{ForgetNodes, OutputArgs};
+use crate::flags::{ForgetNodes, NodeLog, OutputArgs};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
@@ -45,6 +45,15 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
         ]);
     }
     output::print(&table.render())
+}
+
+pub(crate) fn log(flags: &NodeLog) -> Result<(), Failure> {
+    let cluster = cluster(&flags.cluster_args)?;
+    let roster = cluster.client().roster().or_fail()?;
+    output::print(
+        &cluster
+            .node_log(super::roster::named(&roster, &flags.node, Role::Worker)?.node.to_uuid())?,
+    )
 }
 
 /// Removes permanently gone nodes from the roster. Removes none if any of them still responds.

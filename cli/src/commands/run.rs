@@ -1,12 +1,12 @@
 //! Runs the command that the flags select.
 
 use super::{
-    access, accounting, change, cluster, completion, config, dashboard, df, doctor, drain, explain,
-    files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, progress,
-    register, report, retry, ring_change, serve, submit, tasks, top,
+    access, accounting, change, cluster, completion, config, dashboard, df, doctor, drain, events,
+    explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
+    progress, register, report, retry, ring_change, serve, submit, tasks, top,
 };
 use crate::failure::Failure;
-use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand};
+use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Token};
 use crate::{bench, dev};
 
 /// Runs the command selected on the command line.
@@ -23,6 +23,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Report(flags) => report::run(&flags),
         Command::Dashboard(flags) => dashboard::run(&flags),
         Command::Top(flags) => top::run(&flags),
+        Command::Events(flags) => events::run(&flags),
         Command::Progress(flags) => progress::run(&flags),
         Command::Cancel(flags) => jobs::cancel(&flags),
         Command::Hold(flags) => change::hold(&flags),
@@ -43,6 +44,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             Some(NodesCommand::Drain(flags)) => drain::drain(&flags),
             Some(NodesCommand::Resume(flags)) => drain::resume(&flags),
             Some(NodesCommand::Forget(flags)) => nodes::forget(&flags),
+            Some(NodesCommand::Log(flags)) => nodes::log(&flags),
             None if flags.follow => follow::follow(&flags.listing),
             None => nodes::list(&flags.listing),
         },
@@ -64,6 +66,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             Some(AccessCommand::Set(flags)) => access::set(flags),
             None => access::list(&flags),
         },
+        Command::Token(Token::New(flags)) => access::new_token(&flags),
         Command::Revoke(flags) => access::revoke(&flags),
         Command::Cluster(flags) => cluster::run(&flags),
         Command::Config(flags) => config::run(&flags),

@@ -1,10 +1,10 @@
 //! `remuda serve`: runs one node in the foreground until it is stopped.
 
 mod dismissal;
+mod gateway;
 mod install;
 mod joining;
 
-use std::error::Error;
 use std::path::Path;
 
 use client::credentials::resolve;
@@ -29,37 +29,41 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
     if flags.install {
         install::prepare()?;
     }
+    let failed = || format!("run a {}", flags.tier.role());
     match flags.tier {
-        Tier::Master => {
-            serve(flags, |it: &master::Config| &it.node, |it, stop, _| master::run(it, stop))
-        }
+        Tier::Master => serve(
+            flags,
+            |it: &master::Config| &it.node,
+            |it, stop, _| master::run(it, stop).context(failed),
+        ),
         Tier::Balancer => serve(
             flags,
             |it: &balancer::config::Config| &it.node,
-            |it, stop, _| balancer::run(it, stop),
+            |it, stop, _| balancer::run(it, stop).context(failed),
         ),
         Tier::Worker => serve(
             flags,
             |it: &worker::config::Config| &it.node,
-            |it, stop, stay| worker::run_as(it, stay, &stop),
+            |it, stop, stay| worker::run_as(it, stay, &stop).context(failed),
         ),
         Tier::Storage => serve(
             flags,
             |it: &storage::config::Config| &it.node,
-            |it, stop, _| storage::run(it, stop),
+            |it, stop, _| storage::run(it, stop).context(failed),
+        ),
+        Tier::Gateway => serve(
+            flags,
+            |it: &::gateway::config::Config| &it.node,
+            |it, stop, _| gateway::run(&it, flags.cluster.as_deref(), &stop),
         ),
     }
 }
 
-fn serve<C, E>(
+fn serve<C: DeserializeOwned + Serialize>(
     flags: &Serve,
     node: fn(&C) -> &NodeConfig,
-    run: fn(C, Stop, FolderLifetime) -> Result<(), E>,
-) -> Result<(), Failure>
-where
-    C: DeserializeOwned + Serialize,
-    E: Error,
-{
+    run: impl FnOnce(C, Stop, FolderLifetime) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let (loaded, entrance): (Loaded<C>, _) = settings(flags, node)?;
     if flags.show_config {
         let text = loaded.show().context(|| "show the configuration".into())?;
@@ -92,10 +96,10 @@ where
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
         // Without a log file, the log is standard error, which gets the final error anyway.
-        Err(error) if log_file => tracing::error!(%tier, error = node::log::chain(error), "ended"),
+        Err(error) if log_file => tracing::error!(%tier, error = error.text(), "ended"),
         Err(_) => {}
     }
-    ended.context(|| format!("run a {tier}"))
+    ended
 }
 
 /// Returns the effective settings. A node that is given a cluster or an invitation needs no file.
@@ -107,22 +111,24 @@ fn settings<C: DeserializeOwned>(
         ("--insecure", "node.insecure", flags.insecure.then(|| "true".to_owned())),
         ("--until", "worker.until", flags.until.clone()),
         ("--idle-timeout", "worker.idle_timeout", flags.idle_timeout.clone()),
+        ("--token-file", "gateway.token_file", flags.token_file.clone()),
     ];
     let set = |(flag, key, value): (&str, &str, Option<String>)| {
         Some(Override { flag: flag.into(), key: key.into(), value: value? })
     };
     let mut overrides: Vec<Override> = given.into_iter().filter_map(set).collect();
-    if let Some(wrong) =
-        overrides.iter().find(|it| it.key.starts_with("worker.") && flags.tier != Tier::Worker)
-    {
-        return Err(Failure::usage(format!("{} is for workers only", wrong.flag)));
-    }
     let (tier, environment) = (flags.tier, node::config::environment());
+    for Override { flag, key, .. } in &overrides {
+        let table = key.split('.').next().unwrap_or_default();
+        if !["node", tier.role().name()].contains(&table) {
+            return Err(Failure::usage(format!("{flag} is for {table}s only")));
+        }
+    }
     let installed =
         Some(install::config_path(tier.role())).filter(|it| flags.install && it.exists());
     let file = flags.config.as_deref().or(installed.as_deref());
     let mut entrance = Entrance::default();
-    if flags.cluster.is_some() {
+    if flags.cluster.is_some() && tier != Tier::Gateway {
         let found = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
         let (masters, person) = resolve(found.addresses).context(|| "read your key".into())?;
         overrides.push(setting("masters", masters.join(",")));
@@ -138,13 +144,17 @@ fn settings<C: DeserializeOwned>(
         if tier == Tier::Worker && !is_service && (is_invited || flags.cluster.is_some()) {
             let temporary = entrance.temporary.insert(TemporaryData::make()?);
             overrides.push(setting("data", temporary.0.display().to_string()));
-        } else if is_invited {
+        } else if is_invited || tier == Tier::Gateway {
             overrides.push(setting("data", lasting_data(tier.role())?.display().to_string()));
         }
     }
     let loaded: Loaded<C> = load(file, &overrides)?;
     let settings = node(&loaded.settings);
-    let invited = settings.join.as_ref().map(|it| &it.masters);
+    let invited = settings.join.as_ref().map(|it| &it.masters).filter(|_| tier != Tier::Gateway);
+    if tier == Tier::Gateway && *loaded.origin("node.listen") == Origin::Default {
+        overrides
+            .push(setting("listen", format!("tcp://127.0.0.1:{}", ::gateway::config::USUAL_PORT)));
+    }
     let derived: &[&str] = match (invited, &flags.cluster) {
         (Some(_), _) => &["listen"],
         (None, Some(_)) if tier == Tier::Worker => &["listen", "telemetry"],

@@ -13,7 +13,7 @@ use crate::quantity::{duration_or_zero, number};
 #[derive(Debug, Args)]
 #[command(after_help = "Prints one command to paste on the new machine. It contains a secret.")]
 pub(crate) struct Invite {
-    /// The name of a person, or a kind of node: worker, storage, balancer or master
+    /// The name of a person, or a kind of node: worker, storage, balancer, master or gateway
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
     /// Make the person an admin
@@ -99,6 +99,29 @@ pub(crate) struct SetPerson {
 
 fn bytes_or_zero(text: &str) -> Result<u64, String> {
     if text == "0" { Ok(0) } else { crate::quantity::bytes(text) }
+}
+
+/// The subcommands of `remuda token`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Token {
+    /// Print a new token; `remuda access` lists tokens, and `remuda revoke` ends one
+    New(NewToken),
+}
+
+/// `remuda token new`.
+#[derive(Debug, Args)]
+pub(crate) struct NewToken {
+    /// Its holder; only an admin may name another [default: you]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub(crate) name: String,
+    /// Let it submit and change what its holder may change, but never as an admin [default: only read]
+    #[arg(long)]
+    pub(crate) write: bool,
+    /// How long it lasts
+    #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = node::units::duration)]
+    pub(crate) lifetime: Duration,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda revoke`.

@@ -38,7 +38,7 @@ pub(crate) struct Report {
     /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
-    /// Read the accounting of all tasks [default: a sample of about four million]
+    /// Read the accounting of all tasks [default: a sample of up to four million]
     #[arg(long)]
     pub(crate) all: bool,
     /// Write the report to a file that any browser opens without a server

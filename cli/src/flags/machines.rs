@@ -26,6 +26,17 @@ pub(crate) enum NodesCommand {
     Resume(Workers),
     /// Remove nodes that are gone for good from the listing and the slot count
     Forget(ForgetNodes),
+    /// Print the last 200 lines of a node's log
+    Log(NodeLog),
+}
+
+/// `remuda nodes log`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeLog {
+    /// Node: name, UUID, unique UUID prefix or address; of the nodes of one machine, the worker
+    pub(crate) node: String,
+    #[command(flatten)]
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// A command about workers.

@@ -21,9 +21,9 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
-    ("Monitor the cluster", &["dashboard", "top", "nodes", "health", "doctor", "df"]),
+    ("Monitor the cluster", &["dashboard", "top", "events", "nodes", "health", "doctor", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
-    ("Control access", &["invite", "join", "access", "revoke"]),
+    ("Control access", &["invite", "join", "access", "token", "revoke"]),
     ("This program", &["completion", "man", "help"]),
 ];
 

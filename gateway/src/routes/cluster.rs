@@ -1,13 +1,16 @@
 //! The routes that describe the cluster.
 
+use axum::http::header;
+use axum::response::IntoResponse;
 use remuda::view::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::inputs::{Nothing, page_size};
 use crate::call::Call;
+use crate::metrics;
 use crate::problem::Result;
-use crate::route::Route;
+use crate::route::{Output, Route};
 
 #[derive(Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -29,6 +32,25 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /api/v1/nodes", "List the nodes", |call, Nothing {}| {
             Ok(call.cluster().nodes()?)
         }),
+        Route::new(
+            "GET /api/v1/nodes/{node}/log",
+            "Show the last 200 lines of a node's log",
+            |call, Nothing {}| Ok(call.cluster().node_log(call.part("node")?)?),
+        ),
+        Route::new(
+            "GET /api/v1/totals",
+            "Count the jobs and tasks of all users",
+            |call, Nothing {}| Ok(call.cluster().totals()?),
+        ),
+        Route::stream(
+            "GET /metrics",
+            "Measure all tiers for Prometheus",
+            Output::Other(metrics::MEDIA_TYPE),
+            |call, Nothing {}, _| async move {
+                let text = call.shared.metrics.text(&call.shared.cluster).await?;
+                Ok(([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response())
+            },
+        ),
         Route::new("GET /api/v1/ring", "Describe the ring of storage nodes", |call, Nothing {}| {
             Ok(call.cluster().ring()?)
         }),

@@ -1,13 +1,11 @@
 //! The routes of jobs and their tasks.
 
-use std::time::Duration;
-
 use remuda::view::{Cause, JobSearch, JobState, JobStatus, Retried, Stream, TaskRun, TaskState};
-use remuda::{Limits, Retry, Uuid};
+use remuda::{Retry, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::inputs::{Nothing, page_size};
+use super::inputs::{Nothing, limits, page_size};
 use crate::call::Call;
 use crate::problem::{Code, Result};
 use crate::route::{Pace, Route};
@@ -213,18 +211,8 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
 
 fn retry(call: &Call, new: NewRetry) -> Result<Retried> {
     let NewRetry { job, cancelled, cause, exit_code, mem, time_limit } = new;
-    let wrong =
-        |name: &'static str| move |rule: String| Code::Invalid.because(format!("{name}: {rule}"));
-    let mut limits = Limits::new();
-    if let Some(text) = mem {
-        limits.memory(node::units::bytes(&text).map_err(wrong("mem"))?);
-    }
-    if let Some(text) = time_limit {
-        let limit: Duration = node::units::duration(&text).map_err(wrong("time_limit"))?.to_std();
-        limits.time_limit(limit);
-    }
     let mut retry = if cancelled == Some(true) { Retry::unsuccessful() } else { Retry::failed() };
-    retry.limits(&limits);
+    retry.limits(&limits(mem.as_deref(), time_limit.as_deref())?);
     job.map(|it| retry.id(it));
     cause.map(|it| retry.cause(it));
     exit_code.map(|it| retry.exit_code(it));

@@ -1,7 +1,10 @@
 //! The routes that give out and end secrets.
 
+use std::time::Duration;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use super::inputs::Nothing;
 use crate::call::Call;
@@ -12,7 +15,7 @@ use crate::secrets::Grant;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Link {
-    /// The text after `login=` in the link.
+    /// The text after `login=` in the link of a dashboard, or a token.
     secret: String,
 }
 
@@ -20,8 +23,10 @@ struct Link {
 struct Login {
     /// Send it as `Authorization: Bearer` or as `Remuda-Login`. It lasts twelve hours.
     login: String,
-    /// True if the server refuses changes.
+    /// True if the server refuses its changes.
     is_read_only: bool,
+    /// The name under which its jobs are listed.
+    name: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -39,8 +44,12 @@ struct Ticket {
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("POST /api/v1/login", "Exchange the secret of a link for a login", log_in)
-            .needs(Right::Open),
+        Route::new(
+            "POST /api/v1/login",
+            "Exchange the secret of a link, or a token, for a login",
+            log_in,
+        )
+        .needs(Right::Open),
         Route::new("POST /api/v1/logout", "End this login", |call, Nothing {}| {
             call.shared.secrets.take(&call.login, &Grant::Login);
             Ok(())
@@ -53,7 +62,9 @@ pub(super) fn routes() -> Vec<Route> {
                 if path.len() > 16 << 10 {
                     return Err(Code::TooLarge.because("a path has at most 16 KiB"));
                 }
-                Ok(Ticket { ticket: call.shared.secrets.issue(Grant::ticket(&path))? })
+                Ok(Ticket {
+                    ticket: call.shared.secrets.issue(Grant::ticket(&path), call.holder.clone())?,
+                })
             },
         )
         .needs(Right::Read),
@@ -61,13 +72,16 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn log_in(call: &Call, Link { secret }: Link) -> Result<Login> {
-    if !call.shared.secrets.take(&secret, &Grant::Link) {
-        let problem =
-            Code::NoLogin.because("this link was used, has expired, or is of another dashboard");
-        return Err(problem.hint("for a new one, press Enter where `remuda dashboard` runs"));
-    }
+    let (shared, secret) = (&call.shared, secret.trim());
+    let of_token = || Handle::current().block_on(shared.holder(secret, &Grant::Link));
+    let mut holder = shared.secrets.take(secret, &Grant::Link).map_or_else(of_token, Ok)?;
+    holder.may_write &= !shared.has_read_only_logins;
+    // The name only sorts the jobs, so a login does not wait long for masters that are down.
+    let own = || shared.cluster.with_timeout(Duration::from_secs(2)).own_name().unwrap_or_default();
+    let name = holder.token.as_ref().map_or_else(own, |(_, name)| name.clone());
     Ok(Login {
-        login: call.shared.secrets.issue(Grant::Login)?,
-        is_read_only: call.shared.is_read_only,
+        is_read_only: !holder.may_write,
+        name,
+        login: shared.secrets.issue(Grant::Login, holder)?,
     })
 }

@@ -34,6 +34,7 @@ mod faults;
 mod files;
 mod flows;
 mod garbage;
+mod gateway;
 mod groups;
 mod hostile;
 mod http;

@@ -76,6 +76,10 @@ fn a_backup_without_a_masters_key_restores_under_a_new_address() {
     site.ok(&format!("sed -i 's|tcp://[^\"]*|{address}|' config/remuda/default.toml"));
     site.await_health();
     site.prints("remuda logs last --stdout; run -- echo again", "result\nagain\n");
+    site.prints(
+        "remuda events --kind job_ended,restored --json | cut -d '\"' -f 8",
+        "job_ended\nrestored\njob_ended\n",
+    );
 }
 
 #[test]
@@ -108,6 +112,7 @@ fn every_master_is_replaced_while_a_job_runs() {
     }
     site.says("remuda jobs --cluster master-1", 3, "");
     site.prints("remuda access --all | grep -c 'master.* revoked'", "3\n");
+    site.ok("remuda events --kind node_removed | grep 'master-3  by ada'");
     site.ok(&format!("remuda cluster remove {}", site.master_address(4)));
     site.stop("master-4", Signal::TERM);
     await_voters(&site, 2);

@@ -191,6 +191,11 @@ fn upgrade_from(format: u32) {
     client.submit(calls()).expect("every master reads calls");
     fs::write(hurry, "").expect("write a file");
     cluster.run(&["wait", job]).ok();
+    let events = cluster.run(&["events", "--job", job, "--json"]).ok();
+    assert!(
+        events.lines().count() == 1 && events.contains("job_ended"),
+        "history begins with the upgrade: {events}"
+    );
     let wanted: String = (1..=TASKS).map(|index| format!("task {index}\n")).collect();
     assert!(cluster.run(&["logs", job]).ok() == wanted && run(&old, &["logs", job]) == wanted);
 }

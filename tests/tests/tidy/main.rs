@@ -58,6 +58,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("tokio", &["remuda", "gateway", "cluster-tests"]),
     ("axum", &["gateway"]),
     ("hyper", &["gateway"]),
+    ("tokio-rustls", &["gateway"]),
+    ("prometheus-client", &["gateway"]),
 ];
 
 /// The only dependencies that `proto` may have outside its tests, so that it stays cheap to use.
@@ -90,7 +92,7 @@ const EMPTY_NAMES: &[&str] = &[
 const ABBREVIATIONS: &[&str] = &["msg", "req", "ctx", "mgr"];
 
 /// The limit on packages in the lock file. More would make the first build take minutes.
-const PACKAGES_MAX: usize = 300;
+const PACKAGES_MAX: usize = 350;
 
 /// A workspace crate, as its manifest describes it.
 struct Package {
@@ -236,7 +238,9 @@ fn tiers_speak_zeromq_and_nothing_else() {
         .filter(|file| !file.path.starts_with("tests/"))
         // It resolves host names, and tries ports for `remuda doctor`.
         .filter(|file| file.path != "node/src/network/resolver.rs")
-        .filter(|file| file.path != "gateway/src/server.rs")
+        .filter(|file| {
+            !["gateway/src/server.rs", "cli/src/bench/gateway.rs"].contains(&&*file.path)
+        })
         .flat_map(|file| file.uses_of(&["std::net", "tokio::net"]))
         .collect();
     none("a socket of its own", found);

@@ -162,6 +162,7 @@ fn unit_text(tier: Role, data: &str, log_folder: Option<&str>) -> String {
         Role::Master => include_str!("../../../../deploy/systemd/remuda-master.service"),
         Role::Balancer => include_str!("../../../../deploy/systemd/remuda-balancer.service"),
         Role::Storage => include_str!("../../../../deploy/systemd/remuda-storage.service"),
+        Role::Gateway => include_str!("../../../../deploy/systemd/remuda-gateway.service"),
         _ => include_str!("../../../../deploy/systemd/remuda-worker.service"),
     };
     let usual = format!("/var/lib/remuda/{tier}");

@@ -363,6 +363,7 @@ fn nodes(cluster: &Cluster) {
 /// The commands with JSON output: each one's section in `docs/json.md` and its arguments.
 const JSON: &[(&str, &[&str])] = &[
     ("remuda jobs", &["jobs", "--json"]),
+    ("remuda events", &["events", "--json"]),
     ("remuda status", &["status", "first", "--json"]),
     ("remuda tasks", &["tasks", "first", "--json"]),
     ("remuda tasks", &["tasks", "sleeps", "--json"]),
@@ -401,6 +402,7 @@ const JSON: &[(&str, &[&str])] = &[
 
 /// The documented commands that are not run here, each with the reason.
 const NOT_RUN: &[(&str, &str)] = &[
+    ("remuda token new", "it needs a closed cluster"),
     ("remuda bench", "it starts clusters of its own and measures for a long time"),
     ("remuda nodes --follow", "it does not end; another test reads what it prints"),
     ("remuda register watch", "it does not end; another test reads what it prints"),

@@ -1,0 +1,124 @@
+//! The gateway's copy of the valid tokens, and its connections with the keys of deputies.
+//!
+//! The copy only decides who may read. The masters check each change against the token's own key.
+
+use std::collections::BTreeMap;
+use std::num::NonZero;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use lru::LruCache;
+use node::clock::time_of_day;
+use node::keys::KeyPair;
+use remuda::blocking::Cluster;
+use remuda::view::{KeyRole, Token};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::problem::{Code, Result};
+use crate::secrets::Holder;
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The shortest pause between two refreshes, so that wrong tokens cannot load the masters.
+const PAUSE: Duration = Duration::from_millis(100);
+
+const KEPT_CLIENTS: NonZero<usize> = NonZero::new(32).unwrap();
+const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The tokens by their keys, each with the time of day at which it ends, and the time at which the
+/// masters were asked.
+type List = (BTreeMap<String, (Token, Duration)>, Option<Instant>);
+
+/// The connections by their keys, each with the time of its last use.
+type Clients = Mutex<LruCache<String, (Cluster, Instant)>>;
+
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    cluster: Cluster,
+    list: watch::Receiver<List>,
+    refresher: SyncSender<()>,
+    clients: Arc<Clients>,
+}
+
+impl Tokens {
+    pub(crate) fn start(cluster: Cluster) -> Tokens {
+        let ((sender, list), clients) =
+            (watch::channel(List::default()), Arc::new(Mutex::new(LruCache::new(KEPT_CLIENTS))));
+        let (own, kept) = (cluster.clone(), clients.clone());
+        let (refresher, wishes) = sync_channel(1);
+        std::thread::spawn(move || refresh(&own, &sender, &kept, &wishes));
+        Tokens { cluster, list, refresher, clients }
+    }
+
+    /// Finds the holder of a key. An unknown key may be new, so this first waits for a newer list.
+    pub(crate) async fn holder(&self, key: KeyPair) -> Result<Option<Holder>> {
+        let (asked, mut list) = (Some(Instant::now()), self.list.clone());
+        if self.known(&key).is_none() {
+            // A full channel already holds the wish.
+            let _ = self.refresher.try_send(());
+            if timeout(2 * REFRESH_INTERVAL, list.wait_for(|it| it.1 >= asked)).await.is_err() {
+                return Err(Code::Unreachable
+                    .because("the token is not known here, and the masters do not answer"));
+            }
+        }
+        Ok(self.known(&key))
+    }
+
+    pub(crate) fn known(&self, key: &KeyPair) -> Option<Holder> {
+        let list = self.list.borrow();
+        let (token, _) =
+            list.0.get(&key.public().to_string()).filter(|it| time_of_day().to_std() < it.1)?;
+        Some(Holder {
+            token: Some((key.clone(), token.name.clone())),
+            may_write: token.role == KeyRole::Deputy,
+        })
+    }
+
+    /// Returns a connection with this key.
+    pub(crate) fn cluster_of(&self, key: &KeyPair) -> Result<Cluster> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let connect = || {
+            self.cluster
+                .with_key(key.clone())
+                .map(|it| (it.with_timeout(Duration::from_secs(10)), Instant::now()))
+        };
+        let kept = clients.try_get_or_insert_mut(key.public().to_string(), connect)?;
+        kept.1 = Instant::now();
+        Ok(kept.0.clone())
+    }
+}
+
+/// Keeps the list current, and closes idle connections. Without masters, the last list stays.
+fn refresh(
+    cluster: &Cluster,
+    list: &watch::Sender<List>,
+    clients: &Clients,
+    wishes: &Receiver<()>,
+) {
+    let mut was_failing = false;
+    while !list.is_closed() {
+        let (asked, found) = (Instant::now(), cluster.tokens());
+        let is_news = std::mem::replace(&mut was_failing, found.is_err()) != found.is_err();
+        match found {
+            Ok(tokens) => {
+                let now = time_of_day().to_std();
+                let tokens = tokens
+                    .into_iter()
+                    .map(|it| (it.key.clone(), (it.clone(), now.saturating_add(it.left))));
+                list.send_replace((tokens.collect(), Some(asked)));
+            }
+            Err(error) if is_news => tracing::warn!(%error, "the list of tokens stays as it is"),
+            Err(_) => {}
+        }
+        let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
+        while clients.peek_lru().is_some_and(|(_, (_, used))| used.elapsed() > CLIENT_LIFETIME) {
+            clients.pop_lru();
+        }
+        drop(clients);
+        // The first wait ends early for an unknown token. The second one never does.
+        let _ = wishes.recv_timeout(REFRESH_INTERVAL - PAUSE);
+        std::thread::park_timeout(PAUSE);
+    }
+}
