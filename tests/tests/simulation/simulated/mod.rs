@@ -87,8 +87,14 @@ fn the_bank_simulation_keeps_every_invariant() {
 #[test]
 fn the_pipeline_simulation_keeps_every_invariant() {
     let world = World::Pipeline;
-    let (summary, failures) =
-        run_while(world, 1, |seed| seed <= PIPELINE_SEEDS, |seed| world.run(seed, Print::Nothing));
+    // Few seeds make a storage node refuse an offer. These include some of them.
+    let seeds = 31..31 + PIPELINE_SEEDS;
+    let (summary, failures) = run_while(
+        world,
+        seeds.start,
+        |seed| seeds.contains(&seed),
+        |seed| world.run(seed, Print::Nothing),
+    );
     println!("{summary}");
     for failure in &failures {
         println!("{failure}");
