@@ -45,7 +45,7 @@ fn make_folder(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir(path).context(|| format!("make {}", path.display()))
 }
 
-fn timed<T>(
+pub(super) fn timed<T>(
     clock: Clock,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(T, Duration), Failure> {

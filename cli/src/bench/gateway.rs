@@ -13,6 +13,7 @@ use proto::description::{JobDescription, Noop, Runtime};
 use proto::time::Duration;
 
 use super::cluster::{BenchCluster, this_program};
+use super::files::timed;
 use super::noop;
 use super::report::{Line, Printer, mib, ms};
 use crate::commands::connect::OrFail;
@@ -121,15 +122,14 @@ fn download(cluster: &BenchCluster, gateway: &Gateway, printer: Printer) -> Resu
     get.args(["get", &format!("file:{file}")]).arg(&fetched).arg("--cluster").arg(cluster.folder());
     rustix::fs::sync();
     let clock = Clock::start();
-    let is_fetched = get.status().context(|| "run remuda get".into())?.success();
-    let by_command = clock.now().since(proto::time::Instant(0));
+    let (status, by_command) = timed(clock, || get.status().context(|| "run remuda get".into()))?;
     rustix::fs::sync();
-    let began = clock.now();
-    File::create(&sent)
-        .and_then(|mut to| gateway.get(&format!("files/{file}"), &mut to))
-        .context(|| "download".into())?;
-    let by_gateway = clock.now().since(began);
-    if !is_fetched || put(&sent)? != file {
+    let (_, by_gateway) = timed(clock, || {
+        File::create(&sent)
+            .and_then(|mut to| gateway.get(&format!("files/{file}"), &mut to))
+            .context(|| "download".into())
+    })?;
+    if !status.success() || put(&sent)? != file {
         return Err(Failure::failed("a download differs from its file"));
     }
     let [by_command, by_gateway] =

@@ -24,13 +24,7 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         ConfigKind::Worker => check(file, kind, |it: &worker::config::Config| &it.node)?,
         ConfigKind::Storage => check(file, kind, |it: &storage::config::Config| &it.node)?,
         ConfigKind::Gateway => {
-            check(file, kind, |it: &gateway::config::Config| &it.node)?;
-            let data = Override { flag: String::new(), key: "node.data".into(), value: "/".into() };
-            let loaded = config::load::<gateway::config::Config>(Some(file), &[], &[data]);
-            loaded
-                .map_err(|it| node::log::chain(&it))
-                .and_then(|it| it.settings.check())
-                .map_err(Failure::usage)?;
+            load(file, |it: &gateway::config::Config| &it.node)?.check().map_err(Failure::usage)?;
             Vec::new()
         }
         ConfigKind::Client => {
@@ -53,18 +47,8 @@ fn check<C: DeserializeOwned>(
     kind: ConfigKind,
     node: fn(&C) -> &NodeConfig,
 ) -> Result<Vec<String>, Failure> {
-    // An invited node has a default data folder.
-    let data = Override { flag: String::new(), key: "node.data".into(), value: "/".into() };
-    let with_default = config::load::<C>(Some(file), &[], &[data]).ok();
-    let invited = with_default.filter(|it| node(&it.settings).join.is_some());
-    let loaded = match invited {
-        Some(loaded) => loaded,
-        None => {
-            fail_on_errors(file, &config::check::<C>(file))?;
-            super::serve::load_file::<C>(file)?
-        }
-    };
-    let node = node(&loaded.settings);
+    let settings = load(file, node)?;
+    let node = node(&settings);
     // `remuda cluster init` closes a cluster whose first master listens beyond loopback.
     let is_first =
         kind == ConfigKind::Master && node.masters.is_empty() && identity_of(&node.data).is_none();
@@ -76,6 +60,18 @@ fn check<C: DeserializeOwned>(
             node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
         });
     Ok(exposed.chain(super::cluster::loopback_warning(node)).collect())
+}
+
+/// Loads a tier's file, or fails with all of its errors.
+fn load<C: DeserializeOwned>(file: &Path, node: fn(&C) -> &NodeConfig) -> Result<C, Failure> {
+    // An invited node has a default data folder.
+    let data = Override { flag: String::new(), key: "node.data".into(), value: "/".into() };
+    let with_default = config::load::<C>(Some(file), &[], &[data]).ok();
+    if let Some(invited) = with_default.filter(|it| node(&it.settings).join.is_some()) {
+        return Ok(invited.settings);
+    }
+    fail_on_errors(file, &config::check::<C>(file))?;
+    Ok(super::serve::load_file::<C>(file)?.settings)
 }
 
 /// Fails with a list of all errors, if there are any.
