@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -104,6 +105,49 @@ def test_nginx_serves_the_dashboard_below_a_path(cluster, tmp_path, until, flags
         assert download.value.failure() is None
 
 
+# For each alert, the series that raise it, with one value a minute. The others keep their `CALM` value.
+CALM = {
+    'up{job="remuda"}': "1x90",
+    "remuda_reachable": "1x90",
+    'remuda_health{tier="storage",state="down"}': "0x90",
+    'remuda_health{tier="storage",state="degraded"}': "0x90",
+    'remuda_nodes{tier="worker",state="silent"}': "0x90",
+    "remuda_warnings": "0x90",
+    "remuda_storage_lacking_blocks": "0x90",
+    "remuda_master_term": "2x90",
+    'remuda_tasks{state="queued"}': "0x90",
+    'remuda_tasks{state="running"}': "0x90",
+    "remuda_tasks_ended_total": "7x90",
+}
+TROUBLES = {
+    "RemudaNotScraped": {'up{job="remuda"}': "0x90"},
+    "RemudaUnreachable": {"remuda_reachable": "0x90"},
+    "RemudaTierDown": {'remuda_health{tier="storage",state="down"}': "1x90"},
+    "RemudaTierDegraded": {'remuda_health{tier="storage",state="degraded"}': "1x90"},
+    "RemudaNodeSilent": {'remuda_nodes{tier="worker",state="silent"}': "3x90"},
+    "RemudaWarnings": {"remuda_warnings": "1x90"},
+    "RemudaBlocksLacking": {"remuda_storage_lacking_blocks": "5x90"},
+    "RemudaLeaderUnsteady": {"remuda_master_term": "2+1x90"},
+    "RemudaWorkStalled": {'remuda_tasks{state="queued"}': "9x90"},
+}
+
+
+def test_each_alert_fires_for_its_trouble_and_for_no_other(tmp_path):
+    rules = ROOT / "deploy/prometheus-alerts.yml"
+    assert re.findall(r"- alert: (\w+)", rules.read_text()) == list(TROUBLES)
+
+    def case(alert, trouble):
+        series = [{"series": name, "values": it} for name, it in {**CALM, **trouble}.items()]
+        firing = [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+        query = "count by (alertname) (ALERTS{alertstate='firing'})"
+        check = {"expr": query, "eval_time": "80m", "exp_samples": firing}
+        return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+
+    cases = {"rule_files": [str(rules)], "tests": [case(*it) for it in TROUBLES.items()]}
+    (tmp_path / "cases.yml").write_text(json.dumps(cases))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "cases.yml"], timeout=60, check=True)
+
+
 def test_prometheus_scrapes_a_gateway_and_alerts_when_a_worker_is_killed(tmp_path, until):
     inner, outer = free_port(), free_port()
     example = (ROOT / "docs/monitoring.md").read_text().split("```yaml\n")[1].split("```")[0]
@@ -132,6 +176,7 @@ def test_prometheus_scrapes_a_gateway_and_alerts_when_a_worker_is_killed(tmp_pat
             with running(*prometheus):
                 until(lambda: query("rate(remuda_attempts_lost_total[1m])"))
                 assert not query("ALERTS{alertstate='firing'}")
+                assert [name for name in CALM if not query(name)] == []
                 panels = json.loads((ROOT / "deploy/grafana-dashboard.json").read_text())["panels"]
                 for panel in (it for it in panels if "owner" not in it["title"]):
                     text = panel["targets"][0]["expr"].replace("$job", "remuda")

@@ -291,6 +291,15 @@ fn clients_beyond_the_limits_get_an_answer_and_leave_the_others_alone() {
     never_read.iter_mut().for_each(|it| it.read_exact(&mut [0]).unwrap());
     let (half_body, half_head) =
         (open(head("POST /write", "Content-Length: 9\r\n")), open("GET / HT".into()));
+    let half_upload = open(head("PUT /api/v1/names/half", "Content-Length: 9\r\n") + "four");
+    let follow = |_| {
+        let (mut stream, mut status) = (open(head("GET /api/v1/events/stream", "")), [0; 12]);
+        stream.read_exact(&mut status).unwrap();
+        (status.ends_with(b"200"), stream)
+    };
+    let streams: Vec<(bool, TcpStream)> = (0..128).map(follow).collect();
+    assert!(streams.iter().all(|(is_open, _)| *is_open));
+    assert_eq!(dashboard.ask("GET /api/v1/events/stream", "").code(), "503 busy");
     assert_eq!(dashboard.ask("GET /api/v1/health", "").json()["state"], "ok");
 
     let idle: Vec<TcpStream> = (0..512).map(|_| dashboard.connect()).collect();
@@ -298,7 +307,10 @@ fn clients_beyond_the_limits_get_an_answer_and_leave_the_others_alone() {
     assert!(said(&idle[511]).contains("too many connections"));
     assert!(said(&half_body).starts_with("HTTP/1.1 408") && said(&half_head).is_empty());
     assert_eq!(said(&idle[0]), "");
-    drop(idle);
+    drop((idle, streams));
+    until("a free stream", LONG, || follow(0).0.then_some(()));
+    assert!(said(&half_upload).starts_with("HTTP/1.1 408"));
+    assert_eq!(dashboard.ask("GET /api/v1/names/half", "").code(), "404 not_found");
     let body = until("a free download", LONG, || {
         Some(dashboard.ask(download, "")).filter(|it| it.status != 503)
     })
