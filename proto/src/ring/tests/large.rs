@@ -78,6 +78,7 @@ fn a_hundred_nodes_share_blocks_evenly_and_move_the_minimum() {
 }
 
 #[test]
+#[ignore = "repeats the test of a hundred nodes, for the figures of docs/performance.md"]
 fn a_thousand_nodes_share_blocks_and_move_the_minimum() {
     let before = all(&ring(1000, 1, PARTITION_COUNT), 2);
     let spread = spread(&before, 1000);
