@@ -8,6 +8,7 @@
 //! See `docs/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
+mod launch;
 pub(crate) mod processes;
 mod starter;
 mod user;

@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
@@ -26,13 +26,9 @@ use rustix::process::{
     set_dumpable_behavior,
 };
 
+use super::launch::launch;
 use super::processes;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
-
-/// The number of retries for an executable that is busy (estimated: that state lasts microseconds).
-const BUSY_TRIES: usize = 5;
-
-const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The number of rounds of killing leftover processes, which may fork as fast as they are found.
 const ROUNDS: usize = 50;
@@ -247,7 +243,7 @@ impl Helper {
                         let mut next = || self.descriptors.pop_front().ok_or_else(damaged);
                         let entrance = has_cgroup.then(&mut next).transpose()?;
                         let stdin = has_stdin.then(next).transpose()?.map(File::from);
-                        self.spawn(id, &command, entrance, stdin.as_ref(), report_start)?;
+                        self.spawn(id, &command, entrance.as_ref(), stdin.as_ref(), report_start)?;
                     }
                     Request::Terminate { id } => {
                         for child in self.child.iter().filter(|it| it.id == id) {
@@ -351,7 +347,7 @@ impl Helper {
         &mut self,
         id: u64,
         command: &Command,
-        entrance: Option<OwnedFd>,
+        entrance: Option<&OwnedFd>,
         stdin: Option<&File>,
         report_start: bool,
     ) -> io::Result<()> {
@@ -406,40 +402,18 @@ fn damaged() -> io::Error {
 }
 
 /// Starts a process, in a cgroup if `entrance` is given.
-///
-/// Without a cgroup, these options let the standard library avoid a fork, which would copy this
-/// process's page tables.
-fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) -> io::Result<Child> {
-    let stdin = command
-        .stdin
-        .as_ref()
-        .map_or_else(|| stdin.try_clone(), |path| File::open(OsStr::from_bytes(path)))?;
+fn start(
+    id: u64,
+    command: &Command,
+    stdin: &File,
+    entrance: Option<&OwnedFd>,
+) -> io::Result<Child> {
+    let named = command.stdin.as_ref().map(|it| File::open(OsStr::from_bytes(it))).transpose()?;
     rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
-    let environment = command.environment.iter();
-    let mut process = std::process::Command::new(OsStr::from_bytes(&command.program));
-    process
-        .arg0(OsStr::from_bytes(&command.name))
-        .args(command.arguments.iter().map(|argument| OsStr::from_bytes(argument)))
-        .env_clear()
-        .envs(environment.map(|(name, value)| (OsStr::from_bytes(name), OsStr::from_bytes(value))))
-        .current_dir(OsStr::from_bytes(&command.folder))
-        .process_group(0)
-        .stdin(stdin)
-        .stdout(append_to(&command.stdout)?)
-        .stderr(append_to(&command.stderr)?);
-    if let Some(entrance) = entrance {
-        let enter = move || {
-            // If this fails, the cgroup stays empty. The worker notices and measures the memory
-            // instead.
-            let _ = rustix::io::write(&entrance, b"0");
-            Ok(())
-        };
-        // SAFETY: between fork and exec, the closure makes one system call and allocates nothing.
-        unsafe { process.pre_exec(enter) };
-    }
+    let (stdout, stderr) = (append_to(&command.stdout)?, append_to(&command.stderr)?);
+    let streams = [named.as_ref().unwrap_or(stdin), &stdout, &stderr].map(AsFd::as_fd);
     let first = processes::ticks();
-    let child = spawn(&mut process)?;
-    let pid = Pid::from_child(&child);
+    let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
     let marked = || {
         // Overwrite the PID file of the previous task, which has the same length.
         let pid_file = OpenOptions::new()
@@ -478,22 +452,6 @@ fn blame(error: &io::Error) -> Blame {
         Some(libc::E2BIG | libc::ENAMETOOLONG) | None => Blame::Task,
         Some(_) => Blame::Worker,
     }
-}
-
-/// Spawns a process, retrying if the executable is busy.
-///
-/// A program that was just written is busy while a forked child of its writer still has the
-/// descriptor, which lasts until that child calls `exec`.
-fn spawn(process: &mut std::process::Command) -> io::Result<std::process::Child> {
-    for _ in 0..BUSY_TRIES {
-        match process.spawn() {
-            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
-                std::thread::park_timeout(BUSY_PAUSE);
-            }
-            spawned => return spawned,
-        }
-    }
-    process.spawn()
 }
 
 fn append_to(path: &[u8]) -> io::Result<File> {

@@ -1,0 +1,115 @@
+//! Starts a program as `vfork` does: the new process borrows the helper's memory until `exec`.
+//!
+//! `posix_spawn` also resets every signal, with two system calls each, and cannot enter a cgroup. The
+//! helper knows its signals, and has only one thread.
+
+use std::collections::BTreeMap;
+use std::ffi::{CString, c_char, c_int, c_void};
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
+
+use rustix::process::{Pid, WaitOptions, waitpid};
+
+use super::wire::Command;
+
+/// The number of retries for an executable that is busy (estimated: that state lasts microseconds).
+const BUSY_TRIES: usize = 5;
+
+const BUSY_PAUSE: Duration = Duration::from_millis(5);
+
+/// The stack of the new process, in words of 16 bytes.
+const STACK_WORDS: usize = 2_048;
+
+/// All that the new process reads. It must not allocate.
+struct Launch<'a> {
+    program: &'a CString,
+    folder: &'a CString,
+    arguments: Vec<*const c_char>,
+    environment: Vec<*const c_char>,
+    streams: [BorrowedFd<'a>; 3],
+    entrance: Option<BorrowedFd<'a>>,
+    /// The number of the error that kept the program from starting.
+    error: Option<i32>,
+}
+
+/// Starts a command as the leader of a new process group. It enters a cgroup through `entrance`.
+///
+/// A program that was just written is busy while a forked child of its writer still has the
+/// descriptor, which lasts until that child calls `exec`. So a busy program is tried again.
+pub(super) fn launch(
+    command: &Command,
+    streams: [BorrowedFd<'_>; 3],
+    entrance: Option<BorrowedFd<'_>>,
+) -> io::Result<Pid> {
+    let arguments = texts([&command.name].into_iter().chain(&command.arguments).cloned())?;
+    // The last value of a name counts.
+    let variables: BTreeMap<_, _> = command.environment.iter().map(|it| (&it.0, &it.1)).collect();
+    let variables = texts(variables.iter().map(|(name, value)| [&name[..], value].join(&b'=')))?;
+    let mut launch = Launch {
+        program: &CString::new(command.program.clone())?,
+        folder: &CString::new(command.folder.clone())?,
+        arguments: pointers(&arguments),
+        environment: pointers(&variables),
+        streams,
+        entrance,
+        error: None,
+    };
+    for _ in 0..BUSY_TRIES {
+        match launch.run() {
+            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
+                std::thread::park_timeout(BUSY_PAUSE);
+            }
+            started => return started,
+        }
+    }
+    launch.run()
+}
+
+fn texts(all: impl Iterator<Item = Vec<u8>>) -> io::Result<Vec<CString>> {
+    Ok(all.map(CString::new).collect::<Result<_, _>>()?)
+}
+
+fn pointers(texts: &[CString]) -> Vec<*const c_char> {
+    texts.iter().map(|it| it.as_ptr()).chain([std::ptr::null()]).collect()
+}
+
+impl Launch<'_> {
+    fn run(&mut self) -> io::Result<Pid> {
+        let mut stack = [const { MaybeUninit::<u128>::uninit() }; STACK_WORDS];
+        let (top, this) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(self));
+        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        // SAFETY: this thread sleeps until the new process has called `exec` or has ended. So long,
+        // that process alone uses the stack and `self`.
+        let pid = unsafe { libc::clone(become_program, top.cast(), flags, this.cast()) };
+        let pid = Pid::from_raw(pid.max(0)).ok_or_else(io::Error::last_os_error)?;
+        let Some(error) = self.error.take() else { return Ok(pid) };
+        rustix::io::retry_on_intr(|| waitpid(Some(pid), WaitOptions::empty()))?;
+        Err(io::Error::from_raw_os_error(error))
+    }
+}
+
+/// Runs in the new process. Returns only if the program cannot be started.
+extern "C" fn become_program(launch: *mut c_void) -> c_int {
+    // SAFETY: `Launch::run` passes its `self`, and does not use it meanwhile.
+    let launch = unsafe { &mut *launch.cast::<Launch<'_>>() };
+    if let Some(entrance) = launch.entrance {
+        // If this fails, the cgroup stays empty. The worker notices and measures the memory instead.
+        let _ = rustix::io::write(entrance, b"0");
+    }
+    // SAFETY: these are bare system calls. Their texts and lists end in a null, and outlive them.
+    unsafe {
+        // Rust ignores SIGPIPE. `exec` resets handlers, but not ignored signals.
+        libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+        let is_ready = libc::setpgid(0, 0) == 0
+            && launch.streams.iter().zip(0..).all(|(it, to)| libc::dup2(it.as_raw_fd(), to) >= 0)
+            && libc::chdir(launch.folder.as_ptr()) == 0;
+        if is_ready {
+            let (arguments, environment) = (launch.arguments.as_ptr(), launch.environment.as_ptr());
+            libc::execve(launch.program.as_ptr(), arguments, environment);
+        }
+    }
+    launch.error = io::Error::last_os_error().raw_os_error();
+    127
+}
