@@ -23,11 +23,14 @@ use crate::failure::{Context, Failure};
 
 const SMALL_BYTES: u64 = 4 << 10;
 
-const SYNCED: &str = "the file system: copy, then fsync";
+const SYNCED: &str = "the file system: a copy for each replica, then fsync";
 
-const SYNCED_AT_ONCE: &str = "the file system: copy all, then one syncfs";
+const SYNCED_AT_ONCE: &str = "the file system: a copy of all for each replica, then one syncfs";
 
 const WRITTEN: &str = "the file system: copy";
+
+/// The names of the synced copies, one for each of the default replicas.
+const REPLICAS: [&str; 2] = ["first", "second"];
 
 /// Runs the measurements.
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
@@ -66,14 +69,15 @@ fn large(
     let per_second = |time: Duration| mib(LARGE_BYTES) / time.as_secs_f64();
     let clock = Clock::start();
 
-    let limit = native::copy(&files, Until::Synced)?;
+    let replicas = REPLICAS.map(|name| (source.clone(), copy.with_extension(name)));
+    let limit = native::copy(&replicas, Until::Synced)?;
     let (file, put) = timed(clock, || client.put_file(&source).or_fail())?;
     let line = Line::new("files", "put_mib_per_s", per_second(put), "MiB/s");
     printer.line(&line.beside(per_second(limit), SYNCED))?;
 
     // Start both measurements right after removing a copy. If a virtual machine must request each
     // new page from its host, the second one would otherwise pay that cost.
-    remove_file(&copy)?;
+    replicas.iter().try_for_each(|(_, copy)| remove_file(copy))?;
     let limit = native::copy(&files, Until::Written)?;
     remove_file(&copy)?;
     let (_, get) = timed(clock, || client.get_file(file, &got).or_fail())?;
@@ -111,7 +115,8 @@ fn small(
     let per_second = |time: Duration| (SMALL.0 * SMALL.1) as f64 / time.as_secs_f64();
     let clock = Clock::start();
 
-    let limit = native::copy(&copies(&synced)?, Until::SyncedAtOnce)?;
+    let [first, second] = REPLICAS.map(|name| copies(&synced.with_extension(name)));
+    let limit = native::copy(&[first?, second?].concat(), Until::SyncedAtOnce)?;
     let put = || client.put_tree(&source, Times::Without, &mut |_| ()).or_fail();
     let (stored, put) = timed(clock, put)?;
     let tree = stored.pointer;
