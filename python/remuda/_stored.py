@@ -204,10 +204,10 @@ class Packer:
             return self.pack(value, "an argument", ArgumentsPickler(LARGE_BYTES, self.needs))
         return data
 
-    def pack_items(self, items: Iterable[object]) -> Iterator[tuple[Any, bytes]]:
-        """Yields each item with its parcel. Plain items take a third of the time of `pack`."""
+    def pack_items(self, items: Iterable[object], first: int) -> Iterator[tuple[Any, bytes]]:
+        """Yields each item with its parcel. Errors count the items from `first`."""
         dumps, pickler = pickle.dumps, ArgumentsPickler(LARGE_BYTES, self.needs)
-        for index, item in enumerate(items):
+        for index, item in enumerate(items, first):
             try:
                 # As `plain_parcel`, without the time of a call.
                 data = dumps(item, 5, buffer_callback=_refuse)

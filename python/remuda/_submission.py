@@ -17,6 +17,7 @@ from typing import Any, Callable, Literal
 
 from . import _code, _fingerprint, _native, _setup, _task
 from ._connection import Connection
+from ._constant import ATOMS
 from ._errors import ClusterError, warn
 from ._options import Options
 from ._parcels import Pointer
@@ -32,6 +33,8 @@ _ITEMS_BYTES = 8 << 10
 
 # More files than this go into one tree, because a description has 4 KiB.
 _NAMED_FILES = 32
+
+_ATOM_ROWS = 4_096
 
 MAX_ITEMS = 2**32
 
@@ -283,6 +286,8 @@ def prepare_map(
     if not isinstance(rows := arguments.rows(), range):
         is_sized = bool(arguments.sources) or any(isinstance(it, Sized) for it in iterables)
         with _unchanged(function, iterables):
+            if is_fixed and is_sized and not digests:
+                rows = _pack_atoms(iter(rows), items)
             _pack_items(packer, rows, is_sized, items, digests)
     elif rows[MAX_ITEMS:]:
         raise ValueError(f"a map has at most {MAX_ITEMS:,} items; pass buffersize=N for more")
@@ -323,6 +328,17 @@ def _unchanged(function: Callable[..., Any], iterables: Sequence[Any]) -> Iterat
         )
 
 
+def _pack_atoms(rows: Iterator[tuple[Any, ...]], items: Items) -> Iterator[tuple[Any, ...]]:
+    """Packs rows of numbers and short texts, thousands at a time. Returns the remaining rows."""
+    while some := list(itertools.islice(rows, _ATOM_ROWS)):
+        values = list(itertools.chain.from_iterable(some))
+        is_plain = ATOMS.issuperset(map(type, values))
+        if not is_plain or sum(map(sys.getsizeof, values)) >= LARGE_BYTES:
+            break
+        items.extend(list(map(pickle.dumps, some, itertools.repeat(5))))
+    return itertools.chain(some, rows)
+
+
 def _pack_items(
     packer: Packer,
     rows: Iterable[tuple[Any, ...]],
@@ -333,7 +349,7 @@ def _pack_items(
     warn_at = None if is_sized else time.monotonic() + _READING
     parcels: list[bytes] = []
     size = 0
-    for item, parcel in packer.pack_items(rows):
+    for item, parcel in packer.pack_items(rows, items.count):
         if digests:
             for add in digests:
                 add(item)
