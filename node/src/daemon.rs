@@ -248,8 +248,8 @@ impl Daemon {
     /// and stores the access list, so call it every second.
     ///
     /// `faults` are the ways in which the node harms work, one sentence each. `remuda health` shows
-    /// them, and each new one is an alert.
-    pub fn publish(&mut self, status: &str, mut faults: Vec<String>) {
+    /// them, and each new one is an alert. Returns the whole status.
+    pub fn publish(&mut self, status: &str, mut faults: Vec<String>) -> String {
         if let Some(warning) = self.disk.check(self.clock.now()) {
             tracing::warn!(folder = %self.folder.path().display(), "{warning}");
             self.publisher.alert(AlertLevel::Act, &warning);
@@ -276,7 +276,9 @@ impl Daemon {
             status += &format!(r#","faults":[{}]"#, listed.join(","));
         }
         self.faults = faults;
-        self.publisher.status((status + "}").as_bytes());
+        status.push('}');
+        self.publisher.status(status.as_bytes());
+        status
     }
 
     /// Binds the data folder to the cluster that accepted the node.

@@ -39,6 +39,12 @@ pub fn original() -> Option<u64> {
     ORIGINAL.get().copied().flatten()
 }
 
+/// Returns the number of descriptors that this process may open now.
+#[must_use]
+pub fn limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(MOST)
+}
+
 /// Sets this process's soft limit to `soft_limit`.
 pub fn lower(soft_limit: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);

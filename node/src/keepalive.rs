@@ -8,13 +8,13 @@ use std::ffi::c_int;
 /// The number of unanswered probes that close a connection.
 const PROBES: i32 = 5;
 
-/// Enables keepalive probes every `interval_s` seconds on idle connections.
+/// Enables keepalive probes every `interval_s` seconds on connections that were idle for `idle_s`.
 ///
 /// A connection closes if the peer answers none of the probes, or acknowledges no data for the same
 /// time. Unix sockets are not affected.
-pub(crate) fn set(socket: &mut zmq::Socket, interval_s: i32) -> zmq::Result<()> {
+pub(crate) fn set(socket: &mut zmq::Socket, idle_s: i32, interval_s: i32) -> zmq::Result<()> {
     socket.set_tcp_keepalive(1)?;
-    socket.set_tcp_keepalive_idle(interval_s)?;
+    socket.set_tcp_keepalive_idle(idle_s)?;
     socket.set_tcp_keepalive_intvl(interval_s)?;
     socket.set_tcp_keepalive_cnt(PROBES)?;
     // The `zmq` crate does not expose this option.

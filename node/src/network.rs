@@ -4,6 +4,8 @@
 //! without spinning. See [`Sessions`] for decoding, validation and queueing. One thread owns the
 //! [`Network`]; other threads use its [`Waker`].
 
+mod backlog;
+pub mod group;
 mod handshakes;
 mod probe;
 mod resolver;
@@ -15,10 +17,11 @@ use std::os::unix::net::UnixStream;
 use proto::access::{Permit, PublicKey, key_of, with_key, without_key};
 use proto::ids::{ClusterId, Generation, LogIndex, NodeId};
 use proto::limits;
-use proto::status::ErrorCode;
+use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
+use self::backlog::Backlog;
 use self::handshakes::{Gate, Handshake, Watched, key_of_frame};
 use self::probe::Probe;
 use self::resolver::Resolver;
@@ -73,6 +76,10 @@ const HANDSHAKE_MS: i32 = 5_000;
 /// works.
 const KEEPALIVE_S: i32 = 5;
 
+/// The idle time before the first probe of a listener or a worker. There are tens of thousands of
+/// such connections, and their requests have timeouts.
+const RARE_KEEPALIVE_S: i32 = 60;
+
 /// The time after which a link that neither accepts nor delivers frames gets a new socket. After a
 /// protocol error, libzmq silently stops reconnecting a socket.
 const STALLED: Duration = Duration::from_secs(10);
@@ -89,7 +96,7 @@ const WATCHED_LINKS: usize = 16;
 const CURVE_THREADS: usize = 4;
 
 /// The listen backlog, sized for the workers that reconnect together after a restart.
-const BACKLOG: i32 = 1_024;
+const LISTEN_BACKLOG: i32 = 16_384;
 
 /// An error in setting up a node's network.
 #[derive(Debug, thiserror::Error)]
@@ -123,6 +130,8 @@ pub struct Network {
     /// Inbound peers whose libzmq queue is full, with the next retry time and the current delay.
     full_inbound: BTreeMap<Peer, (Instant, Duration)>,
     incoming: Incoming,
+    backlog: Backlog,
+    seat: Option<Seat>,
     resolver: Resolver,
     wakeups: u64,
     /// `None` in an open cluster.
@@ -130,6 +139,12 @@ pub struct Network {
     gate: Option<Gate>,
     // Declared last because dropping a context waits for its sockets. Never empty.
     contexts: Vec<zmq::Context>,
+}
+
+/// A network's place in its [`group::NetworkGroup`].
+struct Seat {
+    epoll: std::sync::Arc<std::os::fd::OwnedFd>,
+    number: u64,
 }
 
 struct Bound {
@@ -245,6 +260,8 @@ impl Network {
             full_links: BTreeMap::new(),
             full_inbound: BTreeMap::new(),
             incoming: Incoming { id: zmq::Message::new(), frame: zmq::Message::new() },
+            backlog: Backlog::default(),
+            seat: None,
             wakeups: 0,
             credentials: None,
             gate: None,
@@ -254,13 +271,13 @@ impl Network {
 
     fn router(&mut self, address: &str) -> zmq::Result<(Watched, String)> {
         let mut socket = self.context().socket(zmq::ROUTER)?;
-        set_common_options(&mut socket, address)?;
+        set_common_options(&mut socket, address, RARE_KEEPALIVE_S)?;
         // Otherwise libzmq silently drops records to a full or unknown peer.
         socket.set_router_mandatory(true)?;
         // Otherwise a peer that reconnects with the same ID is ignored until TCP closes the old
         // connection.
         socket.set_router_handover(true)?;
-        socket.set_backlog(BACKLOG)?;
+        socket.set_backlog(LISTEN_BACKLOG)?;
         if let Some(credentials) = &self.credentials {
             self.gate = Some(Gate::bind(self.context())?);
             credentials.key.secure(&socket, None)?;
@@ -269,7 +286,7 @@ impl Network {
         let socket = Watched::new(socket, self.gate.as_ref().map(|_| self.context()))?;
         bind(socket.get(), address)?;
         let bound = socket.get().get_last_endpoint()?.unwrap_or_else(|_| address.to_owned());
-        Ok((socket, bound))
+        Ok((self.seated(socket)?, bound))
     }
 
     fn open(&mut self, link: Link, generation: Generation, address: String) {
@@ -307,7 +324,9 @@ impl Network {
     ) -> zmq::Result<Watched> {
         let context = &self.contexts[context];
         let mut socket = context.socket(zmq::DEALER)?;
-        set_common_options(&mut socket, target.unwrap_or_default())?;
+        let is_worker = self.sessions.identity().role == Role::Worker;
+        let idle_s = if is_worker { RARE_KEEPALIVE_S } else { KEEPALIVE_S };
+        set_common_options(&mut socket, target.unwrap_or_default(), idle_s)?;
         let mut id = self.sessions.routing_id();
         if let Some(credentials) = &self.credentials {
             credentials.key.secure(&socket, server)?;
@@ -320,7 +339,8 @@ impl Network {
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
         let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
-        let socket = Watched::new(socket, (watched < WATCHED_LINKS).then_some(context))?;
+        let is_watched = watched < WATCHED_LINKS && self.seat.is_none();
+        let socket = self.seated(Watched::new(socket, is_watched.then_some(context))?)?;
         target.map(|target| socket.get().connect(target)).transpose()?;
         Ok(socket)
     }
@@ -346,6 +366,11 @@ impl Network {
     /// See [`Sessions::set_access`].
     pub fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
         self.sessions.set_access(index, permits);
+    }
+
+    /// See [`Sessions::change_access`].
+    pub fn change_access(&mut self, index: LogIndex, changed: &[Permit]) {
+        self.sessions.change_access(index, changed);
     }
 
     /// Returns the listening address with the actual port, or `None` for a client.
@@ -507,7 +532,7 @@ impl Network {
         self.follow_names(now);
         self.flush();
         // Do not sleep while the caller has delivered events to act on.
-        let deadline = if delivered > 0 { Some(now) } else { deadline };
+        let deadline = if delivered > 0 || !self.backlog.is_empty() { Some(now) } else { deadline };
         let happened = self.wait(deadline);
         let mut counted = |event: NetworkEvent<'_>| {
             delivered += 1;
@@ -519,8 +544,9 @@ impl Network {
         for link in happened.links {
             self.read_link(link, &mut counted);
         }
+        self.read_backlog(&mut counted);
         // After the links, which may have brought the key of a peer that waits.
-        if happened.handshakes {
+        if happened.handshakes || self.gate.as_ref().is_some_and(|gate| !gate.held.is_empty()) {
             self.read_handshakes();
         }
         self.flush();
@@ -535,7 +561,7 @@ impl Network {
     /// Admits or refuses new connections, and reports the links that were refused.
     fn read_handshakes(&mut self) {
         let now = self.clock.now();
-        self.gate.iter().for_each(|gate| gate.answer(now, &mut self.sessions));
+        self.gate.iter_mut().for_each(|gate| gate.answer(now, &mut self.sessions));
         let monitor = self.bound.as_ref().and_then(|bound| bound.socket.monitor.as_ref());
         for handshake in std::iter::from_fn(|| monitor?.next()).take(1_024) {
             let reason = match handshake {
@@ -591,11 +617,15 @@ impl Network {
         }
     }
 
-    fn timeout(&self, deadline: Option<Instant>) -> Option<Timespec> {
+    /// Returns the earlier of `deadline` and the network's own next deadline.
+    fn earliest(&self, deadline: Option<Instant>) -> Option<Instant> {
         let retry = self.full_inbound.values().map(|(again, _)| *again).min();
         let stalled = self.full_links.values().copied().min();
-        let earliest = [deadline, stalled, self.sessions.next_deadline(), retry];
-        let earliest = earliest.into_iter().flatten().min()?;
+        [deadline, stalled, self.sessions.next_deadline(), retry].into_iter().flatten().min()
+    }
+
+    fn timeout(&self, deadline: Option<Instant>) -> Option<Timespec> {
+        let earliest = self.earliest(deadline)?;
         // Round up to whole milliseconds, so that nearby deadlines share one wakeup.
         let wait_ms = earliest.since(self.clock.now()).as_micros().div_ceil(1_000);
         std::time::Duration::from_millis(wait_ms).try_into().ok()
@@ -627,7 +657,7 @@ impl Network {
 
     /// Polls the descriptors. Returns true if sockets fired and no thread woke the loop.
     fn sleep(&self, timeout: Option<Timespec>) -> bool {
-        let gate = self.gate.iter().map(|gate| &gate.0);
+        let gate = self.gate.iter().map(|gate| &gate.socket);
         let sockets = self.sockets().flat_map(Watched::polled).chain(gate);
         let waker = PollFd::new(self.waker.descriptor(), PollFlags::IN);
         let mut items: Vec<_> =
@@ -652,7 +682,7 @@ impl Network {
     fn look(&self) -> ReadySockets {
         let has_frames = |socket: &Polled| !socket.events(zmq::POLLIN).is_empty();
         let bound = self.bound.as_ref().is_some_and(|it| has_frames(&it.socket.socket));
-        let handshakes = self.gate.as_ref().is_some_and(|gate| has_frames(&gate.0))
+        let handshakes = self.gate.as_ref().is_some_and(|gate| has_frames(&gate.socket))
             || self.sockets().any(Watched::has_handshake);
         let mut happened = ReadySockets { bound, handshakes, ..ReadySockets::default() };
         for (link, open) in &self.links {
@@ -671,19 +701,29 @@ impl Network {
     fn read_bound(&mut self, deliver: &mut dyn FnMut(NetworkEvent<'_>)) {
         let Some(bound) = &self.bound else { return };
         let Incoming { id, frame } = &mut self.incoming;
-        let mut budget = READ_BYTES;
-        for _ in 0..READ_FRAMES {
+        let (mut frames, mut bytes) = (0, 0);
+        while frames < READ_FRAMES && bytes < READ_BYTES && !self.backlog.is_full() {
             if bound.socket.get().recv(id, zmq::DONTWAIT).is_err() {
                 return;
             }
             if !id.get_more() || !receive_last_part(bound.socket.get(), frame) {
-                continue;
+                frames += 1;
+            } else if self.sessions.is_less_urgent(id, frame) {
+                let take = |message| std::mem::replace(message, zmq::Message::new());
+                self.backlog.push(take(&mut *id), take(&mut *frame));
+            } else {
+                (frames, bytes) = (frames + 1, bytes + frame.len());
+                let source = source_of(id, frame, self.gate.as_ref());
+                self.sessions.receive(self.clock.now(), source, frame, deliver);
             }
-            let key = self.gate.as_ref().and_then(|_| key_of_frame(frame));
-            let source = key.map_or(Source::Bound(id), |key| Source::Keyed(id, key));
-            self.sessions.receive(self.clock.now(), source, frame, deliver);
-            let Some(left) = budget.checked_sub(frame.len()) else { return };
-            budget = left;
+        }
+    }
+
+    fn read_backlog(&mut self, deliver: &mut dyn FnMut(NetworkEvent<'_>)) {
+        for (id, mut frame) in std::iter::from_fn(|| self.backlog.pop()).take(READ_FRAMES as usize)
+        {
+            let source = source_of(&id, &mut frame, self.gate.as_ref());
+            self.sessions.receive(self.clock.now(), source, &frame, deliver);
         }
     }
 
@@ -736,6 +776,11 @@ pub fn curve_threads() -> i32 {
     std::thread::available_parallelism().map_or(1, |it| it.get().min(CURVE_THREADS) as i32)
 }
 
+fn source_of<'a>(id: &'a [u8], frame: &mut zmq::Message, gate: Option<&Gate>) -> Source<'a> {
+    let key = gate.and_then(|_| key_of_frame(frame));
+    key.map_or(Source::Bound(id), |key| Source::Keyed(id, key))
+}
+
 /// Receives the rest of a multipart message and returns true if it was exactly one part. The
 /// protocol never uses a third part, so longer messages are discarded.
 fn receive_last_part(socket: &zmq::Socket, part: &mut zmq::Message) -> bool {
@@ -773,8 +818,8 @@ fn message(frame: Vec<u8>) -> zmq::Message {
     }
 }
 
-fn set_common_options(socket: &mut zmq::Socket, address: &str) -> zmq::Result<()> {
-    crate::keepalive::set(socket, KEEPALIVE_S)?;
+fn set_common_options(socket: &mut zmq::Socket, address: &str, idle_s: i32) -> zmq::Result<()> {
+    crate::keepalive::set(socket, idle_s, KEEPALIVE_S)?;
     socket.set_ipv6(address.contains('['))?;
     socket.set_sndhwm(HIGH_WATER_MARK)?;
     socket.set_rcvhwm(HIGH_WATER_MARK)?;

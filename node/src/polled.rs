@@ -34,6 +34,10 @@ impl Polled {
         &mut self.socket
     }
 
+    pub(crate) fn is_marked(&self) -> bool {
+        self.is_marked.get()
+    }
+
     pub(crate) fn poll_item(&self) -> PollFd<'_> {
         // SAFETY: libzmq keeps the descriptor open for as long as the socket lives.
         let descriptor = unsafe { BorrowedFd::borrow_raw(self.descriptor) };

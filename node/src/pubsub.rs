@@ -161,7 +161,7 @@ impl Subscriber {
         let largest = STATUS_BYTES + limits::FIXED_PART_BYTES;
         socket.set_maxmsgsize(largest as i64).map_err(&failed)?;
         // Nothing is sent on this connection, so only keepalive can detect that it is dead.
-        crate::keepalive::set(&mut socket, 1).map_err(&failed)?;
+        crate::keepalive::set(&mut socket, 1, 1).map_err(&failed)?;
         for topic in [TelemetryStatus::NUMBER, TelemetryAlert::NUMBER] {
             socket.set_subscribe(&[topic]).map_err(&failed)?;
         }

@@ -908,6 +908,7 @@ struct node_registered {
     uint64_t ring_version;
     uint64_t balancers_length;
     uint8_t is_drained;
+    uint64_t worker_count;
 };
 
 /* Lists the roster. Answered by `node_entry` records under the same request id, then `list_end`. */
@@ -1086,10 +1087,11 @@ struct worker_status_reply {
     uint64_t frame;
     uint64_t index;
     uint64_t run_count;
+    uint32_t pause_ms;
 };
 
 /* Reports that a worker is alive and which tasks it holds. Sent to the primary and the auxiliary
- * of its group every 0.5 s, and when its content changes. */
+ * of its group every 0.5 s plus `stretch_ms`, and when its content changes. */
 struct worker_heartbeat {
     struct generic_message header;
     struct envelope envelope;
@@ -1112,6 +1114,7 @@ struct worker_heartbeat {
     uint64_t lent_cpu_milli;
     uint64_t lent_memory_bytes;
     uint64_t left_us;
+    uint32_t stretch_ms;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -1122,6 +1125,7 @@ struct worker_heartbeat_reply {
     uint64_t last_deal;
     uint64_t run_count;
     uint64_t assignment;
+    uint32_t stretch_ms;
 };
 
 /* Reports that tasks have ended and their slots are free. Their outcomes are being sent to the
@@ -1248,6 +1252,15 @@ struct worker_resources {
     uint64_t resource_count;
 };
 
+/* A small segment that is durable in storage. A worker sends it before the status frame that
+ * names it, to a master that tells the number of workers. The master passes it on with
+ * `job_news`. It has no reply, and may be lost. */
+struct segment_copy {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t content_length;
+};
+
 /* Reports a storage node's progress to the leader once a second, and renews the node's
  * membership lease. Answered by `storage_told`. */
 struct storage_report {
@@ -1306,6 +1319,7 @@ struct job_watch {
     uint64_t seen_index;
     uint64_t job_count;
     uint64_t patience_us;
+    uint8_t takes_copies;
 };
 
 /* An update on one watched job. */
@@ -1437,6 +1451,7 @@ struct block_stored {
     uint64_t ring_version;
     uint8_t was_present;
     uint64_t stamp;
+    uint64_t fewer_after_ms;
 };
 
 /* Requests a block, or a byte range of a block. */
@@ -1451,6 +1466,10 @@ struct block_get {
     uint8_t is_beside;
     uint8_t sends_receipt;
     uint8_t is_spare;
+    uint8_t awaits_holder;
+    uint64_t holder_uuid_upper;
+    uint64_t holder_uuid_lower;
+    uint64_t address_length;
 };
 
 /* A block's bytes. */
@@ -1551,6 +1570,18 @@ struct lacking_list {
 struct block_receipt {
     struct generic_message header;
     struct envelope envelope;
+};
+
+/* Names a worker that has the block, or is fetching it and answers when it has. The requester
+ * must verify its bytes. After any failure it repeats its `block_get` without an address. */
+struct block_referral {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t holder_uuid_upper;
+    uint64_t holder_uuid_lower;
+    uint64_t block_length;
+    uint32_t timeout_ms;
+    uint64_t address_length;
 };
 
 /* Reads a register from one replica. Answered by `register_value`. Refused with `stale_ring` if
@@ -1792,6 +1823,7 @@ struct access_pull {
     struct generic_message header;
     struct envelope envelope;
     uint64_t after_index;
+    uint8_t public_key[32];
 };
 
 /* Changes to the access list. A master also sends this unasked to the nodes that are connected
@@ -1845,6 +1877,14 @@ struct access_token {
 struct token_query {
     struct generic_message header;
     struct envelope envelope;
+};
+
+/* Says whether one key is that of a worker. */
+struct access_vouch {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t permit_count;
 };
 
 /* Changes the settings of a person. A number with all bits set leaves its setting unchanged. */
@@ -1976,6 +2016,7 @@ struct heard_query {
     struct generic_message header;
     struct envelope envelope;
     uint64_t worker_count;
+    uint8_t wants_statuses;
 };
 
 /* Answers `heard_query`. */
@@ -1983,6 +2024,7 @@ struct heard_list {
     struct generic_message header;
     struct envelope envelope;
     uint64_t worker_count;
+    uint64_t statuses_length;
 };
 
 /* Asks a node to check its machine, for `remuda doctor`. Answered at once by `node_checked`. The
@@ -2004,6 +2046,12 @@ struct node_checked {
     struct envelope envelope;
     uint64_t time_us;
     uint64_t report_length;
+};
+
+/* Makes a worker register at once, so that it learns of a `node_drain`. Answered by `pong`. */
+struct drain_notice {
+    struct generic_message header;
+    struct envelope envelope;
 };
 
 /* Finds jobs, newest first. Answered by `jobs_found`. */
@@ -2219,6 +2267,7 @@ enum remuda_message_type {
     REMUDA_LOCALITY_QUERY = 0x4c,
     REMUDA_LOCALITY_REPLY = 0x4d,
     REMUDA_WORKER_RESOURCES = 0x4e,
+    REMUDA_SEGMENT_COPY = 0x4f,
     REMUDA_STORAGE_REPORT = 0x50,
     REMUDA_STORAGE_TOLD = 0x51,
     REMUDA_REGISTER_ACTIVATE = 0x52,
@@ -2249,6 +2298,7 @@ enum remuda_message_type {
     REMUDA_LACKING_QUERY = 0x6b,
     REMUDA_LACKING_LIST = 0x6c,
     REMUDA_BLOCK_RECEIPT = 0x6d,
+    REMUDA_BLOCK_REFERRAL = 0x6e,
     REMUDA_REGISTER_READ = 0x70,
     REMUDA_REGISTER_VALUE = 0x71,
     REMUDA_REGISTER_WRITE = 0x72,
@@ -2278,6 +2328,7 @@ enum remuda_message_type {
     REMUDA_CLUSTER_SECURE = 0xaa,
     REMUDA_ACCESS_TOKEN = 0xab,
     REMUDA_TOKEN_QUERY = 0xac,
+    REMUDA_ACCESS_VOUCH = 0xad,
     REMUDA_OWNER_SET = 0xb0,
     REMUDA_OWNER_QUERY = 0xb1,
     REMUDA_OWNER_ENTRY = 0xb2,
@@ -2294,6 +2345,7 @@ enum remuda_message_type {
     REMUDA_HEARD_LIST = 0xc2,
     REMUDA_NODE_CHECK = 0xc3,
     REMUDA_NODE_CHECKED = 0xc4,
+    REMUDA_DRAIN_NOTICE = 0xc5,
     REMUDA_JOB_SEARCH = 0xc8,
     REMUDA_JOBS_FOUND = 0xc9,
     REMUDA_TASK_MAP_QUERY = 0xca,
@@ -2811,7 +2863,7 @@ static_assert(sizeof(struct root_list) == 81, "packed");
 static_assert(sizeof(struct sweep_mark) == 105, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
 static_assert(sizeof(struct node_register) == 154, "packed");
-static_assert(sizeof(struct node_registered) == 99, "packed");
+static_assert(sizeof(struct node_registered) == 107, "packed");
 static_assert(sizeof(struct node_list) == 65, "packed");
 static_assert(sizeof(struct node_entry) == 161, "packed");
 static_assert(sizeof(struct ring_query) == 65, "packed");
@@ -2825,9 +2877,9 @@ static_assert(sizeof(struct runs_lost) == 97, "packed");
 static_assert(sizeof(struct runs_unfinished) == 73, "packed");
 static_assert(sizeof(struct deal_mark) == 106, "packed");
 static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
-static_assert(sizeof(struct worker_status_reply) == 89, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 190, "packed");
-static_assert(sizeof(struct worker_heartbeat_reply) == 89, "packed");
+static_assert(sizeof(struct worker_status_reply) == 93, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 194, "packed");
+static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");
 static_assert(sizeof(struct task_free) == 82, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
 static_assert(sizeof(struct task_recall) == 73, "packed");
@@ -2840,12 +2892,13 @@ static_assert(sizeof(struct output_chunk) == 106, "packed");
 static_assert(sizeof(struct locality_query) == 105, "packed");
 static_assert(sizeof(struct locality_reply) == 97, "packed");
 static_assert(sizeof(struct worker_resources) == 65, "packed");
+static_assert(sizeof(struct segment_copy) == 65, "packed");
 static_assert(sizeof(struct storage_report) == 98, "packed");
 static_assert(sizeof(struct storage_told) == 121, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
 static_assert(sizeof(struct done) == 65, "packed");
-static_assert(sizeof(struct job_watch) == 81, "packed");
+static_assert(sizeof(struct job_watch) == 82, "packed");
 static_assert(sizeof(struct job_news) == 106, "packed");
 static_assert(sizeof(struct jobs_read) == 105, "packed");
 static_assert(sizeof(struct awaited_query) == 74, "packed");
@@ -2857,8 +2910,8 @@ static_assert(sizeof(struct lock_release) == 89, "packed");
 static_assert(sizeof(struct lock_renew) == 81, "packed");
 static_assert(sizeof(struct lock_state) == 74, "packed");
 static_assert(sizeof(struct block_put) == 116, "packed");
-static_assert(sizeof(struct block_stored) == 90, "packed");
-static_assert(sizeof(struct block_get) == 100, "packed");
+static_assert(sizeof(struct block_stored) == 98, "packed");
+static_assert(sizeof(struct block_get) == 125, "packed");
 static_assert(sizeof(struct block_content) == 98, "packed");
 static_assert(sizeof(struct block_query) == 82, "packed");
 static_assert(sizeof(struct block_presence) == 89, "packed");
@@ -2870,6 +2923,7 @@ static_assert(sizeof(struct block_place) == 89, "packed");
 static_assert(sizeof(struct lacking_query) == 57, "packed");
 static_assert(sizeof(struct lacking_list) == 73, "packed");
 static_assert(sizeof(struct block_receipt) == 57, "packed");
+static_assert(sizeof(struct block_referral) == 93, "packed");
 static_assert(sizeof(struct register_read) == 75, "packed");
 static_assert(sizeof(struct register_value) == 113, "packed");
 static_assert(sizeof(struct register_write) == 113, "packed");
@@ -2892,13 +2946,14 @@ static_assert(sizeof(struct access_invite) == 122, "packed");
 static_assert(sizeof(struct access_revoke) == 105, "packed");
 static_assert(sizeof(struct access_query) == 65, "packed");
 static_assert(sizeof(struct access_entry) == 148, "packed");
-static_assert(sizeof(struct access_pull) == 65, "packed");
+static_assert(sizeof(struct access_pull) == 97, "packed");
 static_assert(sizeof(struct access_update) == 81, "packed");
 static_assert(sizeof(struct key_request) == 65, "packed");
 static_assert(sizeof(struct key_offer) == 89, "packed");
 static_assert(sizeof(struct cluster_secure) == 74, "packed");
 static_assert(sizeof(struct access_token) == 114, "packed");
 static_assert(sizeof(struct token_query) == 57, "packed");
+static_assert(sizeof(struct access_vouch) == 73, "packed");
 static_assert(sizeof(struct owner_set) == 103, "packed");
 static_assert(sizeof(struct owner_query) == 65, "packed");
 static_assert(sizeof(struct owner_entry) == 119, "packed");
@@ -2911,10 +2966,11 @@ static_assert(sizeof(struct member_query) == 65, "packed");
 static_assert(sizeof(struct member_entry) == 91, "packed");
 static_assert(sizeof(struct member_remove) == 73, "packed");
 static_assert(sizeof(struct node_drain) == 90, "packed");
-static_assert(sizeof(struct heard_query) == 65, "packed");
-static_assert(sizeof(struct heard_list) == 65, "packed");
+static_assert(sizeof(struct heard_query) == 66, "packed");
+static_assert(sizeof(struct heard_list) == 73, "packed");
 static_assert(sizeof(struct node_check) == 105, "packed");
 static_assert(sizeof(struct node_checked) == 73, "packed");
+static_assert(sizeof(struct drain_notice) == 57, "packed");
 static_assert(sizeof(struct job_search) == 97, "packed");
 static_assert(sizeof(struct jobs_found) == 81, "packed");
 static_assert(sizeof(struct task_map_query) == 101, "packed");

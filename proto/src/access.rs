@@ -197,6 +197,7 @@ const fn senders(word: &str) -> Senders {
         b"balancer" => (bit(KeyRole::Balancer), Some(Role::Balancer)),
         b"worker" => (workers, Some(Role::Worker)),
         b"storage" => (bit(KeyRole::Storage), Some(Role::Storage)),
+        b"holder" => (workers | bit(KeyRole::Storage), None),
         b"admin" => (admins, None),
         b"person" => (key_holders, None),
         b"client" => (people, None),

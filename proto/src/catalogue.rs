@@ -7,12 +7,12 @@ use crate::layout::{Layout, Message};
 pub use crate::layout::{Numbered, Rule};
 use crate::messages::access::{
     AccessEntry, AccessInvite, AccessJoin, AccessJoined, AccessPull, AccessQuery, AccessRevoke,
-    AccessToken, AccessUpdate, ClusterSecure, KeyOffer, KeyRequest, TokenQuery,
+    AccessToken, AccessUpdate, AccessVouch, ClusterSecure, KeyOffer, KeyRequest, TokenQuery,
 };
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
-    BlockQuery, BlockReceipt, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery,
-    StorageQuery, StorageSpace,
+    BlockQuery, BlockReceipt, BlockReferral, BlockStored, FileRequest, FileResponse, LackingList,
+    LackingQuery, StorageQuery, StorageSpace,
 };
 use crate::messages::history::{
     EventEntry, EventList, EventQuery, LogLines, LogQuery, Totals, TotalsQuery,
@@ -26,10 +26,11 @@ use crate::messages::job::{
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
 use crate::messages::lock::{LockRelease, LockRenew, LockState, LockTake};
 use crate::messages::node::{
-    DealMark, DealMarkReply, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew, LeaseReply,
-    NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister, NodeRegistered,
-    RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery, RingReply, RingStatus,
-    RingStatusQuery, RunsLost, RunsUnfinished, StorageReport, StorageTold, WorkersSilent,
+    DealMark, DealMarkReply, DrainNotice, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew,
+    LeaseReply, NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister,
+    NodeRegistered, RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery,
+    RingReply, RingStatus, RingStatusQuery, RunsLost, RunsUnfinished, StorageReport, StorageTold,
+    WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
@@ -46,9 +47,10 @@ use crate::messages::summary::{
 };
 use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked};
 use crate::messages::task::{
-    ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull, TaskFree,
-    TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat, WorkerHeartbeatReply, WorkerRequest,
-    WorkerResources, WorkerSegment, WorkerStatus, WorkerStatusReply,
+    ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull,
+    SegmentCopy, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
+    WorkerHeartbeatReply, WorkerRequest, WorkerResources, WorkerSegment, WorkerStatus,
+    WorkerStatusReply,
 };
 use crate::messages::telemetry::{
     TelemetryAlert, TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus,
@@ -173,6 +175,7 @@ catalogue! {
     0x4c locality_query             LocalityQuery            balancer -> worker;
     0x4d locality_reply             LocalityReply            worker   -> balancer;
     0x4e worker_resources           WorkerResources          worker   -> balancer;
+    0x4f segment_copy               SegmentCopy              any      -> any;
     // Storage nodes and the leader.
     0x50 storage_report             StorageReport            storage  -> master;
     0x51 storage_told               StorageTold              master   -> storage;
@@ -195,7 +198,7 @@ catalogue! {
     0x60 block_put                  BlockPut                 any      -> storage;
     0x61 block_stored               BlockStored              storage  -> any;
     0x62 block_get                  BlockGet                 any      -> storage;
-    0x63 block_content              BlockContent             storage  -> any;
+    0x63 block_content              BlockContent             holder   -> any;
     0x64 block_query                BlockQuery               any      -> storage;
     0x65 block_presence             BlockPresence            storage  -> any;
     0x66 storage_query              StorageQuery             any      -> storage;
@@ -206,6 +209,7 @@ catalogue! {
     0x6b lacking_query              LackingQuery             any      -> storage;
     0x6c lacking_list               LackingList              storage  -> any;
     0x6d block_receipt              BlockReceipt             any      -> storage;
+    0x6e block_referral             BlockReferral            storage  -> any;
     // Registers.
     0x70 register_read              RegisterRead             any      -> storage;
     0x71 register_value             RegisterValue            storage  -> any;
@@ -239,6 +243,7 @@ catalogue! {
     0xaa cluster_secure             ClusterSecure            admin    -> master: Again => Done;
     0xab access_token               AccessToken              person   -> master: Again => Done;
     0xac token_query                TokenQuery               client   -> master: List => AccessEntry;
+    0xad access_vouch               AccessVouch              master   -> any;
     // Owners.
     0xb0 owner_set                  OwnerSet                 admin    -> master: Again => Done;
     0xb1 owner_query                OwnerQuery               reader   -> master: List => OwnerEntry;
@@ -258,6 +263,7 @@ catalogue! {
     0xc2 heard_list                 HeardList                balancer -> client;
     0xc3 node_check                 NodeCheck                admin    -> any;
     0xc4 node_checked               NodeChecked              any      -> client;
+    0xc5 drain_notice               DrainNotice              admin    -> worker;
     // Summaries.
     0xc8 job_search                 JobSearch                reader   -> master: Read => JobsFound;
     0xc9 jobs_found                 JobsFound                master   -> client;

@@ -58,7 +58,8 @@ impl AccessList {
         self.change(index, &changed)
     }
 
-    fn change(&mut self, index: LogIndex, changed: &[Permit]) -> Updated {
+    /// Applies all changes since this copy's index. A removed key has the role `Unknown`.
+    pub fn change(&mut self, index: LogIndex, changed: &[Permit]) -> Updated {
         if index <= self.index {
             return Updated::Known;
         }
@@ -74,6 +75,21 @@ impl AccessList {
             self.floor = self.changes.pop_front().map_or(index, |(oldest, _)| oldest);
         }
         Updated::Yes
+    }
+
+    /// Adds the key of another worker, for which a master has vouched as of `index`. A later
+    /// revocation reaches this copy like any other.
+    pub fn add_worker(&mut self, index: LogIndex, permit: Permit) {
+        if index >= self.index && permit.role.tier() == Role::Worker {
+            self.permits.entry(permit.key).or_insert(permit);
+        }
+    }
+
+    /// Returns true if a key may have lost its rights after `after`.
+    #[must_use]
+    pub fn has_withdrawn_after(&self, after: LogIndex) -> bool {
+        let mut newer = self.changes.iter().rev().take_while(|(index, _)| *index > after);
+        after <= self.floor || newer.any(|(_, key)| !self.permit(*key).role.is_valid())
     }
 
     /// Applies an `access_update`.

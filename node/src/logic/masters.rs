@@ -10,6 +10,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::network::{Link, NetworkEffect, Peer};
+use super::pace::paced;
 use super::refusal::Refusal;
 
 /// The first wait before the next address is tried. It doubles with each round of failures.
@@ -20,6 +21,9 @@ const LONGEST_WAIT: Duration = Duration::from_millis(1_000);
 
 /// The first timeout for connecting. It doubles in the first rounds, as all masters may be slow.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The connections per second that a master accepts. A handshake with keys takes it about 1 ms.
+const CONNECTIONS_PER_S: u64 = 1_000;
 
 /// The number of rounds in which [`CONNECT_TIMEOUT`] doubles.
 const CONNECT_ROUNDS: u32 = 2;
@@ -122,6 +126,8 @@ pub struct Masters {
     answered_at: Instant,
     /// The earliest time for the next redirect.
     redirect_from: Instant,
+    /// The number of workers that may look for a master at the same time.
+    worker_count: u64,
     random: Rng,
 }
 
@@ -136,6 +142,7 @@ impl Masters {
             state: State::Waiting(Instant(0)),
             answered_at: Instant(0),
             redirect_from: Instant(0),
+            worker_count: 0,
             random,
         }
     }
@@ -169,6 +176,17 @@ impl Masters {
             }
         }
         self.addresses.replace(all);
+    }
+
+    /// Spreads this node's later attempts to connect among those of so many workers.
+    pub fn set_worker_count(&mut self, worker_count: u64) {
+        self.worker_count = worker_count;
+    }
+
+    /// Returns `base`, or the longer time in which a master handles a request of every worker.
+    #[must_use]
+    pub fn paced(&self, base: Duration, per_second: u64) -> Duration {
+        paced(base, self.worker_count, per_second)
     }
 
     /// Records that the master served a request.
@@ -223,7 +241,10 @@ impl Masters {
         self.failures = self.failures.saturating_add(1);
         let longest = FIRST_WAIT.times(1 << round.min(10)).0.min(LONGEST_WAIT.0);
         let wait = Duration(longest / 2 + self.random.u64(0..=longest / 2));
-        self.state = State::Waiting(now + wait);
+        let herd = self.paced(FIRST_WAIT, 2 * CONNECTIONS_PER_S) - FIRST_WAIT;
+        // Drawing only in a large cluster keeps the sequence of a small one's generator.
+        let spread = if herd == Duration::ZERO { 0 } else { self.random.u64(0..=herd.0) };
+        self.state = State::Waiting(now + wait + Duration(spread));
     }
 
     /// Gives up a link that was not accepted in time, and opens a closed one when its wait is over.
@@ -261,7 +282,7 @@ impl Masters {
         if let Some(address) = self.addresses.current().cloned() {
             effects.push(NetworkEffect::Open { link: self.link, address }.into());
             let timeout = CONNECT_TIMEOUT.times(1 << self.round().min(CONNECT_ROUNDS));
-            self.state = State::Opening(now + timeout);
+            self.state = State::Opening(now + self.paced(timeout, 2 * CONNECTIONS_PER_S));
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod following;
 pub mod masters;
 pub mod network;
 mod outgoing;
+pub mod pace;
 pub mod peers;
 pub mod ranges;
 pub mod refusal;

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use proto::access::PublicKey;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{ClusterId, Generation, NodeId, RequestId};
-use proto::messages::session::{ErrorReply, Ping, Pong};
+use proto::messages::session::{ErrorReply, Hello, Ping, Pong};
 use proto::record::{Envelope, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
@@ -266,6 +266,16 @@ impl Sessions {
             outgoing.listed = true;
             self.ready.push_back(to);
         }
+    }
+
+    /// Returns true if a frame may wait behind those of other peers: this node is a master, and the
+    /// sender is a worker. A sender without a session counts as one, unless its `hello` says otherwise.
+    #[must_use]
+    pub fn is_less_urgent(&self, routing_id: &[u8], frame: &[u8]) -> bool {
+        let session = || self.inbound.get(self.routes.get(routing_id)?)?.session;
+        let claimed = || Role::from_wire(Record::first(frame).ok()?.read::<Hello>().ok()?.role);
+        let role = || session().map(|it| it.sender.role).or_else(claimed);
+        self.identity.role == Role::Master && role().is_none_or(|it| it == Role::Worker)
     }
 
     /// Handles an incoming frame.

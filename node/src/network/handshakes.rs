@@ -19,8 +19,15 @@ const NOT_READY: u32 = 500;
 /// libzmq's code for a handshake between a peer with keys and one without.
 const MECHANISM_MISMATCH: u32 = 0x1100_0002;
 
+/// The most requests that are read at once, or held.
+const REQUESTS: usize = 256;
+
 /// The handler that libzmq asks whether a key may connect (ZAP, RFC 27).
-pub(super) struct Gate(pub(super) Polled);
+pub(super) struct Gate {
+    pub(super) socket: Polled,
+    /// The requests that wait for a master's word on their key.
+    pub(super) held: Vec<Vec<Vec<u8>>>,
+}
 
 impl Gate {
     /// Binds the handler. Without one, libzmq would admit every key, so bind it before the listener.
@@ -28,17 +35,25 @@ impl Gate {
         let socket = context.socket(zmq::ROUTER)?;
         socket.set_linger(0)?;
         socket.bind("inproc://zeromq.zap.01")?;
-        Polled::new(socket).map(Gate)
+        Ok(Gate { socket: Polled::new(socket)?, held: Vec::new() })
     }
 
     /// Answers the waiting requests.
-    pub(super) fn answer(&self, now: Instant, sessions: &mut Sessions) {
-        let socket = self.0.get();
-        for request in std::iter::from_fn(|| socket.recv_multipart(zmq::DONTWAIT).ok()).take(256) {
+    pub(super) fn answer(&mut self, now: Instant, sessions: &mut Sessions) {
+        let (socket, held_count) = (self.socket.get(), self.held.len());
+        let new = std::iter::from_fn(|| socket.recv_multipart(zmq::DONTWAIT).ok()).take(REQUESTS);
+        for (at, request) in std::mem::take(&mut self.held).into_iter().chain(new).enumerate() {
             let [route, _, version, id, _, address, _, _, key] = request.as_slice() else {
                 continue;
             };
             let key = PublicKey(key.as_slice().try_into().unwrap_or_default());
+            if at >= held_count {
+                sessions.look_up(now, key);
+            }
+            if sessions.is_looking_up(now, key) && self.held.len() < REQUESTS {
+                self.held.push(request);
+                continue;
+            }
             let list = sessions.access().filter(|list| list.index().0 > 0);
             let status = match list.map(|list| list.permit(key).role) {
                 None => NOT_READY,

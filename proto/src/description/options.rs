@@ -92,6 +92,9 @@ options! {
     11 follows_output_trees: bool,
     /// The system user of the job's owner. Only the masters of a closed cluster set it.
     12 system_user: String,
+    /// A task that has run this many times as long as the job's median gets a second attempt; 0 for
+    /// never.
+    13 duplicate_after: u32,
 }
 
 /// The folder in which a task starts.

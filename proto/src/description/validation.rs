@@ -101,6 +101,20 @@ impl Options {
         }
         let names = self.at_most.iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
         demand!(names.len() == self.at_most.len(), "--at-most sets one limit twice");
+        if self.duplicate_after > 0 {
+            demand!(
+                self.duplicate_after > 1,
+                "--duplicate-after 1 would run half of all tasks twice"
+            );
+            demand!(
+                self.at_most.is_empty(),
+                "--duplicate-after starts more tasks than --at-most allows: leave one of them out"
+            );
+            demand!(
+                !matches!(self.start, Start::InPlace(_)),
+                "with --duplicate-after, two attempts would write into the folder of --in-place: use --workdir"
+            );
+        }
         if let Start::InPlace(path) = &self.start {
             demand!(
                 path.starts_with(b"/") && !path.contains(&0),

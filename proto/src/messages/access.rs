@@ -141,6 +141,23 @@ message! {
     AccessPull {
         /// `index` of the sender's copy; 0 if it has none.
         after_index: u64,
+        /// Zero, or a key that has connected to a worker and is not in its copy. The answer is then
+        /// `access_vouch`.
+        public_key: [u8; 32],
+    }
+}
+
+message! {
+    /// Says whether one key is that of a worker.
+    AccessVouch {
+        /// Log index of the last change to the access list.
+        index: u64,
+        /// Number of `permits`.
+        permit_count: u64,
+    }
+    parts {
+        /// The key, with the role *unknown* unless it is a worker's.
+        permits: [PermitItem; "permit"] by permit_count,
     }
 }
 

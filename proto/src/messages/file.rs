@@ -79,6 +79,10 @@ message! {
         /// A lower bound of the block's durable stamp. See `stored_round` in the messages that
         /// refer to stored files.
         stamp: u64,
+        later {
+            /// As in `block_presence`.
+            fewer_after_ms: u64,
+        }
     }
 }
 
@@ -102,7 +106,37 @@ message! {
             sends_receipt: u8,
             /// 1 if another node is probably sending this block. A congested node answers `busy`.
             is_spare: u8,
+            /// 1 if a worker is probably sending it, or will. The node answers `busy` if many readers say so.
+            awaits_holder: u8,
+            /// The worker that will have the block at `address`; zero if the sender shares nothing.
+            holder_uuid: WireUuid,
+            /// Bytes of `address`.
+            address_length: u64,
         }
+    }
+    parts {
+        /// The address at which that worker answers `block_get`. With it, the reply may be
+        /// `block_referral`.
+        address: [u8; "UTF-8"] by address_length,
+    }
+}
+
+message! {
+    /// Names a worker that has the block, or is fetching it and answers when it has. The requester
+    /// must verify its bytes. After any failure it repeats its `block_get` without an address.
+    BlockReferral {
+        /// The worker.
+        holder_uuid: WireUuid,
+        /// Length of the block in bytes.
+        block_length: u64,
+        /// Milliseconds for which to wait for the worker.
+        timeout_ms: u32,
+        /// Bytes of `address`.
+        address_length: u64,
+    }
+    parts {
+        /// The worker's address.
+        address: [u8; "UTF-8"] by address_length,
     }
 }
 

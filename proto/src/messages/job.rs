@@ -426,6 +426,9 @@ message! {
         later {
             /// The timeout of the long poll in microseconds; 0 or more than 10 s means 10 s.
             patience_us: u64,
+            /// 1 to get a `segment_copy` of small new segments before the `job_news` that lists
+            /// them. `list_end` does not count the copies.
+            takes_copies: u8,
         }
     }
     parts {

@@ -65,6 +65,8 @@ message! {
         later {
             /// 1 if the worker is drained: it must start no task.
             is_drained: u8,
+            /// The number of responsive workers in the cluster. Workers stretch their intervals with it.
+            worker_count: u64,
         }
     }
     parts {
@@ -395,10 +397,19 @@ message! {
 }
 
 message! {
+    /// Makes a worker register at once, so that it learns of a `node_drain`. Answered by `pong`.
+    DrainNotice {}
+}
+
+message! {
     /// Asks a balancer which of these workers it hears from. Answered by `heard_list`.
     HeardQuery {
         /// Number of `workers`.
         worker_count: u64,
+        later {
+            /// 1 to get the statuses of the first 1,000 workers too.
+            wants_statuses: u8,
+        }
     }
     parts {
         /// The workers.
@@ -406,15 +417,27 @@ message! {
     }
 }
 
+impl HeardQuery {
+    /// The most statuses in one reply.
+    pub const STATUSES: usize = 1_000;
+}
+
 message! {
     /// Answers `heard_query`.
     HeardList {
         /// Number of `workers`.
         worker_count: u64,
+        later {
+            /// Bytes of `statuses`.
+            statuses_length: u64,
+        }
     }
     parts {
-        /// The workers of the query that sent a message within the last 1.5 s.
+        /// The workers of the query that sent a message within the last 1.5 s and their stretch.
         workers: [WireUuid; "uuid"] by worker_count,
+        /// If wanted, a line for each of them with the `telemetry_status` that followed its last
+        /// heartbeat, or an empty line. Workers send one while their heartbeats are stretched.
+        statuses: [u8; "UTF-8 JSON lines"] by statuses_length,
     }
 }
 

@@ -147,6 +147,25 @@ message! {
 }
 
 message! {
+    /// A small segment that is durable in storage. A worker sends it before the status frame that
+    /// names it, to a master that tells the number of workers. The master passes it on with
+    /// `job_news`. It has no reply, and may be lost.
+    SegmentCopy {
+        /// Bytes of `content`.
+        content_length: u64,
+    }
+    parts {
+        /// The segment, at most 4 KiB. Its digest gives its UUID.
+        content: [u8; "bytes"] by content_length,
+    }
+}
+
+impl SegmentCopy {
+    /// The largest segment that is copied.
+    pub const BYTES: usize = 4 << 10;
+}
+
+message! {
     /// Confirms that the status frame is committed. Runs that are not listed are final: they were
     /// recorded, or had already finished in another way.
     WorkerStatusReply {
@@ -158,6 +177,11 @@ message! {
         index: u64,
         /// Number of `runs`.
         run_count: u64,
+        later {
+            /// Milliseconds for which the worker should send no further frame, because the master
+            /// gets many.
+            pause_ms: u32,
+        }
     }
     parts {
         /// Runs that are not recorded as reported; `state` is from the list of verdicts.
@@ -167,7 +191,7 @@ message! {
 
 message! {
     /// Reports that a worker is alive and which tasks it holds. Sent to the primary and the
-    /// auxiliary of its group every 0.5 s, and when its content changes.
+    /// auxiliary of its group every 0.5 s plus `stretch_ms`, and when its content changes.
     WorkerHeartbeat {
         /// The worker's incarnation.
         worker_incarnation: u64,
@@ -210,6 +234,8 @@ message! {
             lent_memory_bytes: u64,
             /// Microseconds until the worker leaves the cluster; 0 if it has no time limit.
             left_us: u64,
+            /// Milliseconds beyond 0.5 s that may pass until the next heartbeat.
+            stretch_ms: u32,
         }
     }
     parts {
@@ -262,6 +288,10 @@ message! {
         /// The assignment to which this reply refers. Its epoch and orders have no meaning under
         /// another assignment.
         assignment: u64,
+        later {
+            /// The `stretch_ms` that the balancer asks for, because its group is large.
+            stretch_ms: u32,
+        }
     }
     parts {
         /// Orders for runs that the worker holds; `state` is from the list of orders.

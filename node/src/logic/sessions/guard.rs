@@ -9,18 +9,29 @@ use std::collections::BTreeSet;
 use proto::access::{Permit, PublicKey, key_of, may_send};
 use proto::catalogue;
 use proto::ids::{LogIndex, NodeId};
-use proto::messages::access::AccessPull;
+use proto::messages::access::{AccessPull, AccessVouch, PermitItem};
+use proto::messages::node::NodeRegistered;
 use proto::record::{Record, RecordError, encode};
 use proto::status::{ErrorCode, KeyRole, Role};
 use proto::time::{Duration, Instant};
+use proto::wire::{bytes_of, items_of};
 
 use super::state::State;
 use super::trust::Guard;
-use super::{Deliver, Inbound, Link, Peer, Sender, Sessions};
+use super::{Deliver, Inbound, Link, Sender, Sessions};
 use crate::logic::access::{AccessList, Updated};
+use crate::logic::pace::paced;
 
 /// The interval between requests for changes. They only make up for lost records.
 const PULL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The most such requests of all workers together.
+const PULLS_PER_S: u64 = 200;
+
+/// The most unknown keys that a worker asks a master about at once, and the time for an answer.
+const LOOKUPS: usize = 256;
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most refusals that are logged in `LOG_PERIOD`, so that a stranger cannot flood the log.
 const LOG_LINES: usize = 20;
@@ -60,9 +71,18 @@ impl Sessions {
 
     /// Sets the access list from a master's replicated state.
     pub fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
+        self.update_access(|list| list.replace(index, permits));
+    }
+
+    /// Like [`Sessions::set_access`], with only the permits that differ from this node's copy.
+    pub fn change_access(&mut self, index: LogIndex, changed: &[Permit]) {
+        self.update_access(|list| list.change(index, changed));
+    }
+
+    fn update_access(&mut self, update: impl FnOnce(&mut AccessList) -> Updated) {
         let Some(guard) = &mut self.guard else { return };
         let before = guard.list.index();
-        if guard.list.replace(index, permits) == Updated::Yes {
+        if update(&mut guard.list) == Updated::Yes {
             self.access_changed(before);
         }
     }
@@ -118,12 +138,59 @@ impl Sessions {
         let Some(guard) = self.guard.as_mut().filter(|_| self.identity.role != Role::Client) else {
             return;
         };
-        guard.pull_due = Some(now + PULL_INTERVAL);
+        guard.pull_due = Some(now + paced(PULL_INTERVAL, guard.worker_count, PULLS_PER_S));
         let pull = AccessPull { after_index: guard.list.index().0, ..AccessPull::default() };
+        self.ask_masters(&pull);
+    }
+
+    /// Sends a request to the masters on this node's links. Returns false if there is none.
+    fn ask_masters(&mut self, pull: &AccessPull) -> bool {
         let connected = self.links.values().filter(|it| it.state == State::Connected);
         let senders = connected.filter_map(|it| Some(it.peer?.0));
-        for master in senders.filter(|it| it.role == Role::Master).collect::<Vec<_>>() {
-            self.send(master.peer, encode(&pull, &[]));
+        let masters: Vec<Sender> = senders.filter(|it| it.role == Role::Master).collect();
+        masters.iter().for_each(|master| self.send(master.peer, encode(pull, &[])));
+        !masters.is_empty()
+    }
+
+    /// Makes a worker ask a master about an unknown key. Its list lacks the keys of other workers,
+    /// which connect to it only for blocks.
+    pub fn look_up(&mut self, now: Instant, key: PublicKey) {
+        let Some(guard) = self.guard.as_mut().filter(|_| self.identity.role == Role::Worker) else {
+            return;
+        };
+        guard.looked_up.retain(|_, until| now < *until);
+        if guard.looked_up.len() < LOOKUPS
+            && guard.list.permit(key).role == KeyRole::Unknown
+            && self.ask_masters(&AccessPull { public_key: key.0, ..AccessPull::default() })
+        {
+            self.guard
+                .iter_mut()
+                .for_each(|it| _ = it.looked_up.entry(key).or_insert(now + LOOKUP_TIMEOUT));
+        }
+    }
+
+    /// Returns true while a master may still vouch for the key.
+    #[must_use]
+    pub fn is_looking_up(&self, now: Instant, key: PublicKey) -> bool {
+        self.guard.as_ref().and_then(|it| it.looked_up.get(&key)).is_some_and(|until| now < *until)
+    }
+
+    pub(super) fn on_vouch(&mut self, record: &Record<'_>) -> Result<(), RecordError> {
+        let (vouch, [items]) = record.open::<AccessVouch, 1>()?;
+        let permit = items_of::<PermitItem>(items).and_then(<[_]>::first).map(Permit::from);
+        if let (Some(guard), Some(permit)) = (&mut self.guard, permit) {
+            guard.looked_up.remove(&permit.key);
+            guard.list.add_worker(LogIndex(vouch.index), permit);
+        }
+        Ok(())
+    }
+
+    /// Notes the size of the cluster from a `node_registered`, to pace the requests for changes.
+    pub(super) fn note_size(&mut self, record: &Record<'_>) {
+        if let (Some(guard), Role::Worker) = (&mut self.guard, self.identity.role)
+            && let Ok(registered) = record.read::<NodeRegistered>()
+        {
+            guard.worker_count = registered.worker_count;
         }
     }
 
@@ -133,9 +200,16 @@ impl Sessions {
         from: &Sender,
         record: &Record<'_>,
     ) -> Result<(), RecordError> {
-        let after = LogIndex(record.read::<AccessPull>()?.after_index);
+        let pull = record.read::<AccessPull>()?;
+        let (after, key) = (LogIndex(pull.after_index), PublicKey(pull.public_key));
         let is_served = self.identity.role == Role::Master && from.role != Role::Client;
-        if let Some(list) = self.access().filter(|list| is_served && list.index() > after) {
+        let Some(list) = self.access().filter(|_| is_served) else { return Ok(()) };
+        if key != PublicKey::default() {
+            let permit = Some(list.permit(key)).filter(|it| it.role.tier() == Role::Worker);
+            let item = permit.unwrap_or(Permit::new(key, KeyRole::Unknown)).to_wire();
+            let vouch = AccessVouch { index: list.index().0, ..AccessVouch::default() };
+            self.send(from.peer, encode(&vouch, &[bytes_of(&[item])]));
+        } else if list.index() > after {
             self.send(from.peer, list.changes_for(from.role, after).0);
         }
         Ok(())
@@ -159,23 +233,23 @@ impl Sessions {
 
     /// Schedules a check of the open connections. A master also sends the changes to its nodes.
     fn access_changed(&mut self, before: LogIndex) {
-        self.guard.iter_mut().for_each(|guard| guard.is_unchecked = true);
+        let Some(guard) = &mut self.guard else { return };
+        guard.is_unchecked |= guard.list.has_withdrawn_after(before);
         if self.identity.role != Role::Master {
             return;
         }
-        for tier in [Role::Master, Role::Balancer, Role::Storage, Role::Worker] {
-            let Some(list) = self.access() else { return };
-            let (record, count) = list.changes_for(tier, before);
-            // Otherwise each of 10,000 workers would hear of every other one.
-            if count == 0 && tier == Role::Worker {
-                continue;
-            }
-            let senders = self.inbound.values().filter_map(|it| Some(it.session?.sender));
-            let is_valid = |it: Permit| list.permit(it.key).role.is_valid();
-            let nodes = senders.filter(|it| it.role == tier && it.permit.is_some_and(is_valid));
-            for peer in nodes.map(|it| it.peer).collect::<Vec<Peer>>() {
-                self.send(peer, record.clone());
-            }
+        let list = &guard.list;
+        let tiers = [Role::Master, Role::Balancer, Role::Storage, Role::Worker];
+        let mut updates = tiers.map(|tier| (tier, list.changes_for(tier, before))).to_vec();
+        // Otherwise each of 10,000 workers would hear of every other one.
+        updates.retain(|(tier, (_, count))| *count > 0 || *tier != Role::Worker);
+        let update_of = |sender: Sender| {
+            let (_, (record, _)) = updates.iter().find(|(tier, _)| *tier == sender.role)?;
+            list.permit(sender.permit?.key).role.is_valid().then(|| (sender.peer, record.clone()))
+        };
+        let sent = self.inbound.values().filter_map(|it| update_of(it.session?.sender));
+        for (peer, record) in sent.collect::<Vec<_>>() {
+            self.send(peer, record);
         }
     }
 

@@ -4,7 +4,7 @@
 use proto::access::key_of;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, LogIndex};
-use proto::messages::access::AccessUpdate;
+use proto::messages::access::{AccessUpdate, AccessVouch};
 use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
@@ -186,7 +186,10 @@ impl Sessions {
             self.log_refusal(now, &sender.node, &fault);
         } else if record.message_type() == AccessUpdate::TYPE {
             self.on_update(now, record)?;
+        } else if record.message_type() == AccessVouch::TYPE {
+            self.on_vouch(record)?;
         } else {
+            self.note_size(record);
             self.deliver_record(sender, *record, deliver);
         }
         Ok(())

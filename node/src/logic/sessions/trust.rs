@@ -1,6 +1,6 @@
 //! The keys that a node of a closed cluster trusts. See `guard.rs` for the checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::access::{Permit, PublicKey};
 use proto::ids::NodeId;
@@ -20,6 +20,10 @@ pub(super) struct Guard {
     /// True if the list changed since the open connections were checked.
     pub(super) is_unchecked: bool,
     pub(super) pull_due: Option<Instant>,
+    /// The unknown keys that a master was asked about, each with the end of the wait.
+    pub(super) looked_up: BTreeMap<PublicKey, Instant>,
+    /// The number of workers that a master last reported.
+    pub(super) worker_count: u64,
     /// The end of the current log period, and the reasons that were logged in it.
     pub(super) logged: (Instant, BTreeSet<String>),
 }
