@@ -18,6 +18,7 @@ use proto::time::{Duration, Instant};
 
 use crate::config::Config;
 use crate::error::MasterError;
+use crate::logic::replicated::access::Access;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::{Effect, Event, Master, MasterParams};
 use crate::setup::{SearchLimit, become_member, consensus_folder};
@@ -79,7 +80,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
         waker.wake();
     })
     .map_err(system("start a thread"))?;
-    Service { stop, daemon, logic, disk, done, space: LogSpace::Enough }.run()
+    let access = Access::default();
+    Service { stop, daemon, logic, disk, done, space: LogSpace::Enough, access }.run()
 }
 
 struct Service {
@@ -90,6 +92,8 @@ struct Service {
     done: Arc<Mutex<VecDeque<Done>>>,
     /// The last published state of the disk space for the log.
     space: LogSpace,
+    /// The access list that the network got last.
+    access: Access,
     // Must be dropped last, so that the folder stays locked until the threads that write to it have
     // ended.
     daemon: Daemon,
@@ -134,7 +138,7 @@ impl Service {
                 Effect::Network(effect) => self.daemon.network.perform(effect),
                 Effect::Disk(job) => self.disk.give(*job),
                 Effect::Greet(greeting) => self.daemon.network.set_greeting(greeting),
-                Effect::Access(index, permits) => self.daemon.network.set_access(index, &permits),
+                Effect::Access(access) => self.set_access(*access),
                 Effect::Halt(reason @ HaltReason::RolledBack) => {
                     self.stop.dismiss(Dismissal::Outdated(reason.to_string()));
                 }
@@ -142,6 +146,17 @@ impl Service {
             }
         }
         Ok(())
+    }
+
+    /// Passes only the changes on if it can, because each of 10,000 joins changes the list.
+    fn set_access(&mut self, access: Access) {
+        let network = &mut self.daemon.network;
+        if network.access().is_some_and(|it| it.index() == self.access.index()) {
+            network.change_access(access.index(), &access.changes_since(&self.access));
+        } else {
+            network.set_access(access.index(), &access.permits());
+        }
+        self.access = access;
     }
 
     fn publish(&mut self) {

@@ -2,11 +2,11 @@
 
 use consensus::{HaltReason, Job as DiskJob, MemberId};
 use node::logic::network::{Greeting, Introduction, NetworkEffect, NetworkEvent, Peer};
-use proto::access::Permit;
-use proto::ids::{Incarnation, LogIndex, NodeId, RequestId};
+use proto::ids::{Incarnation, NodeId, RequestId};
 use proto::record::set_request_id;
 use proto::time::Duration;
 
+use super::replicated::access::Access;
 use super::replicated::cluster::Cluster;
 
 /// The identity and parameters of a master.
@@ -52,8 +52,8 @@ pub enum Effect {
     Disk(Box<DiskJob<Cluster>>),
     /// Sets the reply for peers that send `hello` from now on.
     Greet(Greeting),
-    /// Sets the access list, with the log index of its last change.
-    Access(LogIndex, Vec<Permit>),
+    /// Sets the access list.
+    Access(Box<Access>),
     /// Ends the process because the Raft member has stopped.
     Halt(HaltReason),
 }

@@ -20,6 +20,7 @@ use super::memory::members::Members;
 use super::memory::open_queries::OpenQueries;
 use super::memory::probes::Probes;
 use super::memory::reply_target::ReplyTarget;
+use super::memory::segment_copies::SegmentCopies;
 use super::memory::storage_watch::StorageWatch;
 use super::memory::unresponsive::UnresponsiveWorkers;
 use super::memory::windows::Windows;
@@ -48,6 +49,7 @@ pub struct Master {
     upgrade_due: Instant,
     pub(super) feeds: Feeds,
     pub(super) frames: Frames,
+    pub(super) copies: SegmentCopies,
     /// The balancers' leases. Used only by the leader.
     pub(super) leases: Leases,
     /// The renewals of claims on locks. Used only by the leader.
@@ -137,6 +139,7 @@ impl Master {
             upgrade_due: Instant(0),
             feeds: Feeds::default(),
             frames: Frames::default(),
+            copies: SegmentCopies::default(),
             leases: Leases::default(),
             lock_watch: LockWatch::default(),
             storage,
@@ -191,7 +194,7 @@ impl Master {
         let access = &self.member.state().access;
         if access.index() > self.access_index {
             self.access_index = access.index();
-            effects.push(Effect::Access(access.index(), access.permits()));
+            effects.push(Effect::Access(Box::new(access.clone())));
         }
     }
 

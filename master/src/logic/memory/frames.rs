@@ -1,4 +1,4 @@
-//! Assembles the status frames of workers from their records.
+//! Assembles the status frames of workers from their records, and paces them.
 //!
 //! The records of a frame arrive in order on one connection. If one is lost, the master drops the
 //! whole frame and the worker sends it again.
@@ -6,17 +6,22 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::{Peer, Sender};
+use node::logic::pace::{FRAMES_PER_S, paced};
 use proto::ids::{FileId, Incarnation};
 use proto::limits;
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Message, Record, RecordError};
 use proto::status::{Cause, TaskState};
+use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
 use crate::logic::replicated::commands::{ReportedRun, ReportedSegment};
 
 /// The maximum number of records in one frame.
 const FRAME_RECORDS: u32 = 4_096;
+
+/// The time that a burst of frames may book before a worker has to pause.
+const BURST: Duration = Duration::from_millis(50);
 
 /// A complete frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +43,8 @@ struct Partial {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Frames {
     partial: BTreeMap<Peer, Partial>,
+    /// The last time that a worker was given for its next frame.
+    booked: Instant,
 }
 
 impl Frames {
@@ -100,6 +107,15 @@ impl Frames {
         }
         self.partial.insert(sender.peer, partial);
         Ok(None)
+    }
+
+    /// Books the time of a worker's next frame, and returns the pause until then. It is zero while
+    /// fewer than [`FRAMES_PER_S`] arrive.
+    pub(crate) fn next_pause(&mut self, now: Instant, worker_count: u64) -> Duration {
+        let [one, all] = [1, worker_count].map(|count| paced(Duration::ZERO, count, FRAMES_PER_S));
+        // Workers of earlier releases do not pause, and would book ever later times.
+        self.booked = (self.booked.max(now) + one).min(now + all);
+        self.booked.since(now + BURST)
     }
 
     /// Drops the incomplete frame of a closed connection.

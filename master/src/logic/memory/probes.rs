@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::{Link, NetworkEffect, NetworkEvent};
+use node::logic::pace::{WRITERS_PER_S, paced};
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
 
@@ -53,6 +54,8 @@ pub(crate) struct Probes {
     links: BTreeMap<Link, Target>,
     opened: u32,
     tidy_due: Instant,
+    /// The number of workers, behind whose connections a probe may have to wait.
+    pub(crate) worker_count: u64,
 }
 
 impl Probes {
@@ -77,7 +80,7 @@ impl Probes {
         if probe.link.is_none() && now >= probe.due {
             self.opened = self.opened.wrapping_add(1);
             let link = Link(FIRST_LINK | self.opened);
-            probe.link = Some((link, now + TIMEOUT));
+            probe.link = Some((link, now + paced(TIMEOUT, self.worker_count, WRITERS_PER_S)));
             self.links.insert(link, target);
             effects.push(NetworkEffect::Open { link, address: address.to_owned() }.into());
         }

@@ -3,7 +3,10 @@
 //! Part of the replicated state and of `apply`. The sessions have already checked the sender's role.
 //! This module checks the rest: whose key, job or name a request concerns.
 
+use std::collections::BTreeSet;
+
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use proto::access::{OwnerId, Permit, PublicKey, check_name};
 use proto::ids::{JobId, LogIndex, NodeId};
 use proto::status::{ErrorCode, KeyRole};
@@ -161,6 +164,25 @@ impl Access {
     #[must_use]
     pub fn permits(&self) -> Vec<Permit> {
         self.keys.iter().map(|(key, entry)| self.permit(*key, entry)).collect()
+    }
+
+    /// Returns the permits that may differ from those of `before`. A removed key is unknown.
+    #[must_use]
+    pub fn changes_since(&self, before: &Access) -> Vec<Permit> {
+        let key_of = |item| match item {
+            DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
+            DiffItem::Update { new: (key, _), .. } => key,
+        };
+        let mut keys: BTreeSet<&PublicKey> = before.keys.diff(&self.keys).map(key_of).collect();
+        if before.people != self.people {
+            // A person who becomes an admin keeps their keys.
+            keys.extend(self.keys.iter().filter(|it| it.1.role == KeyRole::Person).map(|it| it.0));
+        }
+        let permit = |key: &PublicKey| match self.keys.get(key) {
+            Some(entry) => self.permit(*key, entry),
+            None => Permit::new(*key, KeyRole::Unknown),
+        };
+        keys.into_iter().map(permit).collect()
     }
 
     pub(crate) fn role_of(&self, entry: &Key) -> KeyRole {

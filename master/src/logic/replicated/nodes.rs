@@ -131,6 +131,12 @@ impl Nodes {
         self.nodes.values().filter(|node| node.registration.role == Role::Worker)
     }
 
+    /// Returns the number of responsive workers with slots.
+    #[must_use]
+    pub fn worker_count(&self) -> u64 {
+        self.groups.values().map(|group| group.worker_count).sum()
+    }
+
     /// Iterates over all storage nodes in UUID order.
     pub fn storage(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.registration.role == Role::Storage)

@@ -124,6 +124,7 @@ impl Master {
         let around = QueryContext {
             running: &|job| self.running_count(job),
             is_led: &|group| self.leases.is_led(group),
+            copies: &self.copies,
             log_time_us: self.log_time_us(),
             leader: self.member.leader(),
             storage: self.leads().then_some(&self.storage),

@@ -134,7 +134,9 @@ impl Master {
                 ExpectedReply::Frame { incarnation, frame },
                 Output::Runs { index, again, refused },
             ) => {
+                let pause = self.frames.next_pause(self.now, self.cluster().nodes.worker_count());
                 let reply = WorkerStatusReply {
+                    pause_ms: u32::try_from(pause.as_millis()).unwrap_or(u32::MAX),
                     worker_incarnation: incarnation.0,
                     frame,
                     index: index.0,
@@ -330,6 +332,7 @@ impl Master {
             is_primary: u8::from(group.primary == Some(node)),
             ring_version: self.cluster().rings.newest().0,
             is_drained: self.cluster().profiles.drain(node).is_some().into(),
+            worker_count: nodes.worker_count(),
             ..NodeRegistered::default()
         };
         let balancers = nodes.balancer_addresses(known.group);

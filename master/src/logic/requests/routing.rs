@@ -19,7 +19,7 @@ use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::session::ErrorReply;
 use proto::messages::sweep::{RootQuery, SweepMark};
-use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
+use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
@@ -109,6 +109,7 @@ impl Master {
             WorkerStatus::TYPE | WorkerSegment::TYPE => {
                 self.on_outcomes(now, sender, record, effects)?
             }
+            SegmentCopy::TYPE => self.copies.add(record.open::<SegmentCopy, 1>()?.1[0]),
             MemberJoin::TYPE => self.on_join(now, sender, record, effects)?,
             MemberRemove::TYPE => self.on_member_remove(sender, record, effects)?,
             BackupQuery::TYPE => self.on_backup_query(sender, record, effects)?,

@@ -151,6 +151,7 @@ impl Master {
         by: &Introduction,
         effects: &mut Vec<Effect>,
     ) -> Option<Hindrance> {
+        self.probes.worker_count = self.cluster().nodes.worker_count();
         let (reach, since) = self.probes.reach(self.now, node, address, effects);
         let standing = self.cluster().rings.standing(node);
         match reach {

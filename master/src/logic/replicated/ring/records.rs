@@ -9,7 +9,7 @@ use proto::messages::node::{
 };
 use proto::record::encode;
 use proto::ring::PARTITION_COUNT;
-use proto::status::{RingUse, Role};
+use proto::status::RingUse;
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
@@ -53,10 +53,26 @@ impl Rings {
         }
     }
 
+    /// Returns the registration of each storage node that has a usable address.
+    ///
+    /// If several nodes share an address, only the one that registered last is included. The others
+    /// lost their data folders, and the node at that address must not be mistaken for them.
+    fn reached<'a>(&self, nodes: &'a Nodes) -> BTreeMap<NodeId, &'a Registration> {
+        let mut last: BTreeMap<&str, &Node> = BTreeMap::new();
+        // Every storage node has a standing. The roster may also list 10,000 workers.
+        for node in self.standings.keys().filter_map(|id| nodes.nodes.get(id)) {
+            let known = last.entry(node.registration.address.as_str()).or_insert(node);
+            if known.index < node.index {
+                *known = node;
+            }
+        }
+        last.into_values().map(|node| (node.registration.node, &node.registration)).collect()
+    }
+
     /// Encodes all versions of the ring as a `ring_reply`.
     pub(crate) fn reply(&self, nodes: &Nodes, collection_round: u64) -> Vec<u8> {
         let zones = self.zones();
-        let reached = reached(nodes);
+        let reached = self.reached(nodes);
         let mut addresses = String::new();
         let mut items = |members: &[VersionMember]| -> Vec<RingMember> {
             members.iter().map(|place| member(place, &zones, &reached, &mut addresses)).collect()
@@ -164,19 +180,4 @@ fn member(
         machine_uuid: reached.map_or(MachineId(0), |it| it.machine).to_wire(),
         address_length: address.len() as u64,
     }
-}
-
-/// Returns the registration of each storage node that has a usable address.
-///
-/// If several nodes share an address, only the one that registered last is included. The others
-/// lost their data folders, and the node at that address must not be mistaken for them.
-fn reached(nodes: &Nodes) -> BTreeMap<NodeId, &Registration> {
-    let mut last: BTreeMap<&str, &Node> = BTreeMap::new();
-    for node in nodes.nodes.values().filter(|node| node.registration.role == Role::Storage) {
-        let known = last.entry(node.registration.address.as_str()).or_insert(node);
-        if known.index < node.index {
-            *known = node;
-        }
-    }
-    last.into_values().map(|node| (node.registration.node, &node.registration)).collect()
 }

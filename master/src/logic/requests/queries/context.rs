@@ -5,6 +5,7 @@ use proto::messages::job::{ListEnd, SegmentRange};
 use proto::record::encode;
 use proto::time::Duration;
 
+use crate::logic::memory::segment_copies::SegmentCopies;
 use crate::logic::memory::storage_watch::StorageWatch;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::jobs::Job;
@@ -40,6 +41,7 @@ pub struct QueryContext<'a> {
     pub running: &'a dyn Fn(JobId) -> u64,
     /// Returns true if a group has an active primary, as far as this master knows.
     pub is_led: &'a dyn Fn(u64) -> bool,
+    pub(crate) copies: &'a SegmentCopies,
     /// The current log time, in microseconds.
     pub log_time_us: u64,
     /// The leader, if known.

@@ -2,6 +2,7 @@
 
 use proto::ids::JobId;
 use proto::messages::job::{JobNews, JobWatch, SegmentRange, WatchedJob};
+use proto::messages::task::SegmentCopy;
 use proto::record::{Record, encode};
 use proto::status::ErrorCode;
 use proto::time::Duration;
@@ -12,6 +13,9 @@ use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::Job;
 use crate::logic::replicated::output::Output;
+
+/// The most copies of one job's segments in a reply.
+const JOB_COPIES: usize = 4;
 
 pub(super) fn answer(
     record: &Record<'_>,
@@ -24,10 +28,15 @@ pub(super) fn answer(
         let text = format!("a watch has 1 to {} jobs, not {}", JobWatch::JOBS, watched.len());
         return Err(Output::refused(ErrorCode::Invalid, text));
     }
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    for record in watched.iter().filter_map(|known| news(known, cluster, around)) {
-        bytes += record.len();
-        records.push(record);
+    let (mut records, mut bytes, mut news_count) = (Vec::new(), 0, 0);
+    for known in watched {
+        let Some(news) = news(known, cluster, around) else { continue };
+        let copies = copies(known, cluster, around).filter(|_| watch.takes_copies == 1);
+        for record in copies.chain([news]) {
+            bytes += record.len();
+            records.push(record);
+        }
+        news_count += 1;
         if bytes >= ANSWER_BYTES {
             break;
         }
@@ -38,7 +47,7 @@ pub(super) fn answer(
         let timeout = asked.map_or(JobWatch::LONGEST_WAIT, |it| it.min(JobWatch::LONGEST_WAIT));
         return Ok(Answer::Later { jobs, timeout: Some(timeout) });
     }
-    records.push(list_end(cluster, records.len(), 0));
+    records.push(list_end(cluster, news_count, 0));
     Ok(Answer::Now(records))
 }
 
@@ -60,6 +69,18 @@ fn news(known: &WatchedJob, cluster: &Cluster, around: &QueryContext<'_>) -> Opt
     let ranges = if known.position == u64::MAX { Vec::new() } else { advance(job, &mut news) };
     let status = job_status(cluster, id, job, running, around.log_time_us);
     Some(encode(&news, &[&status, bytes_of(&ranges)]))
+}
+
+/// Builds the `segment_copy` records for the first segments that the client does not know.
+fn copies<'a>(
+    known: &WatchedJob,
+    cluster: &'a Cluster,
+    around: &'a QueryContext<'_>,
+) -> impl Iterator<Item = Vec<u8>> + 'a {
+    let (job, position) = (cluster.jobs.get(&JobId::from(known.job_uuid)), known.position);
+    let segments = job.into_iter().flat_map(move |job| job.segments.behind(position, 0));
+    let contents = segments.take(JOB_COPIES).filter_map(|it| around.copies.get(it.file));
+    contents.map(|content| encode(&SegmentCopy::default(), &[content]))
 }
 
 /// Advances the position past the next segments, at least one if there is any, and returns their

@@ -20,6 +20,7 @@ fn why(driven: &AppliedCluster, task: Option<u64>) -> (Vec<(Reason, u64, u64, u6
     let around = QueryContext {
         running: &|_| 0,
         is_led: &|group| group != UNLED,
+        copies: &Default::default(),
         log_time_us: 0,
         leader: Some(consensus::MemberId(1)),
         storage: None,
