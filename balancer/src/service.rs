@@ -191,7 +191,7 @@ impl Service {
             is_primary: status.is_primary,
         };
         match serde_json::to_string(&status) {
-            Ok(json) => self.daemon.publish(&json, Vec::new()),
+            Ok(json) => drop(self.daemon.publish(&json, Vec::new())),
             Err(error) => tracing::warn!(%error, "the status has no JSON form"),
         }
     }

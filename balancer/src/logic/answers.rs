@@ -76,6 +76,7 @@ impl Balancer {
     /// and the old state belongs to the old group.
     fn reset_for_new_group(&mut self) {
         self.tasks = Tasks::default();
+        self.queue = Default::default();
         self.feed = Feed::default();
         self.lost = OutcomeQuery::default();
         self.replan = Replan::Everyone;
@@ -117,6 +118,7 @@ impl Balancer {
         if self.feed.starts_complete_feed(batch) && self.tasks.jobs().next().is_some() {
             // The workers' next inventories show which tasks were dispatched.
             self.tasks.clear();
+            self.tasks.index.changed.extend(self.workers.nodes());
             if role.is_primary() {
                 // A lagging master omits grants that were known here and may have been dispatched.
                 let known = self.feed.after().max(role.held_back());
@@ -142,7 +144,7 @@ impl Balancer {
                 None => {}
             }
         }
-        self.tasks.set_moved_deadline(now + WORKER_TIMEOUT);
+        self.tasks.set_moved_deadline(now + self.workers.stretch().once(WORKER_TIMEOUT));
         self.feed.advance(batch);
         self.replan = Replan::Everyone;
     }

@@ -19,6 +19,7 @@ use super::group_role::GroupRole;
 use super::outcome_query::OutcomeQuery;
 use super::streaks::Streaks;
 use super::tasks::Tasks;
+use super::worker_queue::WorkerQueue;
 use super::workers::Workers;
 
 pub const MASTER_LINK: Link = Link(0);
@@ -78,7 +79,12 @@ pub struct Balancer {
     pub(super) feed: Feed,
     pub(super) tasks: Tasks,
     pub(super) workers: Workers,
+    pub(super) queue: WorkerQueue,
+    /// The epoch for which the queue was built.
+    queue_epoch: Epoch,
     pub(super) streaks: Streaks,
+    /// The earliest time to judge the streaks of all workers again.
+    pub(super) blame_from: Instant,
     pub(super) lost: OutcomeQuery,
     /// True if the last lease reply made this balancer the primary and named an auxiliary.
     pub(super) has_auxiliary: bool,
@@ -119,6 +125,10 @@ pub struct Counters {
     pub kill_orders: u64,
     /// Recalls sent.
     pub recalls: u64,
+    /// Stragglers that got a second attempt.
+    pub duplicated: u64,
+    /// Heartbeats received.
+    pub heartbeats: u64,
     /// Leases lost to a newer epoch.
     pub step_downs: u64,
     /// Epochs in which this balancer became the primary.
@@ -132,7 +142,10 @@ impl Balancer {
         let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
         Balancer {
             workers: Workers::new(setting.worker_timeout),
+            queue: WorkerQueue::default(),
+            queue_epoch: Epoch(0),
             streaks: Streaks::default(),
+            blame_from: Instant(0),
             setting,
             masters,
             registering: Registering::Due(Instant(0)),
@@ -164,6 +177,12 @@ impl Balancer {
         if may_dispatch && !self.was_dispatching {
             self.replan = Replan::Everyone;
         }
+        if let Some(role) = self.role.as_ref().filter(|it| it.epoch != self.queue_epoch) {
+            // The epoch decides which workers accept tasks.
+            self.queue_epoch = role.epoch;
+            self.tasks.index.changed.extend(self.workers.nodes());
+        }
+        self.update_queue();
         self.was_dispatching = may_dispatch;
         if may_dispatch {
             self.dispatch(now, effects);
@@ -331,10 +350,14 @@ impl Balancer {
                 Ok(())
             }
             Peer::Inbound(_) if record.message_type() == HeardQuery::TYPE => {
-                let (_, [asked]) = record.open::<HeardQuery, 1>()?;
+                let (query, [asked]) = record.open::<HeardQuery, 1>()?;
                 let mut heard = items_of::<WireUuid>(asked).unwrap_or_default().to_vec();
                 heard.retain(|worker| self.workers.is_heard(now, (*worker).into()));
-                let mut reply = encode(&HeardList::default(), &[bytes_of(&heard)]);
+                let wanted = if query.wants_statuses == 1 { HeardQuery::STATUSES } else { 0 };
+                let workers =
+                    heard.iter().take(wanted).filter_map(|it| self.workers.get((*it).into()));
+                let statuses = workers.map(|it| &it.status[..]).collect::<Vec<_>>().join(&b'\n');
+                let mut reply = encode(&HeardList::default(), &[bytes_of(&heard), &statuses]);
                 set_request_id(&mut reply, record.request_id());
                 effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
                 Ok(())
@@ -351,6 +374,7 @@ impl Balancer {
         for worker in self.workers.expire_unresponsive(now) {
             self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
             self.give_up(worker);
+            self.queue.update(worker, None);
         }
         let feed = &self.feed;
         let is_known = |role: &GroupRole| feed.reaches(role.known_from().max(role.held_back()));
@@ -438,15 +462,16 @@ impl Balancer {
     }
 
     fn renewal(&self) -> Vec<u8> {
-        let running = self.workers.running_counts().into_iter().filter_map(|(id, count)| {
-            // Tasks may have ended since the heartbeats.
-            let task_count = count.min(self.tasks.job(id)?.busy_count());
-            (task_count > 0).then(|| TaskRun {
-                job_uuid: id.to_wire(),
-                task_count,
-                ..TaskRun::default()
-            })
-        });
+        let running =
+            self.workers.running_counts(&self.tasks).into_iter().filter_map(|(id, count)| {
+                // Tasks may have ended since the heartbeats.
+                let task_count = count.min(self.tasks.job(id)?.busy_count());
+                (task_count > 0).then(|| TaskRun {
+                    job_uuid: id.to_wire(),
+                    task_count,
+                    ..TaskRun::default()
+                })
+            });
         let mut running: Vec<TaskRun> = running.collect();
         let dealt_count =
             self.tasks.jobs().map(|(_, job)| job.busy_count()).fold(0, u64::saturating_add);

@@ -49,6 +49,8 @@ impl DispatchedRun {
 /// The dispatched runs by worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HeldIndex {
+    /// The workers whose load has changed since `worker_queue.rs` last learned of it.
+    pub(super) changed: BTreeSet<NodeId>,
     runs: BTreeMap<NodeId, BTreeSet<(JobId, u64)>>,
     asked: BTreeSet<(NodeId, JobId, u64)>,
     /// The number of tasks that occupy or wait for a slot, by worker and job.
@@ -60,6 +62,7 @@ impl HeldIndex {
         self.runs.entry(dispatched.worker).or_default().insert((job, first));
         match dispatched.stage {
             DispatchState::Busy => {
+                self.changed.insert(dispatched.worker);
                 let busy = self.busy.entry(dispatched.worker).or_default().entry(job).or_default();
                 *busy += dispatched.end - first;
             }
@@ -79,6 +82,7 @@ impl HeldIndex {
         }
         match dispatched.stage {
             DispatchState::Busy => {
+                self.changed.insert(dispatched.worker);
                 let Some(jobs) = self.busy.get_mut(&dispatched.worker) else { return };
                 if let Some(busy) = jobs.get_mut(&job) {
                     *busy -= dispatched.end - first;
@@ -110,6 +114,11 @@ impl HeldIndex {
     /// Returns the number of a worker's busy tasks for each job.
     pub(super) fn busy_of(&self, worker: NodeId) -> impl Iterator<Item = (JobId, u64)> + '_ {
         self.busy.get(&worker).into_iter().flatten().map(|(&job, &count)| (job, count))
+    }
+
+    /// Returns the workers that have a busy task.
+    pub(super) fn busy_workers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.busy.keys().copied()
     }
 
     /// Returns true if no worker has a busy task.

@@ -1,30 +1,28 @@
-//! Dispatches and recalls tasks as `plan.rs` decides.
+//! Dispatches tasks as `plan.rs` decides.
 //!
-//! After an event, only the workers that it can have affected are planned for again.
+//! After an event, only the workers that it can have affected are planned for again. For new tasks,
+//! those are the first of `worker_queue.rs`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use node::logic::network::{NetworkEffect, Peer};
 use proto::ids::{Epoch, NodeId};
 use proto::messages::job::JobSubmit;
-use proto::messages::task::{LocalityQuery, LocalityReply, NearRun, TaskRecall, WorkerRequest};
+use proto::messages::task::{LocalityQuery, LocalityReply, NearRun, WorkerRequest};
 use proto::record::{Records, encode};
-use proto::time::{Duration, Instant};
-use proto::wire::bytes_of;
+use proto::time::Instant;
 
 use super::balancer::{Balancer, Replan};
 use super::job_tasks::{JobTasks, PlacementPreference};
 use super::locality::Locality;
 use super::plan::{JobView, Resources, WorkerView, plan};
-use super::tasks::run_of;
+use super::worker_queue::BATCH;
 use super::{DispatchState, DispatchedRun};
 
 /// The maximum number of jobs in one plan, taken from the owners in turn. A worker's prefetch
 /// window only has room for a few.
 const PLANNED_JOBS: usize = 256;
-
-/// The minimum interval between searches for tasks to recall. Each search visits every worker.
-const RECALL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The tasks that a plan may dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,41 +40,92 @@ impl Balancer {
         if self.locality_due.take_if(|due| now >= *due).is_some() {
             self.replan = Replan::Everyone;
         }
-        // When a limited task ends on one worker, any worker may get the next one.
-        if self.replan != Replan::Nothing && !self.tasks.limits.jobs.is_empty() {
-            self.replan = Replan::Everyone;
-        }
-        let nodes = match std::mem::replace(&mut self.replan, Replan::Nothing) {
-            Replan::Nothing => Vec::new(),
-            Replan::Worker(worker) => vec![worker],
-            Replan::Everyone => self.workers.nodes(),
-        };
-        if !nodes.is_empty() && !self.tasks.is_drained() {
+        let replan = std::mem::replace(&mut self.replan, Replan::Nothing);
+        if replan != Replan::Nothing && !self.tasks.is_drained() {
             self.ask_where_inputs_are(now, effects);
-            // Each worker first gets the tasks with local inputs, then the rest is distributed. A
-            // slot never stays idle to wait for a task with better locality.
-            let is_near_known = self.knows_where_inputs_are();
-            for only in is_near_known.then_some(PlanScope::Near).into_iter().chain([PlanScope::All])
-            {
-                let workers = self.views(&nodes);
-                let jobs = self.planned_jobs(now, &workers, only);
-                for dispatch in plan(&workers, &jobs) {
-                    self.send_dispatch(now, &dispatch, effects);
+            match replan {
+                // When a limited task ends on one worker, any worker may get the next one.
+                Replan::Worker(worker) if self.tasks.limits.jobs.is_empty() => {
+                    self.plan_for(now, &[worker], effects);
                 }
+                _ => self.plan_for_everyone(now, effects),
             }
+            self.update_queue();
         }
-        if !nodes.is_empty() && !self.tasks.is_idle() && self.views(&nodes).iter().any(has_capacity)
-        {
-            self.wants_recall = true;
-        }
+        self.wants_recall |= !self.tasks.is_idle()
+            && match replan {
+                Replan::Nothing => false,
+                Replan::Worker(worker) => {
+                    self.views(&[worker]).iter().any(|it| it.idle_slots() > 0)
+                }
+                Replan::Everyone => self.queue.idle().next().is_some(),
+            };
         if self.wants_recall && now >= self.recall_from {
             self.wants_recall = false;
-            self.recall_from = now + RECALL_INTERVAL;
             self.recall(now, effects);
         }
     }
 
-    fn views(&self, nodes: &[NodeId]) -> Vec<WorkerView> {
+    /// Moves the workers that have changed to their new places in the queue.
+    pub(super) fn update_queue(&mut self) {
+        let Some(role) = &self.role else { return };
+        for node in std::mem::take(&mut self.tasks.index.changed) {
+            self.queue.update(node, self.workers.view(node, role.epoch, &self.tasks).as_ref());
+        }
+    }
+
+    /// Plans for the neediest workers, in batches, until no task or no such worker is left.
+    fn plan_for_everyone(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        let mut after = None;
+        loop {
+            let open = self.open_jobs(now);
+            if open.is_empty() {
+                return;
+            }
+            let wanted =
+                |worker| usize::try_from(self.wanted_by(worker, &open)).unwrap_or(usize::MAX);
+            let mut fitting = self.queue.needy(after).filter(|it| wanted(it.1) > 0).peekable();
+            let Some(count) = fitting.peek().map(|it| wanted(it.1).max(BATCH)) else { return };
+            let batch: Vec<_> = fitting.take(count).collect();
+            // The workers next to the inputs may be anywhere in the queue.
+            let near = open.iter().filter(|_| after.is_none()).flat_map(|it| it.0.near.machines());
+            let near = near.collect::<BTreeSet<_>>().into_iter().flat_map(|it| self.queue.on(it));
+            let nodes: BTreeSet<NodeId> = batch.iter().map(|it| it.1).chain(near).collect();
+            after = batch.last().copied();
+            self.plan_for(now, &Vec::from_iter(nodes), effects);
+        }
+    }
+
+    /// Returns the jobs that may be dispatched now, each with the number of such tasks.
+    pub(super) fn open_jobs(&self, now: Instant) -> Vec<(&JobTasks, u64)> {
+        let usage = self.tasks.usage();
+        let waiting = self.tasks.waiting().filter(|(_, job)| job.near.held_until(now).is_none());
+        let counted = waiting.map(|(_, job)| (job, job.open_count().min(usage.capacity(job))));
+        counted.filter(|(_, count)| *count > 0).take(PLANNED_JOBS + 1).collect()
+    }
+
+    /// Returns how many tasks of the open jobs fit the worker. If more jobs are open than a plan
+    /// considers, one of the others may fit.
+    pub(super) fn wanted_by(&self, worker: NodeId, open: &[(&JobTasks, u64)]) -> u64 {
+        let Some(worker) = self.workers.get(worker) else { return 0 };
+        let fitting = open.iter().filter(|(job, _)| worker.fits(job));
+        fitting.map(|it| it.1).fold(u64::from(open.len() > PLANNED_JOBS), u64::saturating_add)
+    }
+
+    fn plan_for(&mut self, now: Instant, nodes: &[NodeId], effects: &mut Vec<NetworkEffect>) {
+        // Each worker first gets the tasks with local inputs, then the rest is distributed. A slot
+        // never stays idle to wait for a task with better locality.
+        let near = self.knows_where_inputs_are().then_some(PlanScope::Near);
+        for only in near.into_iter().chain([PlanScope::All]) {
+            let workers = self.views(nodes);
+            let jobs = self.planned_jobs(now, &workers, only);
+            for dispatch in plan(&workers, &jobs) {
+                self.send_dispatch(now, &dispatch, effects);
+            }
+        }
+    }
+
+    pub(super) fn views(&self, nodes: &[NodeId]) -> Vec<WorkerView> {
         let Some(role) = &self.role else { return Vec::new() };
         let views =
             nodes.iter().filter_map(|&node| self.workers.view(node, role.epoch, &self.tasks));
@@ -90,7 +139,9 @@ impl Balancer {
         }
         for id in self.tasks.with_inputs(PLANNED_JOBS) {
             let Some(job) = self.tasks.jobs.get_mut(&id) else { continue };
-            let Some(tasks) = job.question(now) else { continue };
+            let question = job.question(now);
+            self.locality_due = self.locality_due.into_iter().chain(job.near.held_until(now)).min();
+            let Some(tasks) = question else { continue };
             let query = LocalityQuery {
                 job_uuid: id.to_wire(),
                 first_task: tasks.start,
@@ -126,12 +177,7 @@ impl Balancer {
     }
 
     /// Returns the jobs that a plan for these workers considers.
-    fn planned_jobs(
-        &mut self,
-        now: Instant,
-        workers: &[WorkerView],
-        only: PlanScope,
-    ) -> Vec<JobView> {
+    fn planned_jobs(&self, now: Instant, workers: &[WorkerView], only: PlanScope) -> Vec<JobView> {
         let mut rooms: Vec<Resources> = workers.iter().map(|worker| worker.capacity).collect();
         rooms.sort_unstable();
         rooms.dedup();
@@ -144,18 +190,12 @@ impl Balancer {
                 PlanScope::All => None,
             }
         };
-        let mut locality_due = self.locality_due;
-        let mut is_held = |job: &JobTasks| {
-            let until = job.near.held_until(now);
-            locality_due = locality_due.into_iter().chain(until).min();
-            until.is_some()
-        };
         let waiting = self.tasks.waiting();
         let planned = waiting.filter(|(_, job)| fits(&job.needs));
         let planned = planned.map(|(id, job)| (id, job, self.barred(now, job)));
         let planned = planned.filter(|(_, job, barred)| {
             workers.iter().any(|it| it.serves(job.owner) && !barred.contains(&it.worker))
-                && !is_held(job)
+                && job.near.held_until(now).is_none()
         });
         // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
@@ -164,7 +204,7 @@ impl Balancer {
             usage.add(job, count);
             (count > 0).then_some((id, job, count, barred))
         });
-        let planned = planned
+        planned
             .take(PLANNED_JOBS)
             .map(|(id, job, pending_count, refused_by)| JobView {
                 job: id,
@@ -181,12 +221,10 @@ impl Balancer {
                 mean_us: job.mean_us().filter(|_| job.at_most.is_empty()),
                 refused_by,
             })
-            .collect();
-        self.locality_due = locality_due;
-        planned
+            .collect()
     }
 
-    fn send_dispatch(
+    pub(super) fn send_dispatch(
         &mut self,
         now: Instant,
         dispatch: &super::plan::Dispatch,
@@ -261,59 +299,6 @@ impl Balancer {
         }
         u64::from(self.attempt_sequence)
     }
-
-    /// Recalls tasks that the busiest worker has not started, if another worker has a free slot.
-    fn recall(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        let Some(role) = &self.role else { return };
-        let views = self.views(&self.workers.nodes());
-        let idle: Vec<&WorkerView> = views.iter().filter(|view| has_capacity(view)).collect();
-        if idle.is_empty() {
-            return;
-        }
-        let Some(busiest) = self.workers.busiest(now, &self.tasks) else { return };
-        let mut wanted = busiest.surplus().div_ceil(2);
-        let mut runs = Vec::new();
-        let mut held = self.tasks.held_by(busiest.worker);
-        held.retain(|(job, _, dispatched)| {
-            // A task that fits no idle worker would only return to the same worker.
-            let Some(job) = self.tasks.job(*job) else { return false };
-            let avoided = self.avoided(now, job);
-            let takes = |view: &&WorkerView| {
-                let is_fit = view.capacity.holds(&job.needs)
-                    && !job.refused_by.contains(&view.worker)
-                    && !avoided.contains_key(&view.worker);
-                is_fit && view.serves(job.owner) && view.startable_count(&job.needs) > 0
-            };
-            dispatched.stage == DispatchState::Busy && idle.iter().any(takes)
-        });
-        held.sort_by_key(|(_, tasks, dispatched)| {
-            std::cmp::Reverse((dispatched.attempt, tasks.start))
-        });
-        for (job, tasks, dispatched) in held {
-            if wanted == 0 {
-                break;
-            }
-            let first = tasks.end - wanted.min(tasks.end - tasks.start);
-            wanted -= tasks.end - first;
-            runs.push(run_of(job, &(first..tasks.end), dispatched.attempt));
-        }
-        let Some(worker) = self.workers.get(busiest.worker) else { return };
-        if runs.is_empty() {
-            // Another group's tasks keep this worker busy. Recall from other workers for a while.
-            self.workers.recall(now, busiest.worker);
-            return;
-        }
-        let recall = TaskRecall { epoch: role.epoch.0, ..TaskRecall::default() };
-        let record = encode(&recall, &[bytes_of(&runs)]);
-        effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
-        self.workers.recall(now, busiest.worker);
-        self.counters.recalls += 1;
-    }
-}
-
-/// Returns true if the worker could start a task immediately.
-fn has_capacity(view: &WorkerView) -> bool {
-    view.idle_slots() > 0
 }
 
 /// Encodes a dispatch from the job's `job_submit` record. Returns `None` if the record is

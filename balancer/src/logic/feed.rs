@@ -184,6 +184,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         has_inputs,
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
+        duplicate_after: options.duplicate_after,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index));

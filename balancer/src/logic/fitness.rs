@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use node::logic::pace::paced;
 use proto::ids::{JobId, NodeId};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 
 use super::DispatchState;
 use super::balancer::Balancer;
@@ -17,6 +18,12 @@ use super::trials::{RunEnd, STREAK};
 
 /// The most jobs that are remembered for one worker.
 const REMEMBERED_JOBS: usize = 16;
+
+/// The most streaks that are judged after every task.
+const FEW_STREAKS: usize = 64;
+
+/// The streaks that are judged per second if there are more, as when a job fails everywhere.
+const STREAKS_PER_S: u64 = 50_000;
 
 /// The reason why a worker gets none of a job's tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,9 +79,10 @@ impl Balancer {
                 }
             }
         }
-        if job.trials.failed_count() == 0 {
+        if job.trials.failed_count() == 0 || streaks.len() > FEW_STREAKS && now < self.blame_from {
             return;
         }
+        self.blame_from = now + paced(Duration::ZERO, streaks.len() as u64, STREAKS_PER_S);
         streaks.retain(|_, streak| now < streak.last + MEMORY);
         for (worker, streak) in streaks {
             if let Some(failures) = streak.jobs.get_mut(&id) {

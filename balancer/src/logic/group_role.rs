@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use node::logic::pace::Stretch;
 use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::messages::node::{LeaseReply, NodeRegistered};
 use proto::time::{Duration, Instant};
@@ -258,14 +259,14 @@ impl GroupRole {
         is_known: bool,
         mut known: impl Iterator<Item = NodeId>,
     ) -> bool {
-        let worker_count = self.worker_count;
+        let (worker_count, length) = (self.worker_count, self.grace_length());
         let Some(grace) = &mut self.grace else { return false };
         if !is_known {
             grace.known_at = None;
             grace.listed.clear();
             return false;
         }
-        let until = *grace.known_at.get_or_insert(now) + WORKER_TIMEOUT;
+        let until = *grace.known_at.get_or_insert(now) + length;
         // A worker that just joined must not count in place of one that is cut off.
         let have_all_listed = worker_count > 0
             && grace.listed.len() as u64 >= worker_count
@@ -294,6 +295,11 @@ impl GroupRole {
     /// master.
     pub(super) fn grace_deadline(&self) -> Option<Instant> {
         let known_at = self.grace.as_ref().and_then(|grace| grace.known_at);
-        known_at.map(|at| at + WORKER_TIMEOUT)
+        known_at.map(|at| at + self.grace_length())
+    }
+
+    /// A restarted balancer hears of a worker only with its next heartbeat.
+    fn grace_length(&self) -> Duration {
+        Stretch::of_group(self.worker_count).once(WORKER_TIMEOUT)
     }
 }

@@ -13,6 +13,7 @@ use proto::messages::task::{
     LocalityReply, NearRun, TaskFree, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
     WorkerHeartbeatReply, WorkerResources,
 };
+use proto::messages::telemetry::TelemetryStatus;
 use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Order, TaskState, Verdict};
 use proto::time::Instant;
@@ -46,6 +47,7 @@ impl Balancer {
     ) -> Result<(), RecordError> {
         let worker = sender.node;
         self.workers.heard(worker, now);
+        self.tasks.index.changed.insert(worker);
         match record.message_type() {
             WorkerHeartbeat::TYPE => {
                 let (heartbeat, [runs]) = record.open::<WorkerHeartbeat, 1>()?;
@@ -59,6 +61,9 @@ impl Balancer {
                     self.replan = self.replan.and_worker(worker);
                 }
             }
+            TelemetryStatus::TYPE => {
+                self.workers.set_status(worker, record.open::<TelemetryStatus, 1>()?.1[0]);
+            }
             TaskFree::TYPE => {
                 let (free, [runs]) = record.open::<TaskFree, 1>()?;
                 self.on_free(now, worker, &free, items_of(runs).unwrap_or_default());
@@ -68,6 +73,7 @@ impl Balancer {
                 for run in items_of::<TaskRun>(runs).unwrap_or_default() {
                     match Verdict::from_wire(run.state) {
                         Some(Verdict::Final) => {
+                            self.kill_losers(now, worker, run, effects);
                             self.tasks.settle_final(run.job_uuid.into(), &range_of(run));
                         }
                         Some(Verdict::Again) => self.on_retry(worker, run),
@@ -132,6 +138,7 @@ impl Balancer {
         runs: &[TaskRun],
         effects: &mut Vec<NetworkEffect>,
     ) {
+        self.counters.heartbeats += 1;
         let worker = sender.node;
         let owner = sender.permit.map(|permit| permit.owner).unwrap_or_default();
         match self.workers.take_heartbeat(now, worker, peer, owner, heartbeat) {
@@ -151,7 +158,11 @@ impl Balancer {
         if knows_group {
             let foreign_count = usize::try_from(heartbeat.foreign_count).unwrap_or(usize::MAX);
             let own = runs.split_at(runs.len().saturating_sub(foreign_count));
-            self.workers.note_running(worker, own.0);
+            self.workers.note_running(now, worker, own.0, &self.tasks);
+            if self.may_dispatch(now) {
+                // Before the inventory, which then records the first attempts as twins.
+                self.duplicate_stragglers(now, worker, effects);
+            }
             self.tasks.limits.listed(worker, |job| {
                 let of_job = runs.iter().filter(|run| run.job_uuid == job.to_wire());
                 of_job
@@ -160,6 +171,7 @@ impl Balancer {
             });
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
+            self.tasks.index.changed.insert(worker);
             self.miss(worker, heartbeat.deal_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
             if let Some(role) = self.role.as_mut().filter(|_| is_ours) {
@@ -171,6 +183,7 @@ impl Balancer {
             epoch: epoch.map_or(0, |role| role.epoch.0),
             last_deal: self.workers.get(worker).map_or(0, |worker| worker.last_dispatch),
             assignment: epoch.map_or(0, |_| heartbeat.assignment),
+            stretch_ms: self.workers.stretch().to_wire(),
             ..WorkerHeartbeatReply::default()
         };
         let record = encode(&reply, &[bytes_of(&orders)]);
@@ -284,6 +297,9 @@ impl Balancer {
                 }
                 _ => RunEnd::Failed,
             };
+            if let Some(stragglers) = job.stragglers.as_mut().filter(|_| end == RunEnd::Done) {
+                stragglers.measure(free.busy_us as f64 / total as f64, freed);
+            }
             is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
             // An attempt that was killed, or that a stop interrupted, says nothing about its worker.
             if freed > 0 && (end == RunEnd::Done || !self.workers.is_leaving(worker)) {

@@ -11,8 +11,9 @@ use super::dispatched_runs::DispatchedRun;
 use super::locality::{InputLocality, Locality};
 use super::moved::Moves;
 use super::owners::Place;
-use super::plan::Resources;
+use super::plan::{Resources, WorkerView};
 use super::ranges::Ranges;
+use super::stragglers::Stragglers;
 use super::trials::Trials;
 use super::waiting::Waiting;
 
@@ -38,6 +39,8 @@ pub struct GrantedJob<'a> {
     pub move_number: Epoch,
     /// The job's `--at-most` limits.
     pub at_most: &'a [(String, u64)],
+    /// The factor of `--duplicate-after`, or 0.
+    pub duplicate_after: u32,
 }
 
 /// The state of a job that has tasks granted to this group.
@@ -82,6 +85,8 @@ pub struct JobTasks {
     pub(super) refused_by: BTreeSet<NodeId>,
     /// How each worker fares with the job.
     pub(super) trials: Trials,
+    /// Set for a job with `--duplicate-after`.
+    pub(super) stragglers: Option<Stragglers>,
 }
 
 /// The state of one task.
@@ -119,6 +124,7 @@ impl JobTasks {
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
             trials: Trials::default(),
+            stragglers: (job.duplicate_after > 0).then(|| Stragglers::new(job.duplicate_after)),
         }
     }
 
@@ -171,6 +177,14 @@ impl JobTasks {
             (true, true) => TaskStatus::Waiting,
             (true, false) => TaskStatus::Settled,
         }
+    }
+
+    /// Returns true if the worker has room for a task of this job now.
+    pub(super) fn can_start_on(&self, worker: &WorkerView) -> bool {
+        worker.capacity.holds(&self.needs)
+            && worker.serves(self.owner)
+            && !self.refused_by.contains(&worker.worker)
+            && worker.startable_count(&self.needs) > 0
     }
 
     /// Returns the tasks whose input locations should be requested from a worker now.

@@ -111,6 +111,11 @@ impl InputLocality {
         !self.machines.is_empty()
     }
 
+    /// Returns the machines that are best for some tasks.
+    pub(super) fn machines(&self) -> impl Iterator<Item = MachineId> {
+        self.machines.keys().copied()
+    }
+
     /// Returns an upper bound on the number of waiting tasks that are best placed on `machine`.
     /// Returns `None` if no locations are known.
     pub(super) fn count(&self, machine: MachineId) -> Option<u64> {

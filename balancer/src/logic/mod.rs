@@ -3,6 +3,7 @@
 //! [`Balancer`] handles each event. Grants arrive through `feed.rs` and are kept in [`tasks`].
 //! `workers.rs` reads heartbeats, and `inventory.rs` the tasks that workers have. The pure
 //! function in [`plan`] matches waiting tasks with free slots, and `dispatching.rs` sends them.
+//! `recalls.rs` and `duplicating.rs` put idle slots to use at the end of a job.
 //! `group_role.rs` holds the lease, `outcome_query.rs` asks the masters about tasks that vanished,
 //! and [`explain`] answers `remuda explain`. All of this state is soft: a new primary rebuilds it.
 
@@ -11,6 +12,7 @@ mod answers;
 mod balancer;
 mod dispatched_runs;
 mod dispatching;
+mod duplicating;
 pub mod explain;
 mod feed;
 mod fitness;
@@ -25,12 +27,15 @@ mod outcome_query;
 mod owners;
 pub mod plan;
 pub mod ranges;
+mod recalls;
+mod stragglers;
 pub mod streaks;
 mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trials;
 mod waiting;
+mod worker_queue;
 mod workers;
 
 pub use self::balancer::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};

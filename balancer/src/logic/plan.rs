@@ -6,7 +6,7 @@
 //! joins late still finds work. While the rate is unknown, a worker gets one task per free slot.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use proto::access::OwnerId;
 use proto::description::ALL_CPUS;
@@ -97,6 +97,30 @@ pub struct WorkerView {
     /// The estimated slot time of those tasks in microseconds, minus the work that the slots do
     /// during one round trip. May be negative.
     pub busy_us: f64,
+    pub round_trip: Duration,
+}
+
+/// How urgently a worker needs tasks. The lowest is served first: a worker with an idle slot, then
+/// the least loaded, then the nearest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Need {
+    is_full: bool,
+    /// The millionths of the slots that are busy, or, if all are, of the prefetch window.
+    load: i64,
+    round_trip: Duration,
+}
+
+impl Need {
+    #[must_use]
+    pub fn has_idle_slot(self) -> bool {
+        !self.is_full
+    }
+
+    /// Returns true if the worker has a free slot or its prefetch window is less than half full.
+    #[must_use]
+    pub fn wants_tasks(self) -> bool {
+        !self.is_full || self.load < 500_000
+    }
 }
 
 impl WorkerView {
@@ -130,8 +154,18 @@ impl WorkerView {
         self.idle_slots().min(cpu).min(memory).min(resources)
     }
 
-    /// Returns the fraction of the prefetch window that is filled. `busy_us` subtracts the round
-    /// trip, so the value is negative for an idle worker, and lowest for the most distant one.
+    #[must_use]
+    pub fn need(&self) -> Need {
+        let is_full = self.idle_slots() == 0;
+        let load = match is_full {
+            true if self.slot_count == 0 || self.busy_count >= WINDOW_TASKS => f64::MAX,
+            true => self.filled(),
+            false => self.busy_count as f64 / self.slot_count as f64,
+        };
+        Need { is_full, load: (load * 1e6) as i64, round_trip: self.round_trip }
+    }
+
+    /// Returns the fraction of the prefetch window that is filled. It may be negative.
     fn filled(&self) -> f64 {
         self.busy_us / window_us(self)
     }
@@ -201,29 +235,32 @@ pub struct Dispatch {
 
 /// Decides which tasks to dispatch.
 ///
-/// The least loaded worker is served first. Among jobs of equal rank, the owner with the lowest load
+/// Workers are served in the order of their [`Need`]. Among jobs of equal rank, the owner with the lowest load
 /// for their weight comes first. Among an owner's jobs of equal priority, the job with the fewest
 /// dispatched tasks comes first, then the least recently served. A small job therefore finishes
 /// promptly next to a huge one.
 #[must_use]
 pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
-    let mut workers: Vec<WorkerView> =
-        workers.iter().filter(|worker| worker.slot_count > 0).cloned().collect();
-    let mut jobs = jobs.to_vec();
+    let (mut workers, mut jobs) = (workers.to_vec(), jobs.to_vec());
+    let place = |at: usize, worker: &WorkerView| {
+        Some(worker.need()).filter(|need| need.wants_tasks()).map(|need| Reverse((need, at)))
+    };
+    let mut needy: BinaryHeap<_> =
+        workers.iter().enumerate().filter_map(|(at, worker)| place(at, worker)).collect();
+    // The idle slots of the workers in the heap.
+    let mut idle_count: u64 = workers.iter().map(WorkerView::idle_slots).sum();
     let mut dispatches = Vec::new();
-    loop {
+    while let Some(Reverse((_, at))) = needy.pop() {
         jobs.retain(|job| job.pending_count > 0);
-        let Some(at) = neediest(&workers) else { break };
-        let is_shared = jobs.iter().any(|job| job.owner.id != jobs[0].owner.id);
-        let Some(job) = next_job(&workers[at], &mut jobs) else {
-            workers.swap_remove(at);
-            continue;
-        };
+        let Some(first) = jobs.first() else { break };
+        let is_shared = jobs.iter().any(|job| job.owner.id != first.owner.id);
+        idle_count -= workers[at].idle_slots();
+        let Some(job) = next_job(&workers[at], &mut jobs) else { continue };
         let machine = workers[at].machine;
         let near = job.near.as_ref().map(|near| near.get(&machine).copied().unwrap_or(0));
         // If the first job has no local tasks, a separate plan serves this worker after the workers
         // with better locality.
-        let mut task_count = share(&workers[at], job).min(near.unwrap_or(u64::MAX));
+        let mut task_count = share(&workers[at], job, idle_count).min(near.unwrap_or(u64::MAX));
         let load = task_load(&job.needs, job.mean_us);
         if is_shared {
             // Small steps, so that one owner does not get a whole worker.
@@ -231,7 +268,6 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         }
         if task_count == 0 {
             // The first job does not fit now. Smaller tasks must wait too, or they would starve it.
-            workers.swap_remove(at);
             continue;
         }
         let worker = &mut workers[at];
@@ -244,6 +280,8 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         worker.used = worker.used.plus(&job.needs.times(task_count));
         let mean_us = job.mean_us.unwrap_or(window_us(worker));
         worker.busy_us += task_count as f64 * mean_us.max(1.0);
+        idle_count += worker.idle_slots();
+        needy.extend(place(at, worker));
         job.busy_count += task_count;
         job.pending_count -= task_count;
         let (owner, added) = (job.owner.id, (task_count * load) as f64 / job.owner.weight);
@@ -274,22 +312,10 @@ fn window_us(worker: &WorkerView) -> f64 {
     WINDOW.as_micros() as f64 * worker.slot_count as f64
 }
 
-/// Returns the least loaded worker that needs tasks. A worker needs tasks if it has a free slot or
-/// its prefetch window is less than half full.
-fn neediest(workers: &[WorkerView]) -> Option<usize> {
-    let load = |worker: &WorkerView| (worker.idle_slots() == 0, worker.filled());
-    let in_need = workers.iter().enumerate().filter(|(_, worker)| {
-        worker.idle_slots() > 0 || (worker.filled() < 0.5 && worker.busy_count < WINDOW_TASKS)
-    });
-    let order = |left: &WorkerView, right: &WorkerView| {
-        load(left).partial_cmp(&load(right)).unwrap_or(std::cmp::Ordering::Equal)
-    };
-    in_need.min_by(|(_, left), (_, right)| order(left, right)).map(|(at, _)| at)
-}
-
 /// Returns how many tasks of a job a worker gets: one per free slot, or enough to fill the prefetch
-/// window if the job's rate is known.
-fn share(worker: &WorkerView, job: &JobView) -> u64 {
+/// window if the job's rate is known. It leaves their part to the `other_idle_count` idle slots of
+/// other workers.
+fn share(worker: &WorkerView, job: &JobView, other_idle_count: u64) -> u64 {
     let free = worker.startable_count(&job.needs);
     let ahead = match job.mean_us {
         Some(mean_us) if worker.filled() < 0.5 => {
@@ -301,7 +327,9 @@ fn share(worker: &WorkerView, job: &JobView) -> u64 {
         }
         _ => 0,
     };
-    ahead.max(free).min(job.pending_count)
+    let own = worker.idle_slots().max(1);
+    let part = job.pending_count.div_ceil(own + other_idle_count).saturating_mul(own);
+    ahead.min(part).max(free).min(job.pending_count)
 }
 
 #[cfg(test)]
@@ -321,6 +349,7 @@ mod tests {
             used,
             busy_count,
             busy_us,
+            round_trip: Duration::ZERO,
         }
     }
 
@@ -450,8 +479,25 @@ mod tests {
         let workers: Vec<_> = (1..=4).map(|id| worker(id, 2, 0, 0.0)).collect();
         let dispatches = plan(&workers, &[JobView { near, ..job(9, 2, 0, None) }]);
         let who = dispatches.iter().map(|it| (it.worker.0, it.task_count)).collect::<Vec<_>>();
-        assert_eq!(who, [(4, 1), (3, 1)]);
+        assert_eq!(who, [(3, 1), (4, 1)]);
         assert!(dispatches.iter().all(|it| it.is_only_near));
+    }
+
+    #[test]
+    fn the_nearest_idle_worker_comes_first() {
+        let away = |id, ms: u64| WorkerView {
+            round_trip: Duration::from_millis(ms),
+            ..worker(id, 1, 0, -1e3 * ms as f64)
+        };
+        let dispatches = plan(&[away(1, 80), away(2, 1), away(3, 20)], &[job(9, 2, 0, None)]);
+        assert!(dispatches.iter().map(|it| it.worker.0).eq([2, 3]));
+    }
+
+    #[test]
+    fn no_worker_prefetches_a_task_that_an_idle_one_could_start() {
+        let workers: Vec<_> = (1..=100).map(|id| worker(id, 1, 0, 0.0)).collect();
+        let dispatches = plan(&workers, &[job(9, 200, 0, Some(100.0))]);
+        assert!(dispatches.len() == 100 && dispatches.iter().all(|it| it.task_count == 2));
     }
 
     #[test]

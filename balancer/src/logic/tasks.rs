@@ -597,6 +597,7 @@ impl Tasks {
             assert_eq!(busy, job.busy_count, "the count of busy tasks");
             assert_eq!(job.noted, self.standing(id, job), "the queue and the load of the owner");
         }
+        index.changed.clone_from(&self.index.changed);
         assert_eq!(index, self.index, "the index by worker");
     }
 }

@@ -2,9 +2,11 @@
 
 mod explaining;
 mod groups;
+mod large_groups;
 pub(crate) mod locality;
 mod model;
 mod scene;
+mod stragglers;
 mod takeover;
 
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};

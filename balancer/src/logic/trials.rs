@@ -43,6 +43,12 @@ struct Counts {
     failed: u64,
 }
 
+impl Counts {
+    fn minus(self, part: Counts) -> Counts {
+        Counts { done: self.done - part.done, failed: self.failed - part.failed }
+    }
+}
+
 /// The record of one worker.
 #[derive(Clone, Copy, Debug, Default)]
 struct Trial {
@@ -60,6 +66,8 @@ pub(super) struct Trials {
     workers: BTreeMap<NodeId, Trial>,
     /// The copies of the records whose streak has reached [`STREAK`].
     suspects: BTreeMap<NodeId, Trial>,
+    /// The sum of their counts.
+    of_suspects: Counts,
     /// The time at which each worker last handed a task back.
     not_started: BTreeMap<NodeId, Instant>,
     /// The waiting tasks, by the worker on which their last attempt failed.
@@ -83,10 +91,13 @@ impl Trials {
                 (trial.streak, trial.failed_at) = (trial.streak + count, now);
             }
         }
+        if let Some(old) = self.suspects.remove(&worker) {
+            self.of_suspects = self.of_suspects.minus(old.counts);
+        }
         if trial.streak >= STREAK {
             self.suspects.insert(worker, *trial);
-        } else {
-            self.suspects.remove(&worker);
+            self.of_suspects.done += trial.counts.done;
+            self.of_suspects.failed += trial.counts.failed;
         }
     }
 
@@ -142,11 +153,8 @@ impl Trials {
     /// Returns the counts of the workers that are neither suspect nor `worker`.
     fn of_others(&self, worker: Option<NodeId>) -> Counts {
         let own = worker.filter(|it| !self.suspects.contains_key(it));
-        let left_out = self.suspects.values().chain(own.and_then(|it| self.workers.get(&it)));
-        left_out.fold(self.total, |rest, it| Counts {
-            done: rest.done - it.counts.done,
-            failed: rest.failed - it.counts.failed,
-        })
+        let own = own.and_then(|it| self.workers.get(&it)).map(|it| it.counts);
+        self.total.minus(self.of_suspects).minus(own.unwrap_or_default())
     }
 }
 

@@ -3,10 +3,12 @@
 mod gone;
 mod silence;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use node::logic::network::{Inbound, NetworkEffect, Peer};
+use node::logic::pace::Stretch;
 use proto::access::OwnerId;
 use proto::description::DEFAULT_CPU_MILLI;
 use proto::ids::{Epoch, Incarnation, JobId, MachineId, NodeId};
@@ -36,6 +38,9 @@ const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// How long an unanswered recall blocks the next recall from the same worker.
 const RECALL_PAUSE: Duration = Duration::from_millis(500);
 
+/// The longest status that is kept. A client asks the worker itself for a longer one.
+const STATUS_BYTES: usize = 4 << 10;
+
 /// A worker's availability for new tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WorkerState {
@@ -56,6 +61,9 @@ pub(super) enum WorkerState {
     Unresponsive,
 }
 
+/// The job, the task and the attempt in a slot.
+pub(super) type RunningTask = (JobId, u64, u64);
+
 /// One worker.
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
@@ -68,6 +76,8 @@ pub(super) struct Worker {
     epoch: Epoch,
     pub(super) peer: Inbound,
     last_contact: Instant,
+    /// The larger of the stretch that the worker has announced and the one that it was asked for.
+    stretch: Stretch,
     /// The round-trip time to the worker.
     round_trip: Duration,
     /// The worker's machine, or nil if unknown.
@@ -86,17 +96,29 @@ pub(super) struct Worker {
     pub(super) last_dispatch: u64,
     /// The job in each occupied slot, as of the last heartbeat.
     running: Vec<JobId>,
+    /// The running tasks that may become stragglers, each with the time of its first listing.
+    pub(super) watched: BTreeMap<RunningTask, Instant>,
     /// The deadline for the worker's reply to a recall.
     recall_until: Instant,
+    /// The status that followed the last heartbeat, for clients; one line of JSON, or empty.
+    pub(super) status: Vec<u8>,
 }
 
 impl Worker {
+    /// Returns true if the worker is large enough for the job and serves its owner.
+    pub(super) fn fits(&self, job: &JobTasks) -> bool {
+        self.slot_count > 0
+            && self.capacity.holds(&job.needs)
+            && [OwnerId::NONE, job.owner].contains(&self.owner)
+    }
+
     /// Builds an unsolicited heartbeat reply, which carries the epoch and kill orders.
     pub(super) fn notice(&self, epoch: Epoch, orders: &[TaskRun]) -> NetworkEffect {
         let reply = WorkerHeartbeatReply {
             epoch: epoch.0,
             last_deal: self.last_dispatch,
             assignment: self.assignment,
+            stretch_ms: self.stretch.to_wire(),
             ..WorkerHeartbeatReply::default()
         };
         let record = encode(&reply, &[bytes_of(orders)]);
@@ -129,6 +151,8 @@ pub(super) struct Workers {
     workers: BTreeMap<NodeId, Worker>,
     /// The workers with foreign runs to ask the masters about.
     unasked: BTreeSet<NodeId>,
+    /// The workers that have listed foreign runs.
+    with_foreign: BTreeSet<NodeId>,
     /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
     /// The progress of reporting gone workers to the masters.
@@ -153,12 +177,7 @@ impl Workers {
         now: Instant,
         job: &JobTasks,
     ) -> impl Iterator<Item = (NodeId, bool)> {
-        let fits = move |worker: &Worker| {
-            worker.slot_count > 0
-                && worker.capacity.holds(&job.needs)
-                && [OwnerId::NONE, job.owner].contains(&worker.owner)
-                && !self.is_gone(now, worker)
-        };
+        let fits = move |worker: &Worker| worker.fits(job) && !self.is_gone(now, worker);
         let away = [WorkerState::Unresponsive, WorkerState::Leaves];
         let fitting = self.of_group().filter(move |(_, worker)| fits(worker));
         fitting.map(move |(node, worker)| (node, !away.contains(&worker.standing)))
@@ -179,6 +198,16 @@ impl Workers {
     /// Returns the number of workers in the group.
     pub(super) fn count(&self) -> usize {
         self.of_group().count()
+    }
+
+    /// Returns the number of all known workers, without visiting them.
+    pub(super) fn known_count(&self) -> u64 {
+        self.workers.len() as u64
+    }
+
+    /// Returns the stretch that this balancer asks of its workers.
+    pub(super) fn stretch(&self) -> Stretch {
+        Stretch::of_group(self.known_count())
     }
 
     fn of_group(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
@@ -258,6 +287,7 @@ impl Workers {
             epoch: Epoch(heartbeat.epoch),
             peer,
             last_contact: now,
+            stretch: Stretch::from_wire(heartbeat.stretch_ms).max(self.stretch()),
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
             owner,
@@ -279,16 +309,18 @@ impl Workers {
             },
             foreign: before.map_or_else(OtherGroupTasks::default, |before| before.foreign.judged()),
             running: Vec::new(),
+            watched: before.map(|before| before.watched.clone()).unwrap_or_default(),
             last_dispatch: before.map_or(0, |before| before.last_dispatch),
             recall_until: before.map_or(Instant(0), |before| before.recall_until),
+            status: Vec::new(),
         };
         if !worker.machine.is_nil() && worker.machine != self.machine {
             self.has_several_machines |= !self.machine.is_nil();
             self.machine = worker.machine;
         }
+        let unresponsive_at = now + worker.stretch.twice(self.timeout);
         self.workers.insert(node, worker);
         self.unasked.remove(&node);
-        let unresponsive_at = now + self.timeout;
         self.check_at = Some(self.check_at.map_or(unresponsive_at, |at| at.min(unresponsive_at)));
         heard
     }
@@ -299,21 +331,54 @@ impl Workers {
         std::mem::replace(&mut worker.capacity.resources, resources) != resources
     }
 
-    /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its run at a time.
-    pub(super) fn note_running(&mut self, node: NodeId, runs: &[TaskRun]) {
-        let Some(worker) = self.workers.get_mut(&node) else { return };
-        let running = runs.iter().filter(|run| run.state == TaskState::Running.to_wire());
-        worker.running = running.map(|run| run.job_uuid.into()).collect();
+    /// Keeps a worker's status, unless it is not one short line.
+    pub(super) fn set_status(&mut self, node: NodeId, status: &[u8]) {
+        let is_fit = status.len() <= STATUS_BYTES && !status.contains(&b'\n');
+        if let Some(worker) = self.workers.get_mut(&node).filter(|_| is_fit) {
+            worker.status = status.to_vec();
+        }
     }
 
-    /// Counts the running tasks of each job, as of the last heartbeats.
-    pub(super) fn running_counts(&self) -> BTreeMap<JobId, u64> {
-        let heard =
-            self.workers.values().filter(|worker| worker.standing != WorkerState::Unresponsive);
+    /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its run at a time.
+    pub(super) fn note_running(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        runs: &[TaskRun],
+        tasks: &Tasks,
+    ) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        let running = runs.iter().filter(|run| run.state == TaskState::Running.to_wire());
+        worker.running = running.clone().map(|run| run.job_uuid.into()).collect();
+        // A slot gives the tasks behind a slow one back, so a straggler is alone in its run.
+        let alone = running.filter(|run| run.task_count == 1);
+        let alone = alone.map(|run| (JobId::from(run.job_uuid), run.first_task, run.attempt));
+        let watched =
+            alone.filter(|it| tasks.job(it.0).is_some_and(|job| job.stragglers.is_some()));
+        worker.watched =
+            watched.map(|it| (it, worker.watched.get(&it).copied().unwrap_or(now))).collect();
+    }
+
+    /// Counts the running tasks of each job, as of the last heartbeats. If those are rare, it counts
+    /// the dispatched tasks that have a slot.
+    pub(super) fn running_counts(&self, tasks: &Tasks) -> BTreeMap<JobId, u64> {
         let mut counts = BTreeMap::new();
-        heard
-            .flat_map(|worker| &worker.running)
-            .for_each(|job| *counts.entry(*job).or_default() += 1);
+        if tasks.is_idle() {
+            return counts;
+        }
+        for (node, worker) in &self.workers {
+            if worker.standing == WorkerState::Unresponsive {
+                continue;
+            } else if worker.stretch == Stretch::default() {
+                worker.running.iter().for_each(|job| *counts.entry(*job).or_default() += 1);
+                continue;
+            }
+            let mut free_count = u64::from(worker.slot_count) + u64::from(worker.lent.0);
+            for (job, busy_count) in tasks.index.busy_of(*node) {
+                *counts.entry(job).or_default() += busy_count.min(free_count);
+                free_count = free_count.saturating_sub(busy_count);
+            }
+        }
         counts
     }
 
@@ -335,6 +400,9 @@ impl Workers {
         is_known: impl Fn(JobId) -> bool,
     ) -> Vec<TaskRun> {
         let Some(worker) = self.workers.get_mut(&node) else { return Vec::new() };
+        if !runs.is_empty() {
+            self.with_foreign.insert(node);
+        }
         // If the worker moved away, its new group queries the runs that it dispatched.
         let is_moved = worker.standing == WorkerState::Moved;
         let over = worker.foreign.list(runs, |job| is_moved || is_known(job));
@@ -360,12 +428,14 @@ impl Workers {
     /// Records that a job has ended. Returns its foreign runs and their workers.
     pub(super) fn end_foreign(&mut self, job: JobId) -> Vec<(NodeId, TaskRun)> {
         let mut ended = Vec::new();
-        for (&node, worker) in &mut self.workers {
+        self.with_foreign.retain(|&node| {
+            let Some(worker) = self.workers.get_mut(&node) else { return false };
             ended.extend(worker.foreign.end_job(job).into_iter().map(|run| (node, run)));
             if !worker.foreign.has_questions() {
                 self.unasked.remove(&node);
             }
-        }
+            worker.foreign.task_count() > 0
+        });
         ended
     }
 
@@ -468,17 +538,19 @@ impl Workers {
         Some(worker.peer)
     }
 
-    /// Returns the worker with the most tasks in excess of its slots, among those that can receive
-    /// a recall now.
-    pub(super) fn busiest(&self, now: Instant, tasks: &Tasks) -> Option<WorkerView> {
+    /// Returns the workers that have more tasks than slots and can receive a recall now. The one with
+    /// the largest surplus is first.
+    pub(super) fn busiest(&self, now: Instant, tasks: &Tasks) -> Vec<WorkerView> {
         let can_be_asked = |worker: &Worker| {
             let is_there =
                 !matches!(worker.standing, WorkerState::Disconnected | WorkerState::Unresponsive);
             is_there && worker.group == self.group && now >= worker.recall_until
         };
-        let asked = self.workers.iter().filter(|(_, worker)| can_be_asked(worker));
-        let views = asked.map(|(&node, worker)| worker.view(node, tasks));
-        views.filter(|view| view.surplus() > 0).max_by_key(WorkerView::surplus)
+        let busy = tasks.index.busy_workers().filter_map(|it| self.workers.get_key_value(&it));
+        let views = busy.filter(|it| can_be_asked(it.1)).map(|(&node, it)| it.view(node, tasks));
+        let mut busiest: Vec<WorkerView> = views.filter(|view| view.surplus() > 0).collect();
+        busiest.sort_by_key(|view| Reverse(view.surplus()));
+        busiest
     }
 }
 
@@ -510,6 +582,7 @@ impl Worker {
             used,
             busy_count,
             busy_us,
+            round_trip: self.round_trip,
         }
     }
 }

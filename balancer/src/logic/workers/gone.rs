@@ -15,7 +15,7 @@ const GONE: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of workers in one report. The rest follow in later reports.
-const AT_ONCE: usize = 64;
+const AT_ONCE: usize = 2_000;
 
 impl Workers {
     /// Returns the group's workers that are not gone, including unresponsive ones.
@@ -24,7 +24,8 @@ impl Workers {
     }
 
     pub(super) fn is_gone(&self, now: Instant, worker: &Worker) -> bool {
-        worker.standing == WorkerState::Unresponsive && now >= worker.last_contact + GONE
+        worker.standing == WorkerState::Unresponsive
+            && now >= worker.last_contact + worker.stretch.twice(GONE)
     }
 
     /// Returns the next batch of the group's gone workers, or an empty list if no report is due.
@@ -92,7 +93,7 @@ mod tests {
         workers.set_group(1, true);
         let all: Vec<u128> = (1..=2 * AT_ONCE as u128 + 5).collect();
         all.iter().for_each(|&worker| hear(&mut workers, START, worker, 1));
-        let mut now = START + GONE;
+        let mut now = START + workers.stretch().twice(GONE);
         let mut rounds = Vec::new();
         for count in [AT_ONCE, AT_ONCE, 5, AT_ONCE] {
             let reported = gone(&mut workers, now);

@@ -3,6 +3,7 @@
 //! Silence is not a worker's fault while this balancer stands still. If many workers fall silent
 //! together, the cause is probably the network or an overload here, so the verdicts wait.
 
+use node::logic::pace::paced;
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
 
@@ -25,6 +26,9 @@ const CROWD: usize = 5;
 
 /// The time by which the verdicts on a crowd are put off.
 const CROWD_WAIT: Duration = Duration::from_secs(30);
+
+/// The workers that the checks visit per second, while one after the other times out.
+const VISITS_PER_S: u64 = 20_000;
 
 impl Workers {
     /// Takes the time since the last event off every worker's silence, if that was far too long.
@@ -60,7 +64,7 @@ impl Workers {
         for (&node, worker) in &mut self.workers {
             // A crowd returns one by one, and the last must not lose the wait.
             let wait = if worker.is_late(self.crowd_at) { CROWD_WAIT } else { Duration::ZERO };
-            let timeout = self.timeout + wait;
+            let timeout = worker.stretch.twice(self.timeout) + wait;
             if !worker.is_unresponsive() && now >= worker.last_contact + timeout {
                 if worker.standing == WorkerState::Moved {
                     // The worker belongs to another group and was only finishing its tasks here.
@@ -72,13 +76,15 @@ impl Workers {
                 unresponsive.push(node);
             }
         }
-        let next = |worker: &Worker| match worker.last_contact + self.timeout {
+        let next = |worker: &Worker| match worker.last_contact + worker.stretch.twice(self.timeout)
+        {
             due if worker.is_unresponsive() => due + FORGET,
             due if due <= now => now + PULSE,
             due => due,
         };
         self.workers.retain(|_, worker| now < next(worker));
-        self.check_at = self.workers.values().map(next).min();
+        let soonest = now + paced(Duration::ZERO, self.known_count(), VISITS_PER_S);
+        self.check_at = self.workers.values().map(next).min().map(|at| at.max(soonest));
         unresponsive
     }
 
@@ -93,6 +99,6 @@ impl Worker {
     }
 
     fn is_late(&self, now: Instant) -> bool {
-        now >= self.last_contact + LATE
+        now >= self.last_contact + self.stretch.once(LATE)
     }
 }
