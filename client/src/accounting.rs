@@ -71,7 +71,8 @@ impl Accounting<'_> {
         Ok(())
     }
 
-    /// Waits up to 5 s for accounting that is still in transit, if the job has just ended.
+    /// Waits for accounting that is still in transit, if the job has just ended. Gives up when none
+    /// has arrived for 5 s.
     ///
     /// # Errors
     /// [`ClientError`] if the masters do not answer.
@@ -83,8 +84,9 @@ impl Accounting<'_> {
         let mut waited = Duration::ZERO;
         while is_new && waited < LATE && self.listed_count() < ended_count {
             std::thread::park_timeout(PAUSE.to_std());
-            waited = waited + PAUSE;
+            let before = self.listed_count();
             self.look_again()?;
+            waited = if self.listed_count() > before { Duration::ZERO } else { waited + PAUSE };
         }
         Ok(())
     }

@@ -483,6 +483,12 @@ impl Client {
         pending
     }
 
+    /// Makes a worker's client take large blocks from other workers, and offer them those that it has
+    /// read. The worker must answer `block_get` at `address`.
+    pub fn share_blocks(&self, worker: proto::ids::NodeId, address: &str) {
+        let _ = self.service.tell(Command::Share(worker, address.to_owned()));
+    }
+
     /// Streams a range of a file in pieces, in any order. A slow reader slows the transfer down.
     pub fn stream(&self, file: FileId, range: Range<u64>) -> Pieces<'_> {
         let (sender, items) = channel();

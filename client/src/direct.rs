@@ -32,11 +32,17 @@ const POLICY: CallPolicy = CallPolicy {
 const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(200) };
 
-/// The maximum number of concurrent requests.
+/// The number of young requests in flight.
 const AT_ONCE: usize = 64;
 
-/// The maximum number of open connections. ZeroMQ allows a process about a thousand sockets.
-const LINES: usize = 256;
+/// The age from which a request makes room for another, because its node is probably gone.
+const YOUNG: Duration = Duration::from_millis(50);
+
+/// The number of idle connections that stay open.
+const LINES: usize = 128;
+
+/// The most requests in flight, if the process may open enough files.
+const IN_FLIGHT: u64 = 2_048;
 
 /// The maximum number of master addresses to remember.
 const MASTERS: usize = 64;
@@ -70,14 +76,24 @@ pub(crate) struct DirectConnections {
     clock: Clock,
     calls: Calls,
     /// The open connections, least recently used first.
-    lines: VecDeque<(String, Link)>,
+    lines: VecDeque<Line>,
     last_request: RequestId,
+    /// The most requests in flight.
+    room: usize,
     /// The master addresses that nodes reported on connecting.
     masters: Vec<String>,
     /// The last refusal that a node gave.
     pub(crate) last_refusal: Option<String>,
     /// The cluster of the last node that accepted a connection.
     pub(crate) cluster: Option<ClusterId>,
+}
+
+/// An open connection and its newest request.
+#[derive(Debug)]
+struct Line {
+    address: String,
+    link: Link,
+    request: RequestId,
 }
 
 impl DirectConnections {
@@ -89,13 +105,17 @@ impl DirectConnections {
     pub(crate) fn new(credentials: Option<&Credentials>) -> Result<DirectConnections, ClientError> {
         let clock = Clock::start();
         let random = random::generator().map_err(ClientError::Start)?;
-        let limits = CallLimits { calls: AT_ONCE, bytes: usize::MAX };
+        // A connection takes two descriptors. The rest of the process keeps half of all.
+        let room = (node::descriptors::limit() / 4).saturating_sub(LINES as u64);
+        let room = room.clamp(AT_ONCE as u64, IN_FLIGHT) as usize;
+        let limits = CallLimits { calls: room, bytes: usize::MAX };
         Ok(DirectConnections {
             network: new_network(clock, credentials.cloned())?,
             clock,
             calls: Calls::new(BACKOFF, limits, random),
             lines: VecDeque::new(),
             last_request: RequestId(0),
+            room,
             masters: Vec::new(),
             last_refusal: None,
             cluster: None,
@@ -122,20 +142,27 @@ impl DirectConnections {
         let mut in_flight: BTreeMap<RequestId, usize> = BTreeMap::new();
         let mut waiting = questions.into_iter().enumerate();
         let mut enough = None;
+        let mut young: VecDeque<(Instant, RequestId)> = VecDeque::new();
         loop {
-            while in_flight.len() < AT_ONCE
+            let now = self.clock.now();
+            young.retain(|(until, request)| now < *until && in_flight.contains_key(request));
+            while young.len() < AT_ONCE
+                && in_flight.len() < self.room
                 && enough.is_none()
                 && let Some((at, (address, record))) = waiting.next()
             {
                 match self.send(address, record) {
-                    Ok(request) => drop(in_flight.insert(request, at)),
+                    Ok(request) => {
+                        in_flight.insert(request, at);
+                        young.push_back((now + YOUNG, request));
+                    }
                     Err(_) => drop(each(at, NodeReply::Silence)),
                 }
             }
             if in_flight.is_empty() || enough.is_some() {
                 break;
             }
-            let failed = self.turn(None, &mut |request, record| {
+            let failed = self.turn(young.front().map(|it| it.0), &mut |request, record| {
                 let Some(&at) = in_flight.get(&request) else { return true };
                 let took = match enough {
                     Some(_) => ReadProgress::All,
@@ -182,28 +209,28 @@ impl DirectConnections {
             return Err(CallError::NoAddress);
         }
         let mut effects = Vec::new();
-        let known = self.lines.iter().position(|(known, _)| known == address);
-        let line = match known.and_then(|at| self.lines.remove(at)) {
-            Some(line) => line,
+        let known = self.lines.iter().position(|line| line.address == address);
+        let link = match known.and_then(|at| self.lines.remove(at)) {
+            Some(line) => line.link,
             None => {
-                let next = u32::try_from(self.lines.len()).unwrap_or(u32::MAX);
-                let link = match self.lines.len() >= LINES {
-                    // `LINES` exceeds `AT_ONCE`, so the least recently used connection is idle.
-                    true => self.lines.pop_front().map_or(Link(next), |(_, link)| {
+                let is_idle = |line: &Line| !self.calls.is_waiting(line.request);
+                let is_crowded = self.lines.len() >= LINES + self.calls.len();
+                let idle = is_crowded.then(|| self.lines.iter().position(is_idle)).flatten();
+                let link = match idle.and_then(|at| self.lines.remove(at)) {
+                    Some(Line { link, .. }) => {
                         self.calls.remove_endpoint(link, &mut effects, &mut Vec::new());
                         link
-                    }),
-                    false => Link(next),
+                    }
+                    None => Link(u32::try_from(self.lines.len()).unwrap_or(u32::MAX)),
                 };
                 self.calls.set_endpoint(link, vec![address.to_owned()]);
-                (address.to_owned(), link)
+                link
             }
         };
-        let link = line.1;
-        self.lines.push_back(line);
         let now = self.clock.now();
         self.last_request = self.last_request.next();
         let request = self.last_request;
+        self.lines.push_back(Line { address: address.to_owned(), link, request });
         let called = self.calls.call(now, request, link, record, POLICY, &mut effects);
         effects.drain(..).for_each(|effect| self.network.perform(effect));
         called.map(|()| request)

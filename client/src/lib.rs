@@ -102,7 +102,7 @@ pub use crate::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::lock::Lock;
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::names::Named;
-pub use crate::nodes::{NodeState, StorageState, survey, survey_roster};
+pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
 pub use crate::outputs::{Lineage, Outputs, output_length};
 pub use crate::owner_usage::OwnerUsage;

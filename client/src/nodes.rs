@@ -4,7 +4,7 @@
 //! therefore also works while the masters have no leader, with a roster that may be slightly stale.
 //! The caller interprets the answers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::access::PublicKey;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
@@ -12,7 +12,7 @@ use proto::messages::access::{KeyOffer, KeyRequest};
 use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
 use proto::messages::history::{LogLines, LogQuery};
 use proto::messages::job::ListEnd;
-use proto::messages::node::{HeardList, HeardQuery, NodeList};
+use proto::messages::node::{DrainNotice, HeardList, HeardQuery, NodeList};
 use proto::messages::session::Ping;
 use proto::messages::telemetry::{TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus};
 use proto::record::{Message, Record, RecordError, Records, encode};
@@ -31,6 +31,9 @@ use crate::roster::Roster;
 /// The lowest log index. With it as `seen_index`, any master replies with its own roster, even
 /// without a leader.
 const ANY_STATE: u64 = 1;
+
+/// The number of workers up to which a survey calls each. That takes about 1 ms for each.
+const ASKED_WORKERS: usize = 500;
 
 /// A node of the roster and the status that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +69,18 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
 
 /// Like [`survey`]. Also returns the roster.
 pub fn survey_roster(addresses: &[String]) -> Result<(Roster, Vec<NodeState>), ClientError> {
+    survey_by(addresses, ask_statuses)
+}
+
+/// Like [`survey_roster`], with the statuses of [`Client::recent_statuses`].
+pub fn survey_recent(addresses: &[String]) -> Result<(Roster, Vec<NodeState>), ClientError> {
+    survey_by(addresses, ask_recent_statuses)
+}
+
+fn survey_by(
+    addresses: &[String],
+    ask_statuses: fn(&mut DirectConnections, &[NodeSummary]) -> Vec<Option<String>>,
+) -> Result<(Roster, Vec<NodeState>), ClientError> {
     let (addresses, credentials) = resolve(addresses.to_vec()).map_err(ClientError::Start)?;
     let mut direct = DirectConnections::new(credentials.as_ref())?;
     let began = direct.now();
@@ -100,6 +115,37 @@ fn ask_statuses(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Op
     ask_each(direct, nodes, &encode(&TelemetrySnapshotRequest::default(), &[]), read_status)
 }
 
+fn ask_recent_statuses(
+    direct: &mut DirectConnections,
+    nodes: &[NodeSummary],
+) -> Vec<Option<String>> {
+    let of = |role| nodes.iter().filter(move |it| it.role == role);
+    let workers: Vec<WireUuid> = of(Role::Worker).map(|it| it.node.to_wire()).collect();
+    let mut balancers: Vec<NodeSummary> = of(Role::Balancer).cloned().collect();
+    let mut known = BTreeMap::new();
+    for some in workers.chunks(HeardQuery::STATUSES).filter(|_| workers.len() > ASKED_WORKERS) {
+        let query = HeardQuery { wants_statuses: 1, ..HeardQuery::default() };
+        let replies = ask_each(direct, &balancers, &encode(&query, &[bytes_of(some)]), read_heard);
+        // An unresponsive balancer costs its timeout only once.
+        let mut answers = replies.iter();
+        balancers.retain(|_| answers.next().is_some_and(Option::is_some));
+        known.extend(replies.into_iter().flatten().flatten().filter(|it| !it.1.is_empty()));
+    }
+    let others: Vec<_> = nodes.iter().filter(|it| !known.contains_key(&it.node)).cloned().collect();
+    let statuses = others.iter().zip(ask_statuses(direct, &others));
+    known.extend(statuses.filter_map(|(node, status)| Some((node.node, status?))));
+    nodes.iter().map(|it| known.get(&it.node).cloned()).collect()
+}
+
+/// Returns the workers of a `heard_list`, each with its status or an empty string.
+fn read_heard(record: &Record<'_>) -> Result<Vec<(NodeId, String)>, RecordError> {
+    let (_, [heard, statuses]) = record.open::<HeardList, 2>()?;
+    let statuses = String::from_utf8_lossy(statuses);
+    let statuses = statuses.split('\n').chain(std::iter::repeat("")).map(str::to_owned);
+    let heard = items_of::<WireUuid>(heard).unwrap_or_default().iter();
+    Ok(heard.map(|it| NodeId::from(*it)).zip(statuses).collect())
+}
+
 fn ask_storage(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Option<StorageState>> {
     ask_each(direct, nodes, &encode(&StorageQuery::default(), &[]), read_storage)
 }
@@ -116,10 +162,27 @@ impl Client {
         Ok(answers.iter().map(Option::is_some).collect())
     }
 
+    /// Tells workers to ask the masters for their drain now. Otherwise they learn of it within 10 s,
+    /// or some minutes in a large cluster.
+    pub fn notify_of_drain(&self, workers: &[NodeSummary]) -> Result<(), ClientError> {
+        let request = encode(&DrainNotice::default(), &[]);
+        ask_each(&mut self.connect_directly()?, workers, &request, |_| Ok(()));
+        Ok(())
+    }
+
     /// Returns the last status that each node published, as a JSON object. The string is empty if
     /// the node has published none, and `None` if it does not reply.
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
         Ok(ask_statuses(&mut self.connect_directly()?, nodes))
+    }
+
+    /// Like [`Client::statuses`]. With more than 500 workers, it takes their statuses from the
+    /// balancers, which have them from the last heartbeats.
+    pub fn recent_statuses(
+        &self,
+        nodes: &[NodeSummary],
+    ) -> Result<Vec<Option<String>>, ClientError> {
+        Ok(ask_recent_statuses(&mut self.connect_directly()?, nodes))
     }
 
     /// Returns the last lines of a node's log, or the reason why it gives none.
@@ -140,11 +203,8 @@ impl Client {
     ) -> Result<BTreeSet<NodeId>, ClientError> {
         let asked: Vec<WireUuid> = workers.iter().map(|it| it.to_wire()).collect();
         let request = encode(&HeardQuery::default(), &[bytes_of(&asked)]);
-        let heard = ask_each(&mut self.connect_directly()?, balancers, &request, |record| {
-            let (_, [heard]) = record.open::<HeardList, 1>()?;
-            Ok(items_of::<WireUuid>(heard).unwrap_or_default().to_vec())
-        });
-        Ok(heard.into_iter().flatten().flatten().map(NodeId::from).collect())
+        let heard = ask_each(&mut self.connect_directly()?, balancers, &request, read_heard);
+        Ok(heard.into_iter().flatten().flatten().map(|(worker, _)| worker).collect())
     }
 
     /// Returns the cluster of the nodes at these addresses, or `None` if none accepts a connection.

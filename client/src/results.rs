@@ -15,7 +15,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use node::clock::Clock;
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::{JobNews, JobWatch};
-use proto::record::encode;
+use proto::messages::task::SegmentCopy;
+use proto::record::{Records, encode};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
@@ -25,7 +26,7 @@ use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::logic::answers::Answer;
 use crate::logic::jobs::Request;
-use crate::reply::Reply;
+use crate::reply::{Reply, unreadable};
 
 /// The maximum number of open requests. A master holds 32 per client.
 const REQUESTS: usize = 12;
@@ -176,10 +177,18 @@ impl State {
     }
 
     fn take_news(&mut self, reply: &Reply<JobNews>) -> Result<(), ClientError> {
-        for record in reply.open() {
-            let (news, parts) = record?;
+        let mut copies = Vec::new();
+        for record in Records::of(&reply.records) {
+            let record = record.map_err(unreadable)?;
+            if let Ok((_, [content])) = record.open::<SegmentCopy, 1>() {
+                copies.push(content);
+                continue;
+            }
+            let (news, parts) = record.open::<JobNews, 2>().map_err(unreadable)?;
+            let copies = std::mem::take(&mut copies);
             if let Some(job) = self.jobs.get_mut(&news.job_uuid.into()) {
                 job.take_news(&news, parts)?;
+                copies.into_iter().for_each(|content| job.take_copy(content));
                 self.ready.insert(job.id());
             }
         }
@@ -199,7 +208,8 @@ impl State {
             return false;
         }
         let timeout = if self.asked.len() < FEW { LONG_TIMEOUT } else { SHORT_TIMEOUT };
-        let watch = JobWatch { patience_us: timeout.as_micros(), ..JobWatch::default() };
+        let watch =
+            JobWatch { patience_us: timeout.as_micros(), takes_copies: 1, ..JobWatch::default() };
         let begun = client.begin_exchange(encode(&watch, &[bytes_of(&watched)]), Some(timeout));
         self.asked.push((watched.iter().map(|it| it.job_uuid.into()).collect(), begun));
         true

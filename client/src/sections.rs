@@ -28,8 +28,29 @@ use crate::output_paths::accepted;
 /// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
 const AHEAD: usize = 4;
 
+/// The number of segments to prefetch while they are small. A large cluster makes thousands of them.
+const SMALL_AHEAD: usize = 64;
+
 /// The number of bytes to fetch first from the end of a large segment. This covers most indexes.
 const END_BYTES: u64 = 256 << 10;
+
+/// The number of segments to prefetch. It grows slowly while they are small.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ahead(pub(crate) usize);
+
+impl Ahead {
+    pub(crate) const FIRST: Ahead = Ahead(AHEAD);
+
+    pub(crate) fn learn(&mut self, segment_bytes: usize) {
+        let fitting = AHEAD * SEGMENT_BYTES / segment_bytes.max(1);
+        self.0 = (self.0 + 1).min(fitting).clamp(AHEAD, SMALL_AHEAD);
+    }
+}
+
+/// Requests a whole segment. A large merged one gives [`ClientError::TooLarge`].
+pub(crate) fn begin_segment(client: &Client, file: FileId) -> PendingResult<Vec<u8>> {
+    client.begin_get(file, 0..u64::MAX, SEGMENT_BYTES as u64)
+}
 
 impl Client {
     /// Returns a reader of the sections that hold the given tasks of a job, in the order of the
@@ -63,6 +84,7 @@ impl Client {
             returned: BTreeMap::new(),
             listed: VecDeque::new(),
             listed_count: 0,
+            ahead: Ahead::FIRST,
             fetched: VecDeque::new(),
             large: None,
             ready: VecDeque::new(),
@@ -141,6 +163,7 @@ pub struct Sections<'a> {
     tasks: Vec<Range<u64>>,
     /// The merge whose segments are read, or 0 for all segments.
     fold: u64,
+    ahead: Ahead,
     /// The position of the next page of the list.
     next_page: Option<u64>,
     /// The runs of tasks listed so far, as a map from start to end.
@@ -211,7 +234,10 @@ impl Sections<'_> {
                 return Ok(None);
             };
             match bytes.wait()? {
-                Ok(bytes) => self.take_whole(position, &tasks, bytes)?,
+                Ok(bytes) => {
+                    self.ahead.learn(bytes.len());
+                    self.take_whole(position, &tasks, bytes)?;
+                }
                 Err(ClientError::TooLarge { length, .. }) => {
                     let index = fetch_index(self.client, file, length)?;
                     let wanted = wanted(&index, self.job, &tasks).copied().collect();
@@ -246,14 +272,14 @@ impl Sections<'_> {
     }
 
     fn fetch_ahead(&mut self) -> Result<(), ClientError> {
-        while self.fetched.len() < AHEAD {
+        while self.fetched.len() < self.ahead.0 {
             let Some((file, tasks)) = self.listed.pop_front() else {
                 if !self.list()? {
                     return Ok(());
                 }
                 continue;
             };
-            let bytes = self.client.begin_get(file, 0..u64::MAX, SEGMENT_BYTES as u64);
+            let bytes = begin_segment(self.client, file);
             let (position, tasks) = (self.listed_count, tasks.into());
             self.listed_count += 1;
             self.fetched.push_back(Fetched { position, file, tasks, bytes });

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use proto::ids::{FileId, JobId};
-use proto::limits::SEGMENT_BYTES;
 use proto::segment::{Section, Segment, SegmentSection};
 
-use crate::blocking::Client;
+use crate::blocking::{Client, PendingResult};
+use crate::completion::completion;
 use crate::error::ClientError;
 use crate::logic::answers::SegmentTasks;
-use crate::sections::{add, begin_section, fetch_index};
+use crate::sections::{Ahead, add, begin_section, begin_segment, fetch_index};
 
 /// The size limit of the segment cache, in bytes. Workers finish tasks in turns, so neighbouring
 /// tasks are spread over as many segments as there are workers.
@@ -120,6 +120,9 @@ pub(crate) struct SegmentCache<T> {
     bytes: usize,
     /// The job's sections in each large segment, in task order.
     indexes: BTreeMap<FileId, Vec<SegmentSection>>,
+    /// The segments that were requested before their turn.
+    coming: BTreeMap<FileId, PendingResult<Vec<u8>>>,
+    ahead: Ahead,
 }
 
 /// A segment, or a section of one.
@@ -132,10 +135,42 @@ struct Part<T> {
     found: T,
 }
 
+impl<T> Part<T> {
+    fn holds(&self, file: FileId, task: u64) -> bool {
+        self.file == file && self.tasks.contains(&task)
+    }
+}
+
 impl<T> SegmentCache<T> {
     /// Creates an empty cache for a job.
     pub(crate) fn new(job: JobId) -> SegmentCache<T> {
-        SegmentCache { job, read: VecDeque::new(), bytes: 0, indexes: BTreeMap::new() }
+        let (indexes, coming) = (BTreeMap::new(), BTreeMap::new());
+        SegmentCache { job, read: VecDeque::new(), bytes: 0, indexes, coming, ahead: Ahead::FIRST }
+    }
+
+    pub(crate) fn has(&self, file: FileId, task: u64) -> bool {
+        self.read.iter().any(|part| part.holds(file, task))
+    }
+
+    /// Requests the first of the segments that will be loaded next.
+    pub(crate) fn fetch_ahead(&mut self, client: &Client, next: impl Iterator<Item = FileId>) {
+        for file in next.take(self.ahead.0) {
+            let is_known = self.coming.contains_key(&file)
+                || self.indexes.contains_key(&file)
+                || self.read.iter().any(|part| part.file == file);
+            if !is_known && self.coming.len() < self.ahead.0 {
+                self.coming.insert(file, begin_segment(client, file));
+            }
+        }
+    }
+
+    /// Takes the verified content of a segment that will be loaded.
+    pub(crate) fn take_copy(&mut self, file: FileId, content: &[u8]) {
+        if self.coming.len() < self.ahead.0 {
+            let (reply, pending) = completion();
+            reply.complete(Ok(content.to_vec()));
+            self.coming.insert(file, pending);
+        }
     }
 
     /// Returns the value that `wanted` extracts from the job's sections of a segment, fetching them
@@ -150,9 +185,8 @@ impl<T> SegmentCache<T> {
         file: FileId,
         task: u64,
         wanted: impl FnOnce(&[Section<'_>]) -> T,
-    ) -> Result<(&T, u64), ClientError> {
-        let is_it = |part: &Part<T>| part.file == file && part.tasks.contains(&task);
-        let at = match self.read.iter().position(is_it) {
+    ) -> Result<(&mut T, u64), ClientError> {
+        let at = match self.read.iter().position(|part| part.holds(file, task)) {
             Some(at) => at,
             None => {
                 let part = self.fetch(client, file, task, wanted)?;
@@ -167,12 +201,13 @@ impl<T> SegmentCache<T> {
                 self.read.len() - 1
             }
         };
-        let part = self.read.get(at).ok_or(ClientError::OtherAnswer)?;
-        Ok((&part.found, part.tasks.end))
+        let part = self.read.get_mut(at).ok_or(ClientError::OtherAnswer)?;
+        Ok((&mut part.found, part.tasks.end))
     }
 
     /// Frees the parts of a segment that hold only tasks below `task`.
     pub(crate) fn release(&mut self, file: FileId, task: u64) {
+        self.coming.remove(&file);
         self.read.retain(|part| part.file != file || part.tasks.end > task);
         self.bytes = self.read.iter().map(|part| part.bytes).sum();
     }
@@ -185,8 +220,9 @@ impl<T> SegmentCache<T> {
         wanted: impl FnOnce(&[Section<'_>]) -> T,
     ) -> Result<Part<T>, ClientError> {
         if !self.indexes.contains_key(&file) {
-            match client.begin_get(file, 0..u64::MAX, SEGMENT_BYTES as u64).wait()? {
+            match self.coming.remove(&file).unwrap_or_else(|| begin_segment(client, file)).wait()? {
                 Ok(bytes) => {
+                    self.ahead.learn(bytes.len());
                     let segment = Segment::open(&bytes)?;
                     let sections = segment.sections().iter().filter(|it| it.job == self.job);
                     let sections: Vec<Section<'_>> = sections.copied().collect();

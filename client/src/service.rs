@@ -110,6 +110,8 @@ pub(crate) enum Command {
         timeout: Duration,
         reply: Completer<Result<TaggedValue, ClientError>>,
     },
+    /// See `Transfer::share_blocks`.
+    Share(NodeId, String),
     /// The reader of a stream has consumed this many bytes.
     Consumed(GetId, u64),
     /// The reader of a stream was dropped.
@@ -125,6 +127,7 @@ impl std::fmt::Debug for Command {
             Command::GetBlock { .. } => "GetBlock",
             Command::GetFile { .. } => "GetFile",
             Command::Register { .. } => "Register",
+            Command::Share(..) => "Share",
             Command::Consumed(..) => "Consumed",
             Command::Abandon(_) => "Abandon",
             Command::Stop => "Stop",
@@ -340,6 +343,9 @@ impl Service {
                     }
                     Err(error) => reply.complete(Err(error.into())),
                 }
+            }
+            Command::Share(worker, address) => {
+                self.client.transfer_mut().share_blocks(worker, address)
             }
             Command::Consumed(get, bytes) => {
                 self.client.transfer_mut().consumed(now, get, bytes, &mut self.effects);

@@ -205,6 +205,24 @@ impl Blocks {
         }
     }
 
+    /// Passes a whole block to `then` if it is cached, or when a fetch that has begun ends. Starts no
+    /// fetch, and waits only for the disk.
+    pub(crate) fn share(&self, name: BlockName, then: impl FnOnce(Option<&[u8]>) + Send + 'static) {
+        let mut state = self.state();
+        let recent = state.recent.get(&name).map(|content| content.clone());
+        if recent.is_none()
+            && let Some(wanted) =
+                state.wanted.get_mut(&name).filter(|it| it.stage == FetchState::Begun)
+        {
+            wanted.then.push(Box::new(move |content| then(content.ok().as_deref())));
+            state.waiting_count += 1;
+            return;
+        }
+        let place = state.on_disk.get(name);
+        drop(state);
+        then(recent.or_else(|| self.read_from_disk(name, place?).map(Bytes::from)).as_deref());
+    }
+
     /// Starts fetching blocks that the caller is about to read, in as few requests as possible.
     pub(crate) fn fetch_together(self: &Arc<Blocks>, names: impl IntoIterator<Item = BlockName>) {
         let mut state = self.state();

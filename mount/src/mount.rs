@@ -74,6 +74,8 @@ pub struct Mount {
     /// Tells the kernel to forget folders of jobs. That blocks until all lookups in `jobs` are
     /// answered, so the threads that answer them must not do it.
     invalidations: ThreadPool,
+    /// Reads blocks for other workers. The threads that fetch may all wait for those workers.
+    sharing: ThreadPool,
     serving: FuseSession,
     /// The cache folder.
     cache: PathBuf,
@@ -113,10 +115,19 @@ impl Mount {
         let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
         let view = Arc::new(View::new(Arc::new(files), owner));
         let invalidations = workers("mount-forget", 1)?;
+        let sharing = workers("mount-share", 1)?;
         let connection = Connection::new(Arc::clone(&view));
         let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB)?;
         let cache = config.cache.to_owned();
-        Ok(Mount { view, trees: None, invalidations, serving, cache, _cache_lock: cache_lock })
+        Ok(Mount {
+            view,
+            trees: None,
+            invalidations,
+            sharing,
+            serving,
+            cache,
+            _cache_lock: cache_lock,
+        })
     }
 
     /// Makes lookups in `trees` mount EROFS images in the cache folder. Without this call, `trees`
@@ -192,6 +203,21 @@ impl Mount {
     #[must_use]
     pub fn path_of_inputs(&self, job: JobId) -> PathBuf {
         self.at().join("jobs").join(job.to_string()).join(INPUTS)
+    }
+
+    /// Passes a block of content to `then` on another thread, if the cache has it or is fetching it.
+    pub fn share(
+        &self,
+        block: proto::ids::BlockId,
+        then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static,
+    ) {
+        let (blocks, later) = (Arc::clone(self.view.files().blocks()), then.clone());
+        if !self
+            .sharing
+            .submit(move |_| blocks.share(crate::logic::disk::BlockName::content(block), later))
+        {
+            then(None);
+        }
     }
 
     /// Returns false once the mount is no longer served or was unmounted.

@@ -18,6 +18,7 @@ pub(crate) mod locality;
 mod mounted;
 pub(crate) mod placeholders;
 mod results;
+pub(crate) mod sharing;
 #[cfg(test)]
 mod tests;
 mod trees;
@@ -251,6 +252,10 @@ impl Inputs {
     /// Remounts a broken mount. The breakage counts as a failure for every job.
     pub(crate) fn remount_if_broken(&self) {
         self.owner.0.mounted.iter().for_each(Mounted::remount_if_broken);
+    }
+
+    pub(crate) fn is_mounted(&self) -> bool {
+        self.owner.0.mounted.is_some()
     }
 
     pub(crate) fn status(&self) -> InputsStatus {

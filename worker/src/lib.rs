@@ -13,6 +13,7 @@
 //! - `resources.rs` finds the GPUs and other named resources of the machine.
 //! - `allocation.rs` finds the time, CPUs and memory that a batch system grants.
 //! - `disk_space.rs` checks for free disk space.
+//! - [`stand_ins`] runs the logic of many workers on one thread, for a benchmark.
 
 mod allocation;
 pub mod cgroup;
@@ -30,5 +31,6 @@ pub mod runtime;
 mod service;
 pub mod slots;
 pub mod spawn;
+pub mod stand_ins;
 
 pub use service::{FolderLifetime, WorkerError, remove_data, run, run_as};

@@ -19,8 +19,9 @@ use node::logic::updates::AlertLevel;
 use node::stop::Stop;
 use proto::ids::{Incarnation, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
-use proto::messages::session::ErrorReply;
-use proto::record::{Message, Record, set_request_id};
+use proto::messages::node::DrainNotice;
+use proto::messages::session::{ErrorReply, Pong};
+use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 use serde_json::json;
@@ -33,6 +34,7 @@ use crate::crash_reports::CrashReports;
 use crate::disk_space;
 use crate::inputs::Inputs;
 use crate::inputs::locality::Locator;
+use crate::inputs::sharing::Sharer;
 use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::running::Running;
@@ -140,6 +142,10 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let identity = (setting.node, setting.incarnation);
     let inputs = Inputs::open(folder.path(), folder.incarnation(), &worker, clock, client.clone());
     let inputs = inputs.map_err(system("make the folder of inputs"))?;
+    if inputs.is_mounted() {
+        client.share_blocks(setting.node, &setting.address);
+    }
+    let sharer = Sharer::new(inputs.clone(), waker.clone());
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
     context.runs_as_owners = worker.user == OWNER;
@@ -166,6 +172,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         running,
         inputs,
         locator,
+        sharer,
         memory_limits,
         crash_reports: Some(crash_reports),
         slot_count,
@@ -266,6 +273,7 @@ struct Service {
     running: Running,
     inputs: Inputs,
     locator: Locator,
+    sharer: Sharer,
     /// The name of the method that enforces memory limits.
     memory_limits: &'static str,
     /// The tasks that were running when earlier incarnations died, until the masters acknowledge
@@ -317,7 +325,9 @@ impl Service {
             while let Some(taken_back) = self.slots.take_back() {
                 self.logic.handle(self.daemon.clock.now(), taken_back, &mut effects);
             }
-            while let Some(answer) = self.locator.next_answer() {
+            while let Some(answer) =
+                self.locator.next_answer().or_else(|| self.sharer.next_answer())
+            {
                 effects.push(Effect::Network(answer));
             }
             self.perform(&mut effects)?;
@@ -334,10 +344,17 @@ impl Service {
             let deadline = [own, self.slots.next_deadline(), Some(self.status_due)];
             let deadline = deadline.into_iter().flatten().min();
             let (logic, running, locator) = (&mut self.logic, &self.running, &self.locator);
-            self.daemon.poll(deadline, &mut |now, event| match answer(&event, running, logic) {
-                Some(answer) => effects.push(Effect::Network(answer)),
-                None if locator.take(&event) => {}
-                None => logic.handle(now, Event::Network(event), &mut effects),
+            self.daemon.poll(deadline, &mut |now, event| {
+                if matches!(&event, NetworkEvent::Record { record, .. } if is_notice(record)) {
+                    logic.handle(now, Event::Reminded, &mut effects);
+                }
+                if !self.sharer.take(&event) {
+                    match answer(&event, running, logic) {
+                        Some(answer) => effects.push(Effect::Network(answer)),
+                        None if locator.take(&event) => {}
+                        None => logic.handle(now, Event::Network(event), &mut effects),
+                    }
+                }
             });
             let now = self.daemon.clock.now();
             if self.logic.next_deadline(now).is_some_and(|deadline| deadline <= now) {
@@ -396,10 +413,11 @@ impl Service {
         }
         self.interpreters.end_idle(now);
         let full = "the disk of the data folder is full: no tasks are begun until there is room";
-        self.publish(is_full.then(|| full.to_owned()).into_iter().collect());
+        let status = self.publish(is_full.then(|| full.to_owned()).into_iter().collect());
+        self.logic.handle(now, Event::Published(status), effects);
     }
 
-    fn publish(&mut self, faults: Vec<String>) {
+    fn publish(&mut self, faults: Vec<String>) -> String {
         let inputs = self.inputs.status();
         let status = json!({
             "slots": self.slot_count,
@@ -417,7 +435,7 @@ impl Service {
             "drained": self.logic.is_drained(),
             "explanation": self.logic.explain(),
         });
-        self.daemon.publish(&status.to_string(), faults);
+        self.daemon.publish(&status.to_string(), faults)
     }
 }
 
@@ -429,11 +447,20 @@ fn answer(event: &NetworkEvent<'_>, running: &Running, logic: &Worker) -> Option
     let record = match live::answer(record, running) {
         Some(answer) => answer,
         None if record.message_type() == ExplainQuery::TYPE => explain(record, running, logic),
+        None if is_notice(record) => {
+            let mut pong = encode(&Pong::default(), &[]);
+            set_request_id(&mut pong, record.request_id());
+            pong
+        }
         // An error is not answered with an error.
         None if record.message_type() == ErrorReply::TYPE => return None,
         None => not_ours(record),
     };
     Some(NetworkEffect::Send { to: sender.peer, record })
+}
+
+fn is_notice(record: &Record<'_>) -> bool {
+    record.message_type() == DrainNotice::TYPE
 }
 
 /// Answers an `ExplainQuery`.

@@ -17,6 +17,7 @@ mod nodes;
 mod pace;
 mod put_state;
 mod puts;
+mod referrals;
 mod registers;
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};
 use node::logic::refusal::Refusal;
 use proto::digest::WrongDigest;
 use proto::ids::{BlockId, FileId, MachineId, NodeId, RequestId};
-use proto::messages::file::{BlockContent, BlockPlace, BlockPresence, BlockStored};
+use proto::messages::file::{BlockContent, BlockPlace, BlockPresence, BlockReferral, BlockStored};
 use proto::messages::register::{RegisterValue, RegisterWritten};
 use proto::messages::session::ErrorReply;
 use proto::record::{Message, Record, RecordError};
@@ -38,6 +39,7 @@ use proto::time::{Duration, Instant};
 use self::error::TRANSFERS;
 pub use self::error::TransferError;
 use self::get_state::Gets;
+use self::get_state::Sharing;
 use self::ids::{BlockKey, FetchKey};
 pub use self::ids::{GetId, PutId};
 use self::nodes::{NodeRequest, Nodes};
@@ -133,12 +135,16 @@ pub struct Transfer {
     /// How long a put waits for a missing replica before it goes on without it, as the storage nodes
     /// last said; `None` for ever.
     fewer_after: Option<Duration>,
+    /// True if small blocks are sent without the query whether a node has them.
+    expects_new_blocks: bool,
     /// True once the user has got a note about a failing block.
     has_noted: bool,
     /// True once the user has got a note about fewer replicas.
     has_noted_fewer: bool,
     /// The machine that this runs on, or nil to treat all storage nodes as remote.
     machine: MachineId,
+    /// Set in a worker that passes blocks on.
+    sharing: Option<Sharing>,
     /// The newest known garbage collection round, or 0 if none is known.
     sweep_round: u64,
     last_id: u64,
@@ -161,9 +167,11 @@ impl Transfer {
             outputs: VecDeque::new(),
             give_up_after: GIVE_UP_AFTER,
             fewer_after: None,
+            expects_new_blocks: false,
             has_noted: false,
             has_noted_fewer: false,
             machine: MachineId(0),
+            sharing: None,
             sweep_round: 0,
             last_id: 0,
             unexpected_records: 0,
@@ -173,6 +181,16 @@ impl Transfer {
     /// Sets the time for which a block is retried, counted from its first failure.
     pub fn set_give_up_after(&mut self, span: Duration) {
         self.give_up_after = span;
+    }
+
+    /// Sends small blocks at once, for a caller whose blocks no node has yet.
+    pub fn expect_new_blocks(&mut self) {
+        self.expects_new_blocks = true;
+    }
+
+    /// Waits longer for storage nodes that so many workers may write to at the same time.
+    pub fn set_worker_count(&mut self, worker_count: u64) {
+        self.nodes.worker_count = worker_count;
     }
 
     /// Makes the transfer prefer storage nodes on this machine and read their large blocks directly
@@ -375,6 +393,9 @@ impl Transfer {
                     self.node_died(now, node, why);
                 } else {
                     self.nodes.heard(now, node);
+                    if self.nodes.is_holder(node) {
+                        self.holder_reached();
+                    }
                     if *again {
                         // The node restarted and has lost the requests in flight.
                         for asked in self.nodes.take_all(node) {
@@ -486,6 +507,11 @@ impl Transfer {
         effects.extend(self.nodes.take_effects().map(E::from));
     }
 
+    fn learn_fewer_after(&mut self, fewer_after_ms: u64) {
+        self.fewer_after =
+            fewer_after_ms.checked_sub(1).map(|ms| Duration(ms.saturating_mul(1_000)));
+    }
+
     fn take_record(
         &mut self,
         now: Instant,
@@ -499,10 +525,7 @@ impl Transfer {
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Query(keys)) => {
                         self.nodes.clear_unavailable(node);
-                        self.fewer_after = head
-                            .fewer_after_ms
-                            .checked_sub(1)
-                            .map(|ms| Duration(ms.saturating_mul(1_000)));
+                        self.learn_fewer_after(head.fewer_after_ms);
                         self.take_presence(now, node, &keys, present, head.stamp);
                     }
                     other => self.unexpected(now, node, other),
@@ -514,6 +537,7 @@ impl Transfer {
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Put(key)) => {
                         self.nodes.clear_unavailable(node);
+                        self.learn_fewer_after(stored.fewer_after_ms);
                         self.take_stored(now, node, key, request, &stored);
                     }
                     other => self.unexpected(now, node, other),
@@ -539,6 +563,16 @@ impl Transfer {
                 self.nodes.time_block(now, node, request);
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Get(key)) => self.take_place(now, node, key, &place, path),
+                    other => self.unexpected(now, node, other),
+                }
+            }
+            BlockReferral::TYPE => {
+                let (referral, [address]) = record.open::<BlockReferral, 1>()?;
+                match self.nodes.answered(now, node, request) {
+                    Some(NodeRequest::Get(key)) if self.leave_holder(now, node, key) => {}
+                    Some(NodeRequest::Get(key)) => {
+                        self.take_referral(now, (node, key), &referral, address)
+                    }
                     other => self.unexpected(now, node, other),
                 }
             }
@@ -592,6 +626,9 @@ impl Transfer {
             return;
         };
         match (refusal.code, asked) {
+            (_, NodeRequest::Get(key)) if self.nodes.is_holder(node) => {
+                self.leave_holder(now, node, key);
+            }
             (_, NodeRequest::Register(key)) => {
                 self.registers.refused(now, &mut self.view, (node, key), &refusal);
             }

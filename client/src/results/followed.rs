@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::messages::job::{JobNews, WatchedJob};
 use proto::record::Record;
 use proto::segment::{Section, TaskOutputs};
+use proto::status::BlockKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -75,6 +77,14 @@ impl Followed {
         Ok(())
     }
 
+    /// Takes a segment that came with the news. Its digest says which one it is.
+    pub(super) fn take_copy(&mut self, content: &[u8]) {
+        let file = Digest::of(BlockKind::Content, content).file_id();
+        if self.run_counts.contains_key(&file) {
+            self.segments.take_copy(file, content);
+        }
+    }
+
     /// Moves the tasks of a segment from `open` to `found`.
     fn place(&mut self, SegmentTasks { segment, tasks }: &SegmentTasks) {
         let touched = self.open.range(..tasks.end).rev().take_while(|(_, end)| **end > tasks.start);
@@ -96,6 +106,7 @@ impl Followed {
                 let found = std::mem::take(&mut self.found);
                 self.open.extend(found.into_iter().map(|(start, (end, _))| (start, end)));
                 self.run_counts.clear();
+                self.segments = SegmentCache::new(self.id());
                 listed.iter().for_each(|it| self.place(it));
                 self.read_listed(client)
             }
@@ -119,10 +130,18 @@ impl Followed {
         let all = |sections: &[Section<'_>]| {
             sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
         };
+        if !self.segments.has(segment, start) {
+            let next = self.found.iter().take_while(|(start, _)| is_next(**start));
+            self.segments.fetch_ahead(client, next.map(|(_, (_, segment))| *segment));
+        }
         let (outputs, part_end) = self.segments.load(client, segment, start, all)?;
         let tasks = start..end.min(part_end).min(start + ARRIVAL_TASKS);
         let at = |task| outputs.partition_point(|it| it.task_index < task);
-        let outputs = outputs[at(tasks.start)..at(tasks.end)].to_vec();
+        let places = at(tasks.start)..at(tasks.end);
+        // Each task is read once.
+        let take =
+            |it: &mut TaskOutputs| TaskOutputs { outputs: std::mem::take(&mut it.outputs), ..*it };
+        let outputs = outputs[places].iter_mut().map(take).collect();
         self.found.remove(&start);
         let count = self.run_counts.entry(segment).or_insert(1);
         if tasks.end < end {

@@ -1,7 +1,8 @@
 //! Handles requests to store, read and query single blocks, and queries about disk space.
 
 use node::logic::refusal::Refusal;
-use proto::ids::{BlockId, RingVersion};
+use proto::access::{Permit, key_of};
+use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::limits;
 use proto::messages::file::{
     BlockGet, BlockPresence, BlockPut, BlockQuery, BlockStored, LackingList, StorageSpace,
@@ -20,6 +21,9 @@ use super::writes::{Put, PutDone, PutError, Touch};
 use super::{BlockInfo, DiskUsage, Effect, Form, Ticket};
 use crate::disk::{BlockMetadata, ReadError, Verifier};
 use proto::time::Duration;
+
+/// The longest address at which a worker may share blocks.
+const ADDRESS_BYTES: usize = 512;
 
 /// The range of the delay before a reader asks a congested node again.
 const CONGESTION_DELAY_MS: std::ops::Range<u64> = 100..400;
@@ -89,6 +93,7 @@ impl Storage {
                     ring_version: self.membership.version().0,
                     was_present: u8::from(stored.was_present),
                     stamp: held.stamp,
+                    fewer_after_ms: self.membership.fewer_after_ms,
                     ..BlockStored::default()
                 };
                 return self.send(requester, record::encode(&stored, &[]), effects);
@@ -124,11 +129,12 @@ impl Storage {
         &mut self,
         now: Instant,
         requester: Requester,
+        permit: Option<Permit>,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
-        let get: BlockGet = match record.read() {
-            Ok(get) => get,
+        let (get, [address]) = match record.open::<BlockGet, 1>() {
+            Ok(opened) => opened,
             Err(error) => return self.malformed(requester, &error, effects),
         };
         let version = RingVersion(get.ring_version);
@@ -136,7 +142,15 @@ impl Storage {
         let block = BlockId::from(get.block_uuid);
         let terms =
             ReadTerms { sends_receipt: get.sends_receipt == 1, is_spare: get.is_spare == 1 };
-        if get.is_beside == 0 && self.backlog.would_refuse(now, requester.peer, block, terms) {
+        let holder = self.holder(&get, address, permit);
+        if let Some(referral) =
+            holder.and_then(|it| self.hot.refer(now, block, it, envelope(requester)))
+        {
+            return self.send(requester, referral, effects);
+        }
+        let is_full =
+            get.is_beside == 0 && self.backlog.would_refuse(now, requester.peer, block, terms);
+        if is_full || (get.awaits_holder == 1 && !self.hot.book_spare(now, block)) {
             return self.congested(requester, effects);
         }
         if !self.reads.admit(requester.peer, 0) {
@@ -147,6 +161,7 @@ impl Storage {
             );
         }
         let ticket = self.works.begin(Pending::Get { requester, version, block, terms });
+        self.hot.reading.extend(holder.map(|holder| (ticket, holder)));
         // A storage node assembles several blocks before any digest check, so verify here.
         let proof = if requester.is_storage { Verifier::Here } else { Verifier::Receiver };
         let form = match get.is_beside == 1 && (get.offset, get.length) == (0, 0) {
@@ -154,6 +169,15 @@ impl Storage {
             false => Form::Record { offset: get.offset, length: get.length, proof },
         };
         effects.push(Effect::Read { ticket, block, form });
+    }
+
+    /// Returns the worker that offers to share the block. With keys, it must name itself.
+    fn holder(&mut self, get: &BlockGet, address: &[u8], permit: Option<Permit>) -> Option<NodeId> {
+        let worker = Some(NodeId::from(get.holder_uuid)).filter(|it| !it.is_nil())?;
+        let address = std::str::from_utf8(address).ok().filter(|it| it.len() <= ADDRESS_BYTES)?;
+        let is_itself =
+            permit.is_none_or(|it| it.node == worker && key_of(address) == Some(it.key));
+        is_itself.then(|| self.hot.introduce(worker, address)).map(|()| worker)
     }
 
     fn congested(&mut self, requester: Requester, effects: &mut Vec<Effect>) {
@@ -190,6 +214,14 @@ impl Storage {
             self.not_read(now, block, error);
         }
         self.reads.release(requester.peer, 0);
+        // Many readers may have asked before the first read showed that the block is large.
+        let holder = self.hot.reading.remove(&ticket).filter(|_| result.is_ok());
+        if let Some(referral) =
+            holder.and_then(|it| self.hot.refer(now, block, it, envelope(requester)))
+        {
+            effects.push(Effect::Discard { ticket });
+            return self.send(requester, referral, effects);
+        }
         let request = (requester.peer, requester.request_id);
         match result {
             Ok(found) if !self.backlog.admit(now, request, (block, found.answer_length), terms) => {
@@ -199,6 +231,7 @@ impl Storage {
             Ok(found) if requester.wants_answer() => {
                 self.get_count += 1;
                 self.get_bytes += found.answer_length;
+                holder.inspect(|it| self.hot.served(now, block, found.answer_length, *it));
                 let (to, request_id) = (requester.peer, requester.request_id);
                 effects.push(Effect::Answer { to, request_id, ticket });
             }

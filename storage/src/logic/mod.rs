@@ -1,8 +1,9 @@
 //! The state machine of a storage node: it handles requests and moves blocks to their owners.
 //!
 //! [`Storage`] does no I/O: it takes the time and events, and returns effects. `blocks`, `assembly`
-//! and `registers` serve requests within the limits of `admission`. `membership` keeps the ring and
-//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair`
+//! and `registers` serve requests within the limits of `admission`, and `hot_blocks` refers readers to
+//! workers. `membership` keeps the ring and the lease.
+//! In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair`
 //! find and repair damage, and `collection` collects garbage.
 //!
 //! Block content passes through only on its way to the disk. Data that was read stays at the edge
@@ -16,6 +17,7 @@ mod blocks;
 mod collection;
 mod effects;
 mod fetches;
+mod hot_blocks;
 mod membership;
 mod offers;
 mod pending_effects;

@@ -36,6 +36,9 @@ const LIST_COUNT: usize = 1024;
 /// The maximum number of blocks deleted at once.
 const DELETE_COUNT: usize = 1024;
 
+/// The least time between periodic checks for each block, so that a large node is not always checking.
+const PERIOD_PER_BLOCK: Duration = Duration::from_millis(1);
+
 /// The maximum age of the confirmations that allow a delete. Older ones are requested again,
 /// because an owner may have lost the block since.
 const FRESH: Duration = Duration::from_millis(10_000);
@@ -488,7 +491,7 @@ impl Reconcile {
         tracing::debug!(version = %self.version, blocks = pass.done, "a full pass has ended");
         self.passed_version = self.version;
         self.round_done = self.round_done.max(pass.round);
-        let periodic = context.now + self.pass_period;
+        let periodic = context.now + self.pass_period.max(PERIOD_PER_BLOCK.times(pass.done));
         self.next_pass = Some(self.next_pass.map_or(periodic, |due| due.min(periodic)));
         self.pass = None;
         self.has_news = true;

@@ -31,6 +31,7 @@ use super::backlog::Backlog;
 use super::collection::Collection;
 use super::effects::{BlockInfo, DiskUsage, Effect, Event};
 use super::fetches::{Fetches, Via};
+use super::hot_blocks::HotBlocks;
 use super::membership::{FolderState, Membership, Registration};
 use super::offers::Expectations;
 use super::pending_effects::{Pending, PendingEffects};
@@ -51,6 +52,7 @@ pub struct Storage {
     pub(super) reads: Admission,
     pub(super) files: Admission,
     pub(super) backlog: Backlog,
+    pub(super) hot: HotBlocks,
     pub(super) works: PendingEffects,
     pub(super) assemblies: BTreeMap<u64, Assembly>,
     pub(super) next_assembly: u64,
@@ -94,6 +96,7 @@ impl Storage {
             peers: Peers::default(),
             space: None,
             backlog: Backlog::default(),
+            hot: HotBlocks::default(),
             get_count: 0,
             get_bytes: 0,
             rng,
@@ -360,7 +363,7 @@ impl Storage {
         };
         match (record.message_type(), sender.peer) {
             (BlockPut::TYPE, _) => self.block_put(now, requester, record, effects),
-            (BlockGet::TYPE, _) => self.block_get(now, requester, record, effects),
+            (BlockGet::TYPE, _) => self.block_get(now, requester, sender.permit, record, effects),
             (BlockReceipt::TYPE, peer) => self.backlog.arrived(peer, requester.request_id),
             (BlockQuery::TYPE, _) => self.block_query(now, requester, record, effects),
             (BlockOffer::TYPE, _) => self.block_offer(now, requester, record, effects),

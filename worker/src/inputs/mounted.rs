@@ -15,7 +15,7 @@ use mount::{
     ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers, ResolvedInput,
     THREADS, Watchdog,
 };
-use proto::ids::JobId;
+use proto::ids::{BlockId, JobId};
 
 use crate::config::MountWay;
 
@@ -128,6 +128,18 @@ impl Mounted {
         tracing::info!(at = %at.display(), way, "inputs are shown through a mount");
         mounted.state().mount = Some(mount);
         Ok(mounted)
+    }
+
+    /// See [`Mount::share`]. The event loop calls this, so it does not wait for a remount.
+    pub(super) fn share(
+        &self,
+        block: BlockId,
+        then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static,
+    ) {
+        match self.state.try_lock().as_ref().ok().and_then(|state| state.mount.as_ref()) {
+            Some(mount) => mount.share(block, then),
+            None => then(None),
+        }
     }
 
     /// Returns the name of the kind of mount.

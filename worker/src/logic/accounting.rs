@@ -41,6 +41,8 @@ pub struct Accounting {
     /// The report to the masters for the segment that is being stored.
     storing: Option<StoredSegment>,
     is_urgent: bool,
+    /// The time until which a master has asked for no report.
+    paused_until: Instant,
 }
 
 impl Accounting {
@@ -55,7 +57,7 @@ impl Accounting {
         if entries.is_empty() {
             return;
         }
-        self.due.get_or_insert(now + LONGEST_WAIT);
+        self.due.get_or_insert((now + LONGEST_WAIT).max(self.paused_until));
         self.waiting_count += entries.len();
         self.waiting.entry((job, replica_count)).or_default().extend(entries);
     }
@@ -63,6 +65,11 @@ impl Accounting {
     /// Stops waiting for more entries from now on, because the worker is shutting down.
     pub fn flush_at_once(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Builds no small segment before `until`, unless its entries are overdue already.
+    pub fn pause(&mut self, until: Instant) {
+        self.paused_until = until;
     }
 
     /// Returns the size of the waiting entries in bytes.

@@ -5,8 +5,12 @@
 //! their tasks and they respond. It reports on those tasks but accepts no new ones from them.
 
 use node::logic::network::{Link, NetworkEffect, Peer};
-use proto::ids::{Epoch, Incarnation, MachineId};
-use proto::messages::task::{ResourceAmount, WorkerHeartbeat, WorkerResources};
+use node::logic::pace::{HEARTBEAT, Stretch};
+use proto::ids::{Epoch, Incarnation, MachineId, NodeId};
+use proto::messages::task::{
+    ResourceAmount, WorkerHeartbeat, WorkerHeartbeatReply, WorkerResources,
+};
+use proto::messages::telemetry::TelemetryStatus;
 use proto::record::encode;
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
@@ -14,9 +18,6 @@ use proto::wire::bytes_of;
 use super::capacity::Loans;
 use super::inventory::TaskInventory;
 use super::round_trip::RoundTrip;
-
-/// The interval between heartbeats when nothing changes.
-pub const HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// How long a balancer may be unresponsive before its link is reopened.
 const SILENCE: Duration = Duration::from_millis(3_000);
@@ -52,6 +53,7 @@ pub(super) struct Membership {
 /// The contents of a heartbeat, except for the inventory.
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
+    pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) membership: Membership,
     pub(super) slot_count: u32,
@@ -82,8 +84,12 @@ struct Balancer {
     /// Set if the balancer belongs to a former group.
     former: Option<Former>,
     is_connected: bool,
-    /// The time when the next heartbeat is due.
+    /// The time when the next heartbeat is due in a small group.
     heartbeat_due: Instant,
+    /// The later time until which it may wait in a large group, unless something has changed.
+    rests_until: Instant,
+    /// The stretch that the balancer asks for.
+    stretch: Stretch,
     /// The time when the link is reopened unless a reply arrives first.
     unresponsive_at: Instant,
     /// The number of the last dispatch that the balancer says it sent on this connection.
@@ -98,6 +104,10 @@ pub(super) struct Balancers {
     balancers: Vec<Balancer>,
     /// True if a balancer became unresponsive since the last `take_unresponsive`.
     is_one_unresponsive: bool,
+    /// The stretch that the size of the cluster suggests. It lengthens only timeouts.
+    pub(super) expected: Stretch,
+    /// The worker's status. In a large group, clients get it from the balancers.
+    pub(super) status: String,
 }
 
 impl Balancers {
@@ -137,7 +147,7 @@ impl Balancers {
             if balancer.former.is_none() {
                 let former = Former { membership: before, tell_until: now + HEARTBEAT };
                 balancer.former = Some(former);
-                balancer.heartbeat_due = now;
+                balancer.flush_at_once(now);
             }
             if !balancer.is_connected {
                 network.push(NetworkEffect::Close { link: balancer.link });
@@ -159,7 +169,7 @@ impl Balancers {
         self.balancers.retain_mut(|balancer| {
             let is_named = named.contains(&balancer.address.as_str());
             if is_named && balancer.former.take().is_some() {
-                balancer.heartbeat_due = now;
+                balancer.flush_at_once(now);
             }
             let is_kept = is_named || balancer.former.is_some();
             if !is_kept {
@@ -179,7 +189,9 @@ impl Balancers {
                 former: None,
                 is_connected: false,
                 heartbeat_due: now,
-                unresponsive_at: now + SILENCE,
+                rests_until: now,
+                stretch: Stretch::default(),
+                unresponsive_at: now + self.expected.twice(SILENCE),
                 last_dispatch: 0,
                 round_trip: RoundTrip::default(),
             });
@@ -207,12 +219,13 @@ impl Balancers {
     /// Records that a balancer accepted the link. A restarted balancer numbers its dispatches from
     /// 1 again.
     pub(super) fn connected(&mut self, now: Instant, link: Link) {
+        let expected = self.expected;
         if let Some(balancer) = self.of(link) {
             balancer.is_connected = true;
             balancer.last_dispatch = 0;
             balancer.round_trip.connected();
-            balancer.heartbeat_due = now;
-            balancer.unresponsive_at = now + SILENCE;
+            balancer.flush_at_once(now);
+            balancer.expect_reply(now, expected);
         }
     }
 
@@ -228,10 +241,12 @@ impl Balancers {
     }
 
     /// Records a reply to a heartbeat.
-    pub(super) fn answered(&mut self, now: Instant, link: Link, last_dispatch: u64) {
+    pub(super) fn answered(&mut self, now: Instant, link: Link, reply: &WorkerHeartbeatReply) {
+        let expected = self.expected;
         if let Some(balancer) = self.of(link) {
-            balancer.unresponsive_at = now + SILENCE;
-            balancer.last_dispatch = last_dispatch;
+            balancer.stretch = Stretch::from_wire(reply.stretch_ms);
+            balancer.expect_reply(now, expected);
+            balancer.last_dispatch = reply.last_deal;
             balancer.round_trip.answered(now);
         }
     }
@@ -244,7 +259,12 @@ impl Balancers {
 
     /// Makes all heartbeats due now, after a change that the balancers must know of.
     pub(super) fn flush_at_once(&mut self, now: Instant) {
-        self.balancers.iter_mut().for_each(|balancer| balancer.heartbeat_due = now);
+        self.balancers.iter_mut().for_each(|balancer| balancer.flush_at_once(now));
+    }
+
+    /// Sends the next heartbeats as early as in a small group.
+    pub(super) fn hurry(&mut self) {
+        self.balancers.iter_mut().for_each(|balancer| balancer.rests_until = Instant(0));
     }
 
     fn of(&mut self, link: Link) -> Option<&mut Balancer> {
@@ -278,12 +298,12 @@ impl Balancers {
             if now >= balancer.unresponsive_at {
                 self.is_one_unresponsive = true;
                 balancer.is_connected = false;
-                balancer.unresponsive_at = now + SILENCE;
+                balancer.expect_reply(now, self.expected);
                 let address = balancer.address.clone();
                 network.push(NetworkEffect::Open { link: balancer.link, address });
             }
-            if balancer.is_connected && now >= balancer.heartbeat_due {
-                balancer.heartbeat_due = now + HEARTBEAT;
+            if balancer.is_connected && now >= balancer.next_heartbeat() {
+                balancer.schedule_heartbeat(now, heartbeat.node);
                 balancer.round_trip.asked(now);
                 let record = heartbeat.record(balancer, held);
                 let to = Peer::Link(balancer.link);
@@ -293,13 +313,17 @@ impl Balancers {
                         encode(&WorkerResources::default(), &[bytes_of(&heartbeat.resources)]);
                     network.push(NetworkEffect::Send { to, record });
                 }
+                if balancer.stretch != Stretch::default() && !self.status.is_empty() {
+                    let record = encode(&TelemetryStatus::default(), &[self.status.as_bytes()]);
+                    network.push(NetworkEffect::Send { to, record });
+                }
             }
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let due = |balancer: &Balancer| match balancer.is_connected {
-            true => balancer.heartbeat_due.min(balancer.unresponsive_at),
+            true => balancer.next_heartbeat().min(balancer.unresponsive_at),
             false => balancer.unresponsive_at,
         };
         self.balancers.iter().map(due).min()
@@ -307,6 +331,28 @@ impl Balancers {
 }
 
 impl Balancer {
+    fn next_heartbeat(&self) -> Instant {
+        self.heartbeat_due.max(self.rests_until)
+    }
+
+    fn flush_at_once(&mut self, now: Instant) {
+        (self.heartbeat_due, self.rests_until) = (now, now);
+    }
+
+    fn expect_reply(&mut self, now: Instant, expected: Stretch) {
+        self.unresponsive_at = now + self.stretch.max(expected).twice(SILENCE);
+    }
+
+    /// In a large group each worker has its own phase. Otherwise a takeover, which all workers answer
+    /// at once, would leave them in step.
+    fn schedule_heartbeat(&mut self, now: Instant, worker: NodeId) {
+        let interval = self.stretch.once(HEARTBEAT).0;
+        let phase = (now.0 + worker.0 as u64 % interval) % interval;
+        self.heartbeat_due = now + HEARTBEAT;
+        self.rests_until =
+            if self.former.is_some() { now } else { now + Duration(interval - phase) };
+    }
+
     /// Returns true if the link to a former balancer can be closed: the balancer is unresponsive,
     /// or it knows of the move and the worker holds none of its tasks.
     fn is_over(&mut self, now: Instant, held: &TaskInventory) -> bool {
@@ -347,6 +393,7 @@ impl Heartbeat {
             group: membership.group,
             foreign_count,
             left_us: self.left_us,
+            stretch_ms: balancer.stretch.to_wire(),
             lent_count: self.loans.count,
             lent_cpu_milli: self.loans.cpu_milli,
             lent_memory_bytes: self.loans.memory_bytes,

@@ -96,7 +96,7 @@ impl Worker {
         Ok(())
     }
 
-    fn send_returned(&self, link: Link, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
+    fn send_returned(&mut self, link: Link, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
         if !runs.is_empty() {
             let record = self.returned(runs);
             network.push(NetworkEffect::Send { to: Peer::Link(link), record });
@@ -104,13 +104,16 @@ impl Worker {
     }
 
     /// Returns tasks that will not start here to all balancers.
-    pub(super) fn return_to_all(&self, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
+    pub(super) fn return_to_all(&mut self, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
         if !runs.is_empty() {
-            self.balancers.send_all(&self.returned(runs), network);
+            let record = self.returned(runs);
+            self.balancers.send_all(&record, network);
         }
     }
 
-    fn returned(&self, runs: &[TaskRun]) -> Vec<u8> {
+    /// Encodes returned runs. The balancers may then dispatch nothing here until the next heartbeat.
+    fn returned(&mut self, runs: &[TaskRun]) -> Vec<u8> {
+        self.balancers.hurry();
         let worker_incarnation = self.setting.incarnation.0;
         encode(&TaskReturned { worker_incarnation, ..TaskReturned::default() }, &[bytes_of(runs)])
     }
@@ -161,6 +164,7 @@ impl Worker {
             return;
         }
         self.stop_at = Some(now + DEFAULT_GRACE + STOP_TIMEOUT);
+        self.frame_not_before = None;
         self.accounting.flush_at_once();
         self.packing.flush_at_once();
         self.return_waiting(network);

@@ -29,7 +29,8 @@ mod storing;
 mod tests;
 mod worker;
 
-pub use self::balancers::HEARTBEAT;
+pub use node::logic::pace::HEARTBEAT;
+
 pub use self::dispatches::EXIT_NOT_STARTED;
 pub use self::execution::{PIECE, STALL};
 pub use self::explain::RunningStage;

@@ -84,6 +84,8 @@ pub struct OutputPacker {
     /// The time when the last segment was built.
     made_at: Option<Instant>,
     is_urgent: bool,
+    /// The time until which a master has asked for no report.
+    paused_until: Instant,
     /// The shortest interval after the last segment that any waiting call requires.
     call_interval: Option<Duration>,
     /// True if the last segment holds a call.
@@ -104,6 +106,11 @@ impl OutputPacker {
     /// Stops waiting for more tasks from now on, because the worker is shutting down.
     pub fn flush_at_once(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Builds no small segment before `until`.
+    pub fn pause(&mut self, until: Instant) {
+        self.paused_until = until;
     }
 
     /// Returns the bytes that wait for a segment.
@@ -210,7 +217,7 @@ impl OutputPacker {
         let is_of_many = |written: &Written| written.job_task_count > FEW;
         let lull = if self.waiting.iter().any(is_of_many) { IDLE_DELAY } else { Duration::ZERO };
         let interval = self.made_at? + self.call_interval.unwrap_or(INTERVAL);
-        Some(idle_since.map_or(interval, |since| interval.min(since + lull)))
+        Some(idle_since.map_or(interval, |since| interval.min(since + lull)).max(self.paused_until))
     }
 
     /// Returns the time at which [`OutputPacker::next_segment`] will have a segment if nothing else

@@ -4,11 +4,12 @@ use std::ops::Range;
 
 use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
+use node::logic::pace::{FRAMES_PER_S, Stretch};
 use node::logic::ranges::without;
 use node::logic::refusal::Refusal;
 use proto::ids::Epoch;
 use proto::messages::node::{NodeRegister, NodeRegistered, RingQuery};
-use proto::messages::task::{TaskRun, TaskSettled, WorkerStatusReply};
+use proto::messages::task::{SegmentCopy, TaskRun, TaskSettled, WorkerStatusReply};
 use proto::record::{Envelope, Message, Record, RecordError, encode, set_request_id};
 use proto::status::{Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
@@ -39,6 +40,16 @@ const REGISTER_INTERVAL: Duration = Duration::from_secs(10);
 /// first may then die.
 const SHORT_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The most registrations per second of all workers together, at each of these three intervals.
+const URGENT_PER_S: u64 = 1_000;
+
+const REGISTRATIONS_PER_S: u64 = 50;
+
+const SHORT_PER_S: u64 = 300;
+
+/// The longest pause between frames that a master can ask for.
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+
 impl Worker {
     pub(super) fn on_registered(
         &mut self,
@@ -49,6 +60,10 @@ impl Worker {
     ) {
         self.is_register_pending = false;
         self.last_refusal = None;
+        self.masters.set_worker_count(registered.worker_count);
+        self.storing.set_worker_count(registered.worker_count);
+        self.master_takes_copies = registered.worker_count > 0;
+        self.balancers.expected = Stretch::of_group(registered.worker_count);
         self.is_drained = registered.is_drained == 1;
         if self.is_drained {
             self.return_waiting(network);
@@ -72,15 +87,17 @@ impl Worker {
             let addresses = String::from_utf8_lossy(balancers);
             self.balancers.set_addresses(now, &addresses, network);
         }
-        self.register_due = now
-            + match (self.balancers.is_empty(), self.balancers.is_short()) {
-                (true, _) => REGISTER_TIMEOUT,
-                // The group may be lost. The sooner the worker finds out which group took over its
-                // tasks, the fewer of them start again elsewhere.
-                _ if is_same && !is_moved && self.balancers.are_all_gone() => REGISTER_TIMEOUT,
-                (false, true) => SHORT_INTERVAL,
-                (false, false) => REGISTER_INTERVAL,
-            };
+        // The group may be lost. The sooner the worker finds out which group took over its tasks, the
+        // fewer of them start again elsewhere.
+        let may_be_lost = is_same && !is_moved && self.balancers.are_all_gone();
+        let interval = if self.balancers.is_empty() || may_be_lost {
+            self.masters.paced(REGISTER_TIMEOUT, URGENT_PER_S)
+        } else if self.balancers.is_short() {
+            self.masters.paced(SHORT_INTERVAL, SHORT_PER_S)
+        } else {
+            self.masters.paced(REGISTER_INTERVAL, REGISTRATIONS_PER_S)
+        };
+        self.register_due = now + interval;
     }
 
     /// Handles a refusal: waits if the master is busy, and otherwise tries another master.
@@ -138,7 +155,7 @@ impl Worker {
         for record in frame.records(self.setting.incarnation, request) {
             self.masters.send(record, network);
         }
-        self.frame_due = Some(now + FRAME_TIMEOUT);
+        self.frame_due = Some(now + self.masters.paced(FRAME_TIMEOUT, FRAMES_PER_S));
     }
 
     /// Returns the time until which the next frame waits for more outcomes.
@@ -165,6 +182,13 @@ impl Worker {
         }
         let Some(frame) = self.results.acknowledge(reply.frame) else { return };
         (self.frame_due, self.frame_not_before) = (None, None);
+        if reply.pause_ms > 0 && self.stop_at.is_none() {
+            // Each segment costs the storage nodes and the masters too, so segments wait as well.
+            let until = now + Duration::from_millis(reply.pause_ms.into()).min(LONGEST_PAUSE);
+            self.frame_not_before = Some(until);
+            self.packing.pause(until);
+            self.accounting.pause(until);
+        }
         let mut runs = Vec::new();
         for run in refused {
             let verdict = Verdict::from_wire(run.state).unwrap_or(Verdict::Again);
@@ -224,7 +248,7 @@ impl Worker {
                 self.masters.fail(now, network);
             } else {
                 self.is_register_pending = true;
-                self.register_due = now + REGISTER_TIMEOUT;
+                self.register_due = now + self.masters.paced(REGISTER_TIMEOUT, FRAMES_PER_S);
                 let registration = self.registration();
                 self.masters.send(registration, network);
             }
@@ -247,15 +271,17 @@ impl Worker {
         loop {
             if let Some(stored) = self.storing.take_stored(now, network) {
                 match stored {
-                    UploadResult::Durable(SegmentKind::Accounting, stamp) => {
+                    UploadResult::Durable(SegmentKind::Accounting, stamp, _) => {
                         let segment = self.accounting.stored(stamp);
                         segment.into_iter().for_each(|segment| self.results.add_segment(segment));
                     }
-                    UploadResult::Durable(SegmentKind::Outputs, stamp) => {
-                        // Segments of calls are already rate-limited, so their report need not
-                        // wait.
-                        self.last_frame =
-                            self.last_frame.filter(|_| !self.packing.has_stored_call());
+                    UploadResult::Durable(SegmentKind::Outputs, stamp, segment) => {
+                        if self.packing.has_stored_call() {
+                            // Segments of calls are already rate-limited, so their report need not
+                            // wait.
+                            self.last_frame = None;
+                            self.send_copy(&segment.content, network);
+                        }
                         let outcomes = self.packing.stored(stamp);
                         outcomes.into_iter().for_each(|outcome| self.results.add(outcome));
                     }
@@ -277,6 +303,13 @@ impl Worker {
             let mut record = encode(&query, &[]);
             set_request_id(&mut record, self.next_request());
             self.masters.send(record, network);
+        }
+    }
+
+    /// Lets the master hand a small segment to the client that waits for it.
+    fn send_copy(&mut self, content: &[u8], network: &mut Vec<NetworkEffect>) {
+        if self.master_takes_copies && content.len() <= SegmentCopy::BYTES {
+            self.masters.send(encode(&SegmentCopy::default(), &[content]), network);
         }
     }
 

@@ -7,6 +7,7 @@
 use client::logic::rings::RingAnswer;
 use client::logic::transfer::{Output, PutId, PutTerms, SourceBlock, Transfer};
 use node::logic::network::{NetworkEffect, NetworkEvent};
+use node::logic::pace::{FRAMES_PER_S, paced};
 use proto::ids::{BlockId, FileId};
 use proto::messages::node::RingQuery;
 use proto::status::BlockKind;
@@ -57,7 +58,7 @@ struct Pending {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UploadResult {
     /// The segment is durable on all its replicas, with at least this stamp.
-    Durable(SegmentKind, u64),
+    Durable(SegmentKind, u64, NewSegment),
     /// The upload failed with this message and will be retried.
     Failed(String),
 }
@@ -72,12 +73,26 @@ pub(super) struct SegmentUploads {
     trouble: Option<String>,
     /// The time to ask a master for the ring; `None` if the ring is not needed.
     ask_at: Option<Instant>,
+    ring_timeout: Duration,
 }
 
 impl SegmentUploads {
     pub(super) fn new() -> SegmentUploads {
-        let transfer = Transfer::new(LINKS);
-        SegmentUploads { transfer, pending: Vec::new(), trouble: None, ask_at: None }
+        let mut transfer = Transfer::new(LINKS);
+        // Each segment holds the times of its tasks.
+        transfer.expect_new_blocks();
+        SegmentUploads {
+            transfer,
+            pending: Vec::new(),
+            trouble: None,
+            ask_at: None,
+            ring_timeout: RING_TIMEOUT,
+        }
+    }
+
+    pub(super) fn set_worker_count(&mut self, worker_count: u64) {
+        self.transfer.set_worker_count(worker_count);
+        self.ring_timeout = paced(RING_TIMEOUT, worker_count, FRAMES_PER_S);
     }
 
     /// Starts to upload a segment. No other segment of this kind may be in flight.
@@ -154,7 +169,8 @@ impl SegmentUploads {
                         }
                     };
                     self.trouble = None;
-                    return Some(UploadResult::Durable(self.pending.remove(at).kind, stamp));
+                    let Pending { kind, segment, .. } = self.pending.remove(at);
+                    return Some(UploadResult::Durable(kind, stamp, segment));
                 }
                 // This transfer only uploads.
                 Output::Opened { .. }
@@ -189,7 +205,7 @@ impl SegmentUploads {
         if self.ask_at.is_none_or(|at| now < at) {
             return None;
         }
-        self.ask_at = Some(now + RING_TIMEOUT);
+        self.ask_at = Some(now + self.ring_timeout);
         let ring_version = self.transfer.ring().version().0;
         Some(RingQuery { ring_version, ..RingQuery::default() })
     }

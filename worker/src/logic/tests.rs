@@ -4,6 +4,7 @@ mod explaining;
 mod fixture;
 mod groups;
 mod loans;
+mod pace;
 mod segments;
 mod space;
 

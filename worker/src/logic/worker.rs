@@ -150,6 +150,10 @@ pub enum Event<'a> {
         /// The time of the stop.
         at: Instant,
     },
+    /// An admin says that the masters have drained or resumed this worker.
+    Reminded,
+    /// The worker has published this status, a JSON object.
+    Published(String),
     /// A deadline has passed.
     Tick,
     /// The worker has got a stop signal, which may have reached its tasks too. [`Event::Stop`]
@@ -211,6 +215,8 @@ pub struct Worker {
     /// The time of the next registration, or the timeout of the pending one.
     pub(super) register_due: Instant,
     pub(super) is_register_pending: bool,
+    /// True once the connected master has shown that it knows `segment_copy`.
+    pub(super) master_takes_copies: bool,
     pub(super) membership: Membership,
     pub(super) balancers: Balancers,
     pub(super) held: TaskInventory,
@@ -220,7 +226,7 @@ pub struct Worker {
     pub(super) results: Results,
     /// The timeout of the frame in flight; `None` if a frame is yet to be sent.
     pub(super) frame_due: Option<Instant>,
-    /// The earliest time to resend the frame to a busy master.
+    /// The earliest time to send a frame to a busy master.
     pub(super) frame_not_before: Option<Instant>,
     /// The time since which no task has been running or waiting.
     pub(super) idle_since: Option<Instant>,
@@ -262,6 +268,7 @@ impl Worker {
             masters,
             register_due: Instant(0),
             is_register_pending: false,
+            master_takes_copies: false,
             membership: Membership::default(),
             balancers: Balancers::default(),
             held: TaskInventory::default(),
@@ -310,6 +317,9 @@ impl Worker {
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
             Event::Space { is_short } => self.on_space(is_short, effects, &mut network),
             Event::Leaves { at } => self.leaves_at = Some(at),
+            Event::Published(status) => self.balancers.status = status,
+            // The reply to a registration in flight may be older than the change.
+            Event::Reminded => (self.register_due, self.is_register_pending) = (now, false),
             Event::Tick => {}
             Event::Signalled => self.interruptions.signalled(),
             Event::Stop => self.stop(now, effects, &mut network),
@@ -483,6 +493,7 @@ impl Worker {
             NetworkEvent::Connected { link: MASTER_LINK, masters, cluster, .. } => {
                 self.masters.connected(now, &masters);
                 self.storing.master_changed(now);
+                self.master_takes_copies = false;
                 self.is_register_pending = false;
                 self.register_due = now;
                 (self.frame_due, self.frame_not_before) = (None, None);
@@ -557,7 +568,7 @@ impl Worker {
             WorkerRequest::TYPE => self.on_dispatch(now, link, record, effects, network)?,
             WorkerHeartbeatReply::TYPE => {
                 let (reply, [runs]) = record.open::<WorkerHeartbeatReply, 1>()?;
-                self.balancers.answered(now, link, reply.last_deal);
+                self.balancers.answered(now, link, &reply);
                 let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
                 if reply.assignment != membership.assignment {
                     // The balancer belongs to another group or does not hold the lease.
@@ -630,6 +641,7 @@ impl Worker {
             self.balancers.flush_at_once(now);
         }
         let heartbeat = Heartbeat {
+            node: self.setting.node,
             incarnation: self.setting.incarnation,
             membership: self.membership,
             slot_count: self.setting.slot_count,

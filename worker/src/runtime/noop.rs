@@ -2,7 +2,8 @@
 //! from its index and the job's seed.
 
 use node::clock::Clock;
-use proto::description::Runtime as RuntimeKind;
+use proto::description::{Noop, Runtime as RuntimeKind};
+use proto::ids::TaskIndex;
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::Duration;
@@ -34,14 +35,19 @@ impl Runtime for NoopRuntime {
                 return Ending::of(TaskState::Lost, 0, Cause::Cancelled);
             }
         }
-        let printed = noop.printed(task.index);
-        let outputs = (!printed.is_empty()).then(|| Output {
-            kind: OutputKind::Stdout,
-            name: Vec::new(),
-            mode: 0,
-            is_cut: false,
-            content: OutputContent::Packed(printed),
-        });
-        Ending { outputs: outputs.into_iter().collect(), ..Ending::exit(outcome.exit_code) }
+        noop_ending(noop, task.index)
     }
+}
+
+/// Returns the result of a task whose time is over.
+pub(crate) fn noop_ending(noop: &Noop, task: TaskIndex) -> Ending {
+    let printed = noop.printed(task);
+    let outputs = (!printed.is_empty()).then(|| Output {
+        kind: OutputKind::Stdout,
+        name: Vec::new(),
+        mode: 0,
+        is_cut: false,
+        content: OutputContent::Packed(printed),
+    });
+    Ending { outputs: outputs.into_iter().collect(), ..Ending::exit(noop.outcome(task).exit_code) }
 }

@@ -1,6 +1,11 @@
 //! Chooses the runtime for each task of a slot.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::Client;
 use proto::description::Runtime as RuntimeKind;
+use proto::ids::{Incarnation, NodeId};
 use proto::time::Duration;
 
 use super::calls;
@@ -25,6 +30,20 @@ pub struct Runtimes {
     noop: NoopRuntime,
     pub(super) merge: MergeRuntime,
     pub(super) mark: LiveSetRuntime,
+}
+
+/// Creates the runtime for one of the masters' internal jobs. It needs no other part of a worker.
+pub(crate) fn internal_runtime(
+    kind: &RuntimeKind,
+    client: Arc<Client>,
+    worker: (NodeId, Incarnation),
+    place: PathBuf,
+) -> Option<Box<dyn Runtime>> {
+    match kind {
+        RuntimeKind::Fold { .. } => Some(Box::new(MergeRuntime::new(client, worker, place))),
+        RuntimeKind::Mark { .. } => Some(Box::new(LiveSetRuntime::new(client, worker, place))),
+        _ => None,
+    }
 }
 
 impl Runtimes {

@@ -82,7 +82,7 @@ impl Ending {
     }
 
     /// Adds the slot, the task's index and its times.
-    pub(super) fn at(
+    pub(crate) fn at(
         self,
         slot: u32,
         task: TaskIndex,

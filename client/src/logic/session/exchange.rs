@@ -7,7 +7,8 @@
 use proto::catalogue::Rule;
 use proto::ids::LogIndex;
 use proto::limits;
-use proto::messages::job::ListEnd;
+use proto::messages::job::{JobNews, ListEnd};
+use proto::messages::task::SegmentCopy;
 use proto::record::{Message, Record, RecordError, set_number};
 use proto::time::Duration;
 
@@ -108,12 +109,13 @@ impl Exchange {
                 .map(|(answer, index)| (CompleteReply::Answer(answer), index)));
         }
         let message_type = record.message_type();
+        let is_copy = (self.reply_type, message_type) == (JobNews::TYPE, SegmentCopy::TYPE);
         if self.rule == Rule::List && message_type == ListEnd::TYPE {
             if record.number("count") != self.count {
                 self.restart();
                 return Err(BadAnswer::Incomplete);
             }
-        } else if message_type != self.reply_type {
+        } else if message_type != self.reply_type && !is_copy {
             return Err(RecordError::OtherType { wanted: self.reply_type, message_type }.into());
         } else if self.records.len() > limits::FRAME_BYTES {
             return Err(
@@ -121,7 +123,7 @@ impl Exchange {
             );
         } else {
             self.records.extend(record.to_vec());
-            self.count += 1;
+            self.count += u64::from(!is_copy);
             if self.rule == Rule::List {
                 return Ok(None);
             }

@@ -32,8 +32,31 @@ pub(super) enum Tried {
     Failed,
 }
 
+/// The part of this worker in the spreading of blocks.
+#[derive(Debug)]
+pub(super) struct Sharing {
+    pub(super) worker: NodeId,
+    /// The address at which the worker serves the blocks that it has read.
+    pub(super) address: String,
+    pub(super) unreached_count: u32,
+    pub(super) paused_until: Instant,
+}
+
+/// The part of other workers in a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Referral {
+    Unwanted,
+    /// A storage node may name a holder.
+    Welcome,
+    /// The request to this holder is queued or in flight.
+    Followed(NodeId),
+    /// This holder has failed or is late.
+    Left(NodeId),
+}
+
 #[derive(Debug)]
 pub(super) struct Fetch {
+    pub(super) referral: Referral,
     pub(super) block: BlockId,
     pub(super) expected: Expected,
     pub(super) length: u64,
@@ -115,6 +138,7 @@ impl Gets {
             assert!(self.gets.contains_key(&key.get), "{key:?} belongs to a get");
             let waits = self.without_ring.contains(key)
                 || fetch.is_resting
+                || matches!(fetch.referral, Referral::Followed(_))
                 || fetch.places.iter().any(|(_, tried)| *tried == Tried::Asked);
             assert!(waits, "{key:?} waits for nothing");
         }

@@ -17,7 +17,7 @@ use proto::record::encode;
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::{Duration, Instant};
 
-use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
+use super::get_state::{Expected, Fetch, Get, HEAD, Referral, Target, Tried};
 use super::ids::{FetchKey, GetId};
 use super::nodes::{Node, NodeRequest};
 use super::pace::LARGE_BYTES;
@@ -85,7 +85,11 @@ impl Transfer {
         expected: Expected,
         length: u64,
     ) {
+        let is_block =
+            self.gets.gets.get(&key.get).is_some_and(|it| matches!(it.target, Target::Block));
+        let is_shared = is_block && expected == Expected::Kind(BlockKind::Content);
         let fetch = Fetch {
+            referral: if is_shared { Referral::Welcome } else { Referral::Unwanted },
             block,
             expected,
             length,
@@ -111,6 +115,9 @@ impl Transfer {
             return;
         };
         fetch.is_resting = false;
+        if let Referral::Followed(holder) = fetch.referral {
+            fetch.referral = Referral::Left(holder);
+        }
         self.gets.without_ring.remove(&key);
         fetch.is_rechecking_owners = false;
         let Some(places) = self.view.places(fetch.block) else {
@@ -131,10 +138,12 @@ impl Transfer {
     }
 
     /// Queries the best node that was not tried yet.
-    fn ask_next(&mut self, now: Instant, key: FetchKey, why: &str) {
+    pub(super) fn ask_next(&mut self, now: Instant, key: FetchKey, why: &str) {
         let mut why = Cow::from(why);
         loop {
-            let Some(fetch) = self.gets.fetches.get_mut(&key) else {
+            let fetch = self.gets.fetches.get_mut(&key);
+            let Some(fetch) = fetch.filter(|it| !matches!(it.referral, Referral::Followed(_)))
+            else {
                 return;
             };
             let rank = |(at, (node, _)): &(usize, &(NodeId, Tried))| {
@@ -214,8 +223,13 @@ impl Transfer {
 
     /// Returns the nodes that may have the block of a fetch.
     fn nodes_of(&self, key: FetchKey) -> impl Iterator<Item = &Node> {
-        let places = self.gets.fetches.get(&key).into_iter().flat_map(|fetch| &fetch.places);
-        places.filter_map(|(node, _)| self.nodes.get(*node))
+        let fetch = self.gets.fetches.get(&key);
+        let holder = fetch.and_then(|fetch| match fetch.referral {
+            Referral::Left(holder) => Some(holder),
+            _ => None,
+        });
+        let places = fetch.into_iter().flat_map(|fetch| &fetch.places).map(|(node, _)| *node);
+        places.chain(holder).filter_map(|node| self.nodes.get(node))
     }
 
     /// Records a failure for the fetches that wait for the ring, after the masters did not provide
@@ -319,11 +333,12 @@ impl Transfer {
                 return;
             };
             let is_spare = self.nodes_of(key).any(|other| other.may_be_sending(now, key));
+            let is_newly_late = self.nodes_of(key).any(|other| other.is_newly_late(now, key));
             let Some(state) = self.nodes.get_mut(node) else {
                 return;
             };
             let is_asked = |it: &&Fetch| {
-                it.places.iter().any(|(at, tried)| *at == node && *tried == Tried::Asked)
+                it.places.contains(&(node, Tried::Asked)) || it.referral == Referral::Followed(node)
             };
             let Some(fetch) = self.gets.fetches.get(&key).filter(is_asked) else {
                 state.to_get.pop_front();
@@ -334,23 +349,36 @@ impl Transfer {
             }
             state.to_get.pop_front();
             let is_beside = self.view.is_on(node, self.machine) && !state.is_closed;
+            // A worker that a storage node already serves is a holder. It must not wait for another.
+            let is_welcome = fetch.referral == Referral::Welcome && !is_beside && !is_spare;
+            let sharing = self.sharing.as_ref().filter(|it| is_welcome && now >= it.paused_until);
+            let address = sharing.map_or("", |it| &it.address);
+            let awaits_holder = match fetch.referral {
+                Referral::Left(_) => is_spare,
+                // The late reply of a crowded node is probably a referral.
+                Referral::Welcome => is_newly_late && self.sharing.is_some(),
+                _ => false,
+            };
             let get = BlockGet {
                 block_uuid: fetch.block.to_wire(),
+                holder_uuid: sharing.map(|it| it.worker).unwrap_or_default().to_wire(),
                 ring_version: self.view.version().0,
                 is_beside: u8::from(is_beside),
                 sends_receipt: 1,
                 is_spare: is_spare.into(),
+                awaits_holder: awaits_holder.into(),
                 ..Default::default()
             };
             if let Some(request) = self.nodes.book(now, node, NodeRequest::Get(key), fetch.length) {
-                self.nodes.send(now, node, request, encode(&get, &[]));
+                self.nodes.send(now, node, request, encode(&get, &[address.as_bytes()]));
             }
         }
     }
 
     pub(super) fn get_again(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let is_asked = |it: &Fetch| it.places.contains(&(node, Tried::Asked));
-        if self.gets.fetches.get(&key).is_some_and(is_asked)
+        if !self.leave_holder(now, node, key)
+            && self.gets.fetches.get(&key).is_some_and(is_asked)
             && !self.gives_up_get(now, key, "its requests keep getting lost")
         {
             self.nodes.queue_get(node, key);
@@ -401,6 +429,9 @@ impl Transfer {
     }
 
     fn tried(&mut self, now: Instant, node: NodeId, key: FetchKey, how: Tried, why: &str) {
+        if self.leave_holder(now, node, key) {
+            return;
+        }
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return;
         };
@@ -481,6 +512,11 @@ impl Transfer {
             Expected::Either => recognise(block, &content).map(|(kind, _)| kind),
         };
         match proven {
+            Ok(kind) if self.nodes.is_holder(node) => {
+                self.holder_reached();
+                self.take_verified(key, kind, content);
+            }
+            Err(_) if self.nodes.is_holder(node) => _ = self.leave_holder(now, node, key),
             Ok(kind) => self.take_verified(key, kind, content),
             Err(wrong) => {
                 self.request_verification(node, block);

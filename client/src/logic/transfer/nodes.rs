@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use node::logic::network::{Link, NetworkEffect, Peer};
+use node::logic::pace::{WRITERS_PER_S, paced};
 use proto::ids::{NodeId, RequestId, RingVersion};
 use proto::limits::RECEIPTED_BYTES;
 use proto::time::{Duration, Instant};
@@ -71,6 +72,21 @@ const DEAD_NODE_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duratio
 /// storage node. Reopening costs a round trip.
 const IDLE: Duration = Duration::from_secs(60);
 
+/// The same for a worker that has passed a block on. A large file has many such holders.
+const HOLDER_IDLE: Duration = Duration::from_secs(5);
+
+/// The time in which a holder must accept the link.
+const HOLDER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The time after which a holder that has not accepted the link is given up.
+const HOLDER_LOST: Duration = Duration::from_secs(10);
+
+/// If this process wakes late, its machine is overloaded, and a holder that seems slow may not be. It
+/// then gets this many times the lag, for the dozens of wake-ups that a connection and a block need.
+const LAG_FACTOR: u64 = 100;
+
+const LONGEST_ALLOWANCE: Duration = Duration::from_secs(90);
+
 /// A request to a storage node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeRequest {
@@ -104,7 +120,7 @@ impl InFlight {
     }
 }
 
-/// One storage node.
+/// One storage node, or a worker that holds blocks.
 #[derive(Debug)]
 pub(super) struct Node {
     address: String,
@@ -137,6 +153,10 @@ pub(super) struct Node {
     /// runs as another user or in another container.
     pub(super) is_closed: bool,
     failures: u32,
+    /// For a worker, the time that it may take for a block.
+    pub(super) holder_timeout: Option<Duration>,
+    /// The time by which a holder may be later still, because this process was late itself.
+    allowance: Duration,
     /// The times of the first and the last of a series of `unavailable` replies.
     unwilling: Option<(Instant, Instant)>,
     pub(super) to_query: VecDeque<BlockKey>,
@@ -166,6 +186,8 @@ impl Node {
             is_suspect: false,
             is_closed: false,
             failures: 0,
+            holder_timeout: None,
+            allowance: Duration::ZERO,
             unwilling: None,
             to_query: VecDeque::new(),
             to_get: VecDeque::new(),
@@ -176,6 +198,10 @@ impl Node {
     /// Returns true if the node counts as dead now.
     pub(super) fn is_down(&self, now: Instant) -> bool {
         self.down_until.is_some_and(|until| now < until)
+    }
+
+    pub(super) fn has_answered(&self) -> bool {
+        self.last_heard != Instant::default()
     }
 
     /// Returns true if the window has room to send a block of this size.
@@ -218,6 +244,11 @@ impl Node {
         self.late_for(now, key).any(|it| it.bytes >= RECEIPTED_BYTES)
     }
 
+    /// Returns true if the reply for this block is late, but not yet a sign of the node's death.
+    pub(super) fn is_newly_late(&self, now: Instant, key: FetchKey) -> bool {
+        self.late_for(now, key).any(|it| now < it.since + PUT_TIMEOUT)
+    }
+
     /// Returns true if this block is late because it is large, or waits behind a large one.
     pub(super) fn is_sending(&self, now: Instant, key: FetchKey) -> bool {
         self.is_sending_large() && self.late_for(now, key).next().is_some()
@@ -229,12 +260,16 @@ impl Node {
     }
 
     fn is_sending_large(&self) -> bool {
-        let has_answered = self.last_heard != Instant::default() && self.down_since.is_none();
-        has_answered && self.late_gets.values().next().is_some_and(InFlight::is_large_get)
+        let is_alive = self.has_answered() && self.down_since.is_none();
+        is_alive && self.late_gets.values().next().is_some_and(InFlight::is_large_get)
     }
 
     fn lost_after(&self) -> Duration {
-        if self.is_sending_large() { LARGE_GET_LOST } else { GET_LOST }
+        match self.holder_timeout {
+            _ if self.is_sending_large() => LARGE_GET_LOST,
+            Some(_) if !self.has_answered() => HOLDER_LOST + self.allowance,
+            _ => GET_LOST,
+        }
     }
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
@@ -244,7 +279,11 @@ impl Node {
     fn idle_deadline(&self) -> Option<Instant> {
         let is_asked = [&self.puts, &self.gets, &self.late_gets].iter().any(|it| !it.is_empty());
         let is_idle = !is_asked && self.to_query.is_empty() && self.to_get.is_empty();
-        (is_idle && self.link.is_some()).then(|| self.last_heard.max(self.last_asked) + IDLE)
+        let last = self.last_heard.max(self.last_asked);
+        match self.holder_timeout {
+            Some(_) => is_idle.then(|| last + HOLDER_IDLE),
+            None => (is_idle && self.link.is_some()).then(|| last + IDLE),
+        }
     }
 
     fn lost_deadline(&self) -> Option<Instant> {
@@ -279,6 +318,8 @@ pub(super) struct Nodes {
     version: RingVersion,
     get_pace: Pace,
     put_pace: Pace,
+    /// The number of workers in the cluster, or 0 if that is not known.
+    pub(super) worker_count: u64,
     effects: Vec<NetworkEffect>,
 }
 
@@ -294,6 +335,7 @@ impl Nodes {
             version: RingVersion(0),
             get_pace: Pace::new(LONGEST_GET_TIMEOUT),
             put_pace: Pace::new(LONGEST_PUT_TIMEOUT),
+            worker_count: 0,
             effects: Vec::new(),
         }
     }
@@ -341,6 +383,11 @@ impl Nodes {
 
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Node> {
         self.nodes.get_mut(&node)
+    }
+
+    /// Returns true if the node is a worker.
+    pub(super) fn is_holder(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.holder_timeout.is_some())
     }
 
     /// Takes the set of nodes with queued requests.
@@ -459,7 +506,8 @@ impl Nodes {
         let all = [&state.puts, &state.gets, &state.late_gets];
         let Some(in_flight) = all.into_iter().find_map(|it| it.get(&request)) else { return };
         let wait = now.since(in_flight.since.max(state.last_heard));
-        if in_flight.is_large_get() {
+        // A holder's time includes its own wait for the block.
+        if in_flight.is_large_get() && state.holder_timeout.is_none() {
             self.get_pace.record(wait);
         } else if in_flight.is_large_put() {
             self.put_pace.record(wait);
@@ -468,6 +516,10 @@ impl Nodes {
 
     fn get_deadline(&self, node: &Node) -> Option<Instant> {
         let since = Node::first(&node.gets)?.max(node.last_heard);
+        if let Some(timeout) = node.holder_timeout.filter(|_| !node.is_suspect) {
+            let timeout = if node.has_answered() { timeout } else { HOLDER_CONNECT_TIMEOUT };
+            return Some(since + timeout + node.allowance);
+        }
         let busy_count = || self.nodes.values().filter(|it| it.large_gets > 0).count();
         Some(since + GET_TIMEOUT.max(self.get_pace.timeout(node.large_gets, busy_count)))
     }
@@ -475,7 +527,8 @@ impl Nodes {
     fn put_deadline(&self, node: &Node) -> Option<Instant> {
         let since = Node::first(&node.puts)?;
         let busy_count = || self.nodes.values().filter(|it| it.large_puts > 0).count();
-        let timeout = PUT_TIMEOUT + PUT_TIMEOUT_PER_MIB.times(node.bytes >> 20);
+        let timeout = paced(PUT_TIMEOUT, self.worker_count, WRITERS_PER_S)
+            + PUT_TIMEOUT_PER_MIB.times(node.bytes >> 20);
         let timeout = timeout.max(self.put_pace.timeout(node.large_puts, busy_count));
         Some((since.max(node.last_heard) + timeout).min(since.max(node.last_put_done) + PUT_LOST))
     }
@@ -631,6 +684,10 @@ impl Nodes {
 
     /// Returns the requests that have timed out, by node, and marks unresponsive nodes as dead.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<(NodeId, Vec<NodeRequest>)> {
+        let lag = self.next_deadline().map_or(Duration::ZERO, |due| now.since(due));
+        for holder in self.nodes.values_mut().filter(|it| it.holder_timeout.is_some()) {
+            holder.allowance = holder.allowance.max(lag.times(LAG_FACTOR)).min(LONGEST_ALLOWANCE);
+        }
         let mut overdue = Vec::new();
         let deadlines = self
             .nodes

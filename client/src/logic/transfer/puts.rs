@@ -23,6 +23,10 @@ use super::{Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE};
 /// The maximum number of blocks per query, which is 64 KiB of UUIDs.
 const QUERY_BLOCKS: usize = 4096;
 
+/// The size up to which a new block is sent without a query. A larger one is worth the question
+/// whether its node lives.
+const UNASKED_BYTES: u64 = 64 << 10;
+
 /// How many blocks without room on their nodes are skipped in search of a block that fits. This
 /// keeps one slow node from delaying blocks for other nodes.
 const SCAN_LIMIT: usize = 64;
@@ -132,12 +136,19 @@ impl Transfer {
         let address = self.view.address(node).map(str::to_owned);
         let is_reached =
             !is_down && address.is_some_and(|address| self.nodes.reach(node, &address).is_some());
-        let state = if is_reached { ReplicaState::Asked } else { ReplicaState::Failed };
-        if let Some(block) = self.puts.active.get_mut(&key) {
-            block.places.push(ReplicaTarget { node, hand_off, state });
-            if is_reached {
-                self.nodes.queue_query(node, key);
-            }
+        let Some(block) = self.puts.active.get_mut(&key) else { return };
+        let is_new = self.expects_new_blocks
+            && block.source.length <= UNASKED_BYTES
+            && !block.was_sent
+            && !block.terms.is_only_found;
+        let state = match (is_reached, is_new) {
+            (false, _) => ReplicaState::Failed,
+            (true, true) => ReplicaState::Absent,
+            (true, false) => ReplicaState::Asked,
+        };
+        block.places.push(ReplicaTarget { node, hand_off, state });
+        if state == ReplicaState::Asked {
+            self.nodes.queue_query(node, key);
         }
     }
 
@@ -217,6 +228,13 @@ impl Transfer {
                  rest follows when they return (remuda health)",
                 block.replicas
             );
+        }
+        if block.was_sent && !block.is_short {
+            // These nodes believe that the other replicas exist. A second put makes them repair it.
+            let is_sent = |it: &&mut ReplicaTarget| {
+                matches!(it.state, ReplicaState::Sent(_) | ReplicaState::Durable)
+            };
+            block.places.iter_mut().filter(is_sent).for_each(|it| it.state = ReplicaState::Absent);
         }
         (block.replicas, block.is_short) = (left, true);
         true
@@ -433,10 +451,12 @@ impl Transfer {
         }
         for (key, flag) in keys.iter().zip(present) {
             let Some(block) = self.puts.active.get_mut(key) else { continue };
+            // See `lower_replicas` for why a node gets the block again.
+            let must_tell = block.is_short && block.was_sent;
             if let Some(place) = block.place(node)
                 && place.state == ReplicaState::Asked
             {
-                if *flag == 1 {
+                if *flag == 1 && !must_tell {
                     place.state = ReplicaState::Durable;
                     block.stamped(stamp);
                 } else {

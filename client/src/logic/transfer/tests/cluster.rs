@@ -45,6 +45,8 @@ pub(super) enum Behavior {
 #[derive(Debug)]
 pub(super) struct FakeNode {
     pub(super) mood: Behavior,
+    /// The worker to which the node refers the readers that share their blocks.
+    pub(super) holder: Option<NodeId>,
     pub(super) blocks: BTreeMap<BlockId, (BlockKind, Vec<u8>)>,
     pub(super) hand_offs: BTreeMap<BlockId, NodeId>,
     pub(super) queries: u32,
@@ -111,6 +113,7 @@ impl Cluster {
         let node = |number| {
             let node = FakeNode {
                 mood: Behavior::Well,
+                holder: None,
                 blocks: BTreeMap::new(),
                 hand_offs: BTreeMap::new(),
                 queries: 0,
@@ -216,6 +219,13 @@ impl Cluster {
         let get = self.transfer.get_file(self.now, file, range, None, &mut effects).unwrap();
         self.perform(effects);
         get
+    }
+
+    pub(super) fn get_block(&mut self, block: BlockId) -> GetId {
+        let mut effects = Vec::new();
+        let get = self.transfer.get_block(self.now, block, BlockKind::Content, None, &mut effects);
+        self.perform(effects);
+        get.unwrap()
     }
 
     /// Returns the bytes of a successful get.
@@ -478,6 +488,17 @@ impl FakeNode {
                 return refused(ErrorCode::Busy);
             }
             Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged => {}
+        }
+        if let Some(holder) = self.holder
+            && record.read::<BlockGet>().is_ok_and(|it| it.address_length > 0)
+        {
+            let referral = proto::messages::file::BlockReferral {
+                envelope,
+                holder_uuid: holder.to_wire(),
+                timeout_ms: 3_000,
+                ..Default::default()
+            };
+            return Some(encode(&referral, &[format!("tcp://0:{}", holder.0).as_bytes()]));
         }
         match record.message_type() {
             BlockQuery::TYPE => {

@@ -4,6 +4,7 @@
 //! `cluster.rs` has the fake nodes, and `rings.rs` has the tests of ring changes.
 
 mod cluster;
+mod referrals;
 mod rings;
 
 use proto::digest::Digest;
@@ -17,7 +18,17 @@ use super::TransferError;
 use super::put_state::{PutReport, PutTerms};
 
 fn bytes(length: usize, seed: u8) -> Vec<u8> {
-    (0..length).map(|at| (at / 7) as u8 ^ (at >> 13) as u8 ^ seed).collect()
+    // Unoptimised code takes seconds for a block, so each MiB repeats a short pattern.
+    let pattern =
+        |mib: usize| (0..4_093).map(|at| (at / 7) as u8 ^ mib as u8 ^ seed).collect::<Vec<u8>>();
+    let mut content = Vec::with_capacity(length);
+    while content.len() < length {
+        let count = (length - content.len()).min(1 << 20);
+        content.extend_from_slice(
+            &pattern(content.len() >> 20).repeat(count.div_ceil(4_093))[..count],
+        );
+    }
+    content
 }
 
 fn block_of(content: &[u8]) -> BlockId {
