@@ -25,6 +25,7 @@ pub struct Limits {
     grace: Option<Duration>,
     at_most: Vec<(String, u64)>,
     retries: Option<u32>,
+    duplicate_after: Option<u32>,
 }
 
 impl Limits {
@@ -95,6 +96,13 @@ impl Limits {
         self
     }
 
+    /// Gives a task a second attempt on an idle worker when it has run `factor` times as long as the
+    /// job's median. The first outcome counts. The default is 0, for never.
+    pub fn duplicate_after(&mut self, factor: u32) -> &mut Limits {
+        self.duplicate_after = Some(factor);
+        self
+    }
+
     /// Takes over the limits that are set in `newer`.
     pub(crate) fn merge(&mut self, newer: &Limits) {
         self.cpu_milli = newer.cpu_milli.or(self.cpu_milli);
@@ -104,6 +112,7 @@ impl Limits {
         self.time_request = newer.time_request.or(self.time_request);
         self.grace = newer.grace.or(self.grace);
         self.retries = newer.retries.or(self.retries);
+        self.duplicate_after = newer.duplicate_after.or(self.duplicate_after);
         for (name, count) in &newer.at_most {
             self.at_most_named(name, *count);
         }
@@ -128,6 +137,7 @@ impl Limits {
         job.retries = self.retries.unwrap_or(job.retries);
         options.time_request = micros(self.time_request).or(options.time_request);
         options.grace = micros(self.grace).or(options.grace);
+        options.duplicate_after = self.duplicate_after.unwrap_or(options.duplicate_after);
         options.at_most.retain(|(name, _)| self.at_most.iter().all(|(new, _)| new != name));
         options.at_most.extend(self.at_most.iter().cloned());
     }

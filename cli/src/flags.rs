@@ -322,7 +322,7 @@ pub(crate) struct Mount {
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but keys, gateway, python and script, one after the other
+    /// All of them but keys, gateway, workers, hot, python and script, one after the other
     All,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
@@ -352,10 +352,25 @@ pub(crate) enum Figure {
     Keys,
     /// The pages of a job of 10^8 tasks and of 100,000 jobs, fifty open tabs, and a download
     Gateway,
+    /// CPU usage, latency and recovery with thousands of workers
+    Workers,
+    /// Copies that storage serves of an input that 200 workers read
+    Hot,
     /// Calls per second, latency and memory of the Python package
     Python,
     /// How much faster a Python script that scores answers gets by 2 to 5 workers
     Script,
+}
+
+/// The parts of `remuda bench workers`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Phase {
+    Idle,
+    Single,
+    Steady,
+    Skewed,
+    Kills,
+    Survey,
 }
 
 /// `remuda bench`.
@@ -373,10 +388,21 @@ pub(crate) struct Bench {
     /// Number of masters: 1, 3 or 5 [default: 3; noop, latency and submit run with 1, 5 and 3]
     #[arg(long, value_name = "N", value_parser = odd_masters)]
     pub(crate) masters: Option<u32>,
-    /// Number of workers; speedup and scale ignore it
-    #[arg(long, value_name = "N", default_value_t = 2)]
-    #[arg(value_parser = number(1u32..=256, "default: 2"))]
-    pub(crate) workers: u32,
+    /// Number of workers; speedup and scale ignore it [default: 2; 1000 for workers, 200 for hot]
+    #[arg(long, value_name = "N", value_parser = number(1u32..=19_000, "default: 2"))]
+    pub(crate) workers: Option<u32>,
+    /// Run workers on a closed cluster
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Run only these parts of workers, separated by commas
+    #[arg(long, value_name = "PHASE", value_delimiter = ',')]
+    pub(crate) phases: Vec<Phase>,
+    /// Be one of the processes that hold the workers, for the master at this address
+    #[arg(long, value_name = "ADDRESS", hide = true)]
+    pub(crate) stand_ins_of: Option<String>,
+    /// End when this process ends, which must be the one that started this one
+    #[arg(long, value_name = "PID", hide = true, requires = "stand_ins_of")]
+    pub(crate) parent: Option<u32>,
     /// Slots per worker [default: CPU cores divided by the number of workers]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]

@@ -139,6 +139,7 @@ class Client:
         mem: the memory limit, in bytes or as "4G". The interpreter counts too.
         time_limit: for each attempt, in seconds or as "1h30m".
         retries: how often a failed task runs again. A lost worker costs no retry.
+        duplicate_after: a task that has run this many times as long as the median runs a second time.
         max_fails: a job stops after more failed tasks than this.
         priority: higher runs first. replicas: copies on storage.
         env: environment variables; a list of names sends those of this process.

@@ -28,6 +28,7 @@ class OptionArguments(TypedDict, total=False):
     mem: int | str | None
     time_limit: float | str | datetime.timedelta | None
     retries: int
+    duplicate_after: int
     max_fails: int | None
     priority: int
     env: Mapping[str, str | None] | Iterable[str]
@@ -64,6 +65,7 @@ class Options:
     memory_bytes: int = 0
     time_limit: float | None = None
     retries: int = 0
+    duplicate_after: int = 0
     max_fails: int | None = None
     priority: int = 0
     env: tuple[tuple[str, str], ...] = ()
@@ -195,6 +197,7 @@ def _modules(value: Any) -> tuple[str, ...]:
 _READERS: dict[str, Any] = {
     "time_limit": _seconds,
     "retries": lambda value: _whole(value, 0),
+    "duplicate_after": lambda value: _whole(value, 0),
     "max_fails": lambda value: None if value is None else _whole(value, 0),
     "priority": lambda value: _whole(value, -(2**31)),
     "env": _env,

@@ -51,6 +51,7 @@ struct Options {
     memory_bytes: u64,
     time_limit: Option<f64>,
     retries: u32,
+    duplicate_after: u32,
     max_fails: Option<u64>,
     priority: i32,
     env: Vec<(String, String)>,
@@ -60,8 +61,10 @@ struct Options {
 }
 
 impl Options {
-    fn in_place(&self) -> Start {
-        self.in_place.clone().map_or(Start::Scratch, |path| Start::InPlace(path.into_vec()))
+    fn add_to(&self, options: &mut proto::description::Options) {
+        options.start =
+            self.in_place.clone().map_or(Start::Scratch, |path| Start::InPlace(path.into_vec()));
+        options.duplicate_after = self.duplicate_after;
     }
 
     fn description(self, name: String, runtime: Runtime) -> JobDescription {
@@ -154,7 +157,7 @@ impl Jobs {
             is_fresh: job.fresh,
         };
         let mut options = proto::description::Options::default();
-        options.start = job.options.in_place();
+        job.options.add_to(&mut options);
         for other in &job.after {
             // A call whose argument is missing fails by itself, so the other calls need not wait.
             options.after.push(After { job: id(other)?, is_any_end: true });
@@ -188,7 +191,7 @@ impl Jobs {
         let arguments = job.arguments.into_iter().map(OsString::into_vec).collect();
         let mut draft = Draft::new(Work::Command { program, arguments });
         let mut extras = Extras::default();
-        extras.options.start = job.options.in_place();
+        job.options.add_to(&mut extras.options);
         if let Some(folder) = job.options.workdir.clone() {
             let (name, from) = (WORKDIR_INPUT.to_owned(), InputFrom::Local(folder));
             draft.inputs.push(DraftInput { name, from, entry: String::new() });

@@ -1,6 +1,8 @@
 import asyncio
 import concurrent.futures
+import json
 import operator
+import subprocess
 import threading
 import weakref
 
@@ -9,6 +11,7 @@ import pytest
 
 import remuda
 from remuda import _dispatcher
+from remuda._connection import find_program
 
 
 def test_all_arguments_are_the_functions_own(client):
@@ -142,3 +145,21 @@ def test_a_script_may_end_while_daemon_threads_use_the_client(scripts):
                 threading.Thread(target=ask, daemon=True).start()
             job.status()
         """)
+
+
+def test_a_small_result_comes_without_a_read_from_storage(tmp_path):
+    def read_bytes():
+        with open(f"/proc/{pid}/io") as counters:
+            return int(counters.readline().split()[1])
+
+    with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
+        command = [find_program(), "dev", "status", "--json", "--dir", tmp_path / "cluster"]
+        nodes = json.loads(subprocess.run(command, capture_output=True, timeout=60).stdout)
+        pid = next(it["pid"] for it in nodes if it["tier"] == "storage")
+        cluster.client.submit(bytes, 1).result()
+        for size, is_read in ((2000, False), (8000, True)):
+            before = read_bytes()
+            assert all(
+                cluster.client.submit(bytes, size).result() == bytes(size) for _ in range(40)
+            )
+            assert (read_bytes() - before > 20 * size) == is_read

@@ -81,6 +81,24 @@ def test_a_returned_exception_is_a_result(client):
     assert isinstance(client.map(ValueError, ["text"])[0], ValueError)
 
 
+def test_plain_items_and_others_may_alternate(client):
+    items = [*range(5000), [1], "text", *range(5000)]
+    assert list(client.map(repr, items)) == list(map(repr, items))
+    with pytest.raises(remuda.NotPicklable, match="item 5001:"):
+        client.map(repr, [*range(5001), (n for n in ())])
+
+
+def test_a_straggler_runs_a_second_time(tmp_path):
+    def work(n):
+        if n == 3 and not calls.noted(tmp_path):
+            calls.note(tmp_path, n)
+            time.sleep(600)
+        return n
+
+    with remuda.LocalCluster(1, workers=2) as cluster:
+        assert list(cluster.client.options(duplicate_after=3).map(work, range(8))) == [*range(8)]
+
+
 def test_retries_count_exceptions(client, tmp_path):
     def flaky(n):
         calls.note(tmp_path, n)

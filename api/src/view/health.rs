@@ -179,6 +179,8 @@ fn tier(role: Role, survey: &Survey) -> (TierHealth, Vec<&NodeState>) {
         _ if unresponsive.is_empty() => HealthState::Ok,
         _ => HealthState::Degraded,
     };
+    let alive = nodes.iter().filter(|it| survey.is_alive(it));
+    let living_names: BTreeSet<String> = alive.map(|it| roster.name(it.node.node)).collect();
     let tier = TierHealth {
         tier: Tier::of(role),
         state,
@@ -193,18 +195,16 @@ fn tier(role: Role, survey: &Survey) -> (TierHealth, Vec<&NodeState>) {
         unresponsive: unresponsive.iter().map(|it| it.plain_address().to_owned()).collect(),
         unresponsive_names: unresponsive.iter().map(|it| roster.name(it.node)).collect(),
         faults: Vec::new(),
-        notes: unresponsive.iter().map(|it| silence(survey, it)).collect(),
+        notes: unresponsive.iter().map(|it| silence(survey, it, &living_names)).collect(),
     };
     (tier, nodes)
 }
 
 /// Says that a node does not answer, and what to do if its machine was set up again.
-fn silence(survey: &Survey, node: &NodeSummary) -> String {
+fn silence(survey: &Survey, node: &NodeSummary, living_names: &BTreeSet<String>) -> String {
     let (roster, role) = (&survey.roster, node.role);
-    let is_successor =
-        |it: &NodeState| survey.is_alive(it) && roster.name(it.node.node) == roster.name(node.node);
     let advice = match role {
-        _ if role == Role::Master || !survey.of(role).into_iter().any(is_successor) => {
+        _ if role == Role::Master || !living_names.contains(&roster.name(node.node)) => {
             String::new()
         }
         Role::Storage => format!(

@@ -57,7 +57,7 @@ impl Cluster {
     pub fn nodes(&self) -> Result<Vec<Node>> {
         let roster = self.client().roster()?;
         let (statuses, ring) =
-            (self.client().statuses(&roster.nodes)?, report_if_quick(self.client()));
+            (self.client().recent_statuses(&roster.nodes)?, report_if_quick(self.client()));
         let nodes = roster.nodes.iter().zip(statuses).map(|(node, status)| {
             let (profile, answers) = (roster.profile(node.node), status.is_some());
             let status: Value =

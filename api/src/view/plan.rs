@@ -91,6 +91,8 @@ pub struct Plan {
     #[serde(rename = "time_request_seconds", serialize_with = "seconds")]
     #[schemars(with = "Option<f64>")]
     pub time_request: Option<Duration>,
+    /// The factor of `--duplicate-after`, or 0.
+    pub duplicate_after: u32,
     /// The most files to upload. Data that the cluster already has is not sent again.
     pub upload_files: u64,
     /// The total size of these files.
@@ -196,6 +198,7 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         after_any: after(true),
         at_most: options.at_most.iter().cloned().collect(),
         grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
+        duplicate_after: options.duplicate_after,
         time_request: options.time_request.map(|it| it.to_std()),
         upload_files: whole.files,
         upload_bytes: whole.bytes,

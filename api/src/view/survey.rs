@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::answers::NodeSummary;
 use client::logic::rings::RingReport;
-use client::{NodeState, Roster, survey_roster};
+use client::{NodeState, Roster, survey_recent, survey_roster};
 use proto::ids::NodeId;
 use proto::status::Role;
 use serde_json::Value;
@@ -29,9 +29,17 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Asks every node for its status.
+    /// Collects the status of every node. The balancers speak for the workers of a large cluster.
     pub(super) fn take(cluster: &Cluster) -> Result<Survey> {
-        let (roster, nodes) = survey_roster(cluster.addresses())?;
+        Survey::complete(cluster, survey_recent(cluster.addresses())?)
+    }
+
+    /// Asks every node itself.
+    pub(super) fn take_directly(cluster: &Cluster) -> Result<Survey> {
+        Survey::complete(cluster, survey_roster(cluster.addresses())?)
+    }
+
+    fn complete(cluster: &Cluster, (roster, nodes): (Roster, Vec<NodeState>)) -> Result<Survey> {
         let mut survey = Survey::new(roster, nodes, ring::report_if_quick(cluster.client()));
         let (answering, unreached): (Vec<_>, Vec<_>) =
             survey.nodes.iter().partition(|it| it.status.is_some());

@@ -55,8 +55,9 @@ impl Shape {
     pub(super) fn of(flags: &Bench) -> Shape {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let cores = u32::try_from(cores).unwrap_or(u32::MAX);
-        let slots = flags.slots.unwrap_or_else(|| (cores / flags.workers.max(1)).max(1));
-        Shape { masters: flags.masters.unwrap_or(MASTERS), workers: flags.workers, slots }
+        let workers = flags.workers.unwrap_or(2);
+        let slots = flags.slots.unwrap_or_else(|| (cores / workers).max(1));
+        Shape { masters: flags.masters.unwrap_or(MASTERS), workers, slots }
     }
 
     /// Returns the total number of slots.

@@ -4,7 +4,7 @@ use super::cluster::{ClusterRunner, MASTERS, RestartPolicy, Shape, print_sync};
 use super::report::Printer;
 use super::{
     dependencies, files, idle, keys, latency, locality, noop, python, recover, registers, scale,
-    spawn, speedup, submit,
+    spawn, speedup, submit, workers,
 };
 use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Figure};
@@ -28,8 +28,20 @@ const ALL: [Figure; 11] = [
 /// The numbers of masters for benchmarks that show the cost of replication. The default comes last.
 const REPLICATION: [u32; 3] = [1, 5, MASTERS];
 
+/// The most workers that are processes of their own.
+const PROCESS_WORKERS: u32 = 256;
+
 /// Runs the selected benchmarks, each on a new cluster.
 pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
+    if flags.figure == Figure::Workers {
+        node::descriptors::raise().context(|| "raise the limit of open files".into())?;
+    } else if flags.closed || !flags.phases.is_empty() || flags.workers > Some(PROCESS_WORKERS) {
+        let text = format!("--closed, --phases and more than {PROCESS_WORKERS} workers");
+        return Err(Failure::usage(format!("{text} are only for `remuda bench workers`")));
+    }
+    if let Some(master) = &flags.stand_ins_of {
+        return workers::stand_ins::serve(master, flags);
+    }
     if cfg!(debug_assertions) {
         eprintln!("warning: this is not a release build; measure with target/release/remuda");
     }
@@ -55,6 +67,8 @@ fn take(
         Figure::Speedup => speedup::run(runner, shape.masters, printer),
         Figure::Dependencies => dependencies::run(runner, shape, printer),
         Figure::Keys => keys::run(runner, shape, printer),
+        Figure::Workers => workers::run(runner, flags, printer),
+        Figure::Hot => super::hot::run(runner, flags, printer),
         Figure::Scale => scale::run(runner, shape, flags.tasks, printer),
         Figure::Python => python::run(runner, shape, flags.tasks, printer),
         Figure::Script => python::run_script(runner, shape.masters, printer),
@@ -95,6 +109,8 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
             "each call returns its argument; for array_mib it reads an array of 1 GiB"
         }
         Figure::Keys => "tasks start no process and have no output; for spawn they run /bin/true",
+        Figure::Workers => "tasks are timers that print 100 bytes; those of one_task do nothing",
+        Figure::Hot => "each task compares the same input of 64 MiB with its original",
         Figure::Locality => "each task reads one input with cat",
         Figure::Recover => "the tasks of the load log their start and sleep for 10 ms",
         Figure::Files | Figure::Registers | Figure::Idle | Figure::All => return None,
@@ -131,6 +147,8 @@ fn run_on_new_cluster(
         | Figure::Scale
         | Figure::Locality
         | Figure::Python
+        | Figure::Workers
+        | Figure::Hot
         | Figure::Script
         | Figure::All => {
             unreachable!("they have no cluster of their own")

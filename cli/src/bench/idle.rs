@@ -60,7 +60,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
     printer.line(&Line::new("idle", "log_entries_per_min", per_min, "entries"))
 }
 
-fn pause(clock: Clock, span: Duration) {
+pub(super) fn pause(clock: Clock, span: Duration) {
     let end = clock.now() + span;
     while clock.now() < end {
         std::thread::park_timeout(end.since(clock.now()).to_std());
@@ -72,13 +72,21 @@ pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure
     let mut used = Vec::new();
     for tier in TIERS {
         for (name, pid) in dev::running(cluster.folder(), tier)? {
-            let path = format!("/proc/{pid}/stat");
-            let stat = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
-            let ticks = ticks(&stat).ok_or_else(|| Failure::failed(format!("read {path}")))?;
-            used.push((name, ticks));
+            used.push((name, ticks_of(pid)?));
         }
     }
     Ok(used)
+}
+
+/// Returns the CPU time that a process has used so far.
+pub(super) fn cpu_time(pid: u32) -> Result<Duration, Failure> {
+    Ok(Duration((ticks_of(pid)? as f64 * 1e6 / TICKS_PER_S) as u64))
+}
+
+fn ticks_of(pid: u32) -> Result<u64, Failure> {
+    let path = format!("/proc/{pid}/stat");
+    let stat = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
+    ticks(&stat).ok_or_else(|| Failure::failed(format!("read {path}")))
 }
 
 /// Returns the user plus system time from a `/proc/PID/stat` line. The second field can contain any

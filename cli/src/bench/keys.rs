@@ -1,18 +1,14 @@
 //! Measures the cost of keys: a closed and an open cluster take turns, both on TCP over loopback.
 
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Command, Stdio};
-
 use client::Client;
 use node::bare;
 use node::clock::Clock;
-use proto::ids::MachineId;
 use proto::status::Role;
 use proto::time::Duration;
 
-use super::cluster::{BenchCluster, ClusterRunner, Shape, this_program};
+use super::cluster::{ClusterRunner, Shape};
 use super::report::{Line, Printer, ms, quantile};
+use super::site::{MASTER_KEY, STORAGE_NODES, Site, node_command, output_of};
 use super::{latency, native, noop, processes};
 use crate::commands::connect::OrFail;
 use crate::failure::{Context, Failure};
@@ -21,105 +17,9 @@ const TURNS: usize = 3;
 const NOOP_TASKS: u64 = 1_000_000;
 const SPAWN_TASKS: u64 = 4_000;
 const SINGLE_TASKS: usize = 300;
-const STORAGE_NODES: u32 = 3;
 const FILE_BYTES: u64 = 1 << 30;
 
-/// The key file of the first master, relative to the cluster's folder.
-const MASTER_KEY: &str = "master-0/key.toml";
-
-/// A cluster of separate `remuda serve` processes.
-struct Site {
-    cluster: BenchCluster,
-    is_closed: bool,
-    first_master: String,
-}
-
-/// Returns a command for a node with its data in `folder`.
-fn node_command(folder: &Path, name: &str) -> Result<Command, Failure> {
-    let mut command = this_program()?;
-    command.current_dir(folder).env("REMUDA_NODE_DATA", name).env("REMUDA_LOG", "error");
-    command.stdin(Stdio::null()).process_group(0);
-    Ok(command)
-}
-
-fn output_of(command: &mut Command) -> Result<String, Failure> {
-    let output = command.output().context(|| "run remuda".into())?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(Failure::failed(String::from_utf8_lossy(&output.stderr))),
-    }
-}
-
-fn free_address() -> Result<String, Failure> {
-    bare::free_address().context(|| "find a free port".into())
-}
-
 impl Site {
-    /// Starts all nodes but the workers.
-    fn start(runner: &ClusterRunner, shape: Shape, is_closed: bool) -> Result<Site, Failure> {
-        let first_master = free_address()?;
-        let cluster = runner.start_empty(|folder| {
-            let mut init = node_command(folder, "master-0")?;
-            init.args(["cluster", "init"]).args(is_closed.then_some("--closed"));
-            output_of(init.env("REMUDA_NODE_LISTEN", &first_master))?;
-            let key = is_closed.then(|| format!("key:{}", folder.join(MASTER_KEY).display()));
-            // A client on another machine reads no block from a storage node's files.
-            Client::connect_from(
-                [first_master.clone()].into_iter().chain(key).collect(),
-                MachineId(1),
-            )
-            .or_fail()
-        })?;
-        let site = Site { cluster, is_closed, first_master };
-        let tiers =
-            [(Role::Master, shape.masters), (Role::Balancer, 2), (Role::Storage, STORAGE_NODES)];
-        for (tier, count) in tiers {
-            (0..count).try_for_each(|number| site.add(tier, number, shape))?;
-        }
-        site.await_nodes(shape.masters + 2 + STORAGE_NODES)?;
-        Ok(site)
-    }
-
-    fn add(&self, tier: Role, number: u32, shape: Shape) -> Result<(), Failure> {
-        let (folder, is_first) = (self.cluster.folder(), (tier, number) == (Role::Master, 0));
-        let mut command = node_command(folder, &format!("{tier}-{number}"))?;
-        command.args(["serve", tier.name(), "--parent", &std::process::id().to_string()]);
-        // Only a master needs a fixed port. A connection may take a port that was just free.
-        let listen = match tier {
-            Role::Master if is_first => self.first_master.clone(),
-            Role::Master => free_address()?,
-            _ => "tcp://127.0.0.1:0".to_owned(),
-        };
-        command.env("REMUDA_NODE_LISTEN", listen);
-        command.env("REMUDA_WORKER_SLOTS", shape.slots.to_string());
-        if self.is_closed && !is_first {
-            let line = output_of(node_command(folder, "")?.args([
-                "invite",
-                tier.name(),
-                "--cluster",
-                MASTER_KEY,
-            ]))?;
-            command.env("REMUDA_NODE_JOIN", line.split('\'').nth(1).unwrap_or_default());
-        } else if !is_first {
-            command.env("REMUDA_NODE_MASTERS", &self.first_master);
-        }
-        self.cluster.adopt(command.spawn().context(|| format!("start a {tier}"))?);
-        Ok(())
-    }
-
-    fn await_nodes(&self, count: u32) -> Result<(), Failure> {
-        let clock = Clock::start();
-        while self.cluster.client().nodes().or_fail()?.len() < count as usize {
-            if clock.now().0 > Duration::from_secs(30).0 {
-                return Err(Failure::failed("the cluster for the figures does not come up"));
-            }
-            std::thread::park_timeout(Duration::from_millis(50).to_std());
-        }
-        // The ring and the balancers' first lease settle.
-        std::thread::park_timeout(Duration::from_secs(2).to_std());
-        Ok(())
-    }
-
     /// Returns how long after the start of `remuda revoke` storage nodes still answer the person.
     fn revoke(&self) -> Result<Duration, Failure> {
         let folder = self.cluster.folder();
@@ -146,13 +46,14 @@ impl Site {
     }
 
     /// Returns the times for the first task, the noop job, the spawn job, one task, and two gets.
-    fn measure(&self, shape: Shape) -> Result<[Duration; 6], Failure> {
-        let (cluster, client, clock) = (&self.cluster, self.cluster.client(), Clock::start());
+    fn measure(&mut self, shape: Shape) -> Result<[Duration; 6], Failure> {
+        let clock = Clock::start();
         self.add(Role::Worker, 0, shape)?;
-        processes::job(client, "/bin/true", &[], 1)?;
+        processes::job(self.cluster.client(), "/bin/true", &[], 1)?;
         let first = Duration(clock.now().0);
         (1..shape.workers).try_for_each(|number| self.add(Role::Worker, number, shape))?;
         self.await_nodes(shape.masters + 2 + STORAGE_NODES + shape.workers)?;
+        let (cluster, client) = (&self.cluster, self.cluster.client());
         noop::warm_up(cluster)?;
         let noop = noop::job(cluster, NOOP_TASKS)?;
         let spawn = processes::job(client, "/bin/true", &[], SPAWN_TASKS)?;
@@ -187,7 +88,7 @@ pub(super) fn run(runner: &ClusterRunner, shape: Shape, printer: Printer) -> Res
     let mut revocations = Vec::new();
     for _ in 0..TURNS {
         open.push(Site::start(runner, shape, false)?.measure(shape)?);
-        let site = Site::start(runner, shape, true)?;
+        let mut site = Site::start(runner, shape, true)?;
         closed.push(site.measure(shape)?);
         revocations.push(site.revoke()?);
         drop(site);

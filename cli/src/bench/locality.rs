@@ -77,7 +77,7 @@ fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
 }
 
 /// Returns the bytes that the storage nodes have sent since they started.
-fn sent_bytes(client: &Client) -> Result<u64, Failure> {
+pub(super) fn sent_bytes(client: &Client) -> Result<u64, Failure> {
     let nodes = client.storage().or_fail()?;
     let sent = nodes.iter().map(|(node, state)| match state {
         Some(state) => Ok(state.counters.get_bytes),

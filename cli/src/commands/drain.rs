@@ -137,5 +137,6 @@ fn change(
         let known = roster.profile(*node).drain.as_deref().filter(|_| reason == Some(""));
         client.set_drain(*node, known.or(reason)).or_fail()?;
     }
+    client.notify_of_drain(&workers).or_fail()?;
     Ok((client, roster, workers))
 }

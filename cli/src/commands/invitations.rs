@@ -79,7 +79,7 @@ pub(super) fn add_invitation(
     Ok(key)
 }
 
-pub(super) fn connect_as(credentials: &Credentials) -> Result<Client, Failure> {
+pub(crate) fn connect_as(credentials: &Credentials) -> Result<Client, Failure> {
     let (masters, own) = (credentials.masters.clone(), Some(credentials.clone()));
     let mut client = Client::connect_as(masters, own, MachineId(0)).or_fail()?;
     client.set_timeout(TIMEOUT);

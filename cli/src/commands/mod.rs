@@ -22,7 +22,7 @@ mod explain;
 mod files;
 mod follow;
 mod health;
-mod invitations;
+pub(crate) mod invitations;
 mod jobs;
 mod kv;
 mod lock;

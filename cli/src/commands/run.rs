@@ -11,6 +11,18 @@ use crate::{bench, dev};
 
 /// Runs the command selected on the command line.
 pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
+    let asks_every_node = matches!(
+        flags.command,
+        Command::Nodes(_)
+            | Command::Health(_)
+            | Command::Doctor(_)
+            | Command::Top(_)
+            | Command::Dashboard(_)
+    );
+    if asks_every_node {
+        // With a low limit, fewer silent nodes are awaited at once.
+        let _ = node::descriptors::raise();
+    }
     match flags.command {
         Command::Submit(flags) => submit::run(&flags),
         Command::Wait(flags) => jobs::wait(&flags),

@@ -190,6 +190,9 @@ pub(crate) struct Limits {
     /// Run a failed task again up to N times [default: 0]
     #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "default: 0"), help_heading = LIMITS)]
     pub(crate) retries: Option<u32>,
+    /// Start a second attempt of a task that has run N times as long as the median; the first outcome counts [default: 0, never]
+    #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "such as 3"), help_heading = LIMITS)]
+    pub(crate) duplicate_after: Option<u32>,
 }
 
 const LIMITS: &str = "Resources and limits";

@@ -61,6 +61,8 @@ struct NewJob {
     /// Such as `{"gpu": 1}`.
     resources: BTreeMap<String, u64>,
     at_most: Option<u64>,
+    /// A task that has run this many times as long as the median gets a second attempt.
+    duplicate_after: Option<u32>,
     retries: Option<u32>,
     max_fails: Option<u64>,
     after: Vec<Uuid>,
@@ -125,6 +127,7 @@ fn submit(call: &Call, new: NewJob, id: Option<Uuid>) -> Result<Accepted> {
     let mut limits = limits(new.mem.as_deref(), new.time_limit.as_deref())?;
     new.cpus.map(|it| limits.cpus(it));
     new.at_most.map(|it| limits.at_most(it));
+    new.duplicate_after.map(|it| limits.duplicate_after(it));
     new.retries.map(|it| limits.retries(it));
     new.resources
         .into_iter()

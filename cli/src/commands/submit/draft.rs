@@ -71,6 +71,7 @@ pub(crate) fn limits(flags: &flags::Limits) -> Result<Limits, Failure> {
     flags.time_request.map(|time| limits.time_request(time.to_std()));
     flags.grace.map(|time| limits.grace(time.to_std()));
     flags.retries.map(|count| limits.retries(count));
+    flags.duplicate_after.map(|factor| limits.duplicate_after(factor));
     flags.resources.iter().for_each(|(name, amount)| _ = limits.resource(name, *amount));
     flags.at_most.iter().for_each(|(name, count)| _ = limits.at_most_named(name, *count));
     Ok(limits)

@@ -181,7 +181,7 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
         top.listing.cluster_args.cluster.or(base.listing.cluster_args.cluster);
     let (mut limits, below): (Limits, Limits) = (top.limits, base.limits);
     let name = |it: &(String, u64)| it.0.clone();
-    merge!(limits, below: cpus mem time_limit time_request grace retries;; resources by name, at_most by name);
+    merge!(limits, below: cpus mem time_limit time_request grace retries duplicate_after;; resources by name, at_most by name);
     Submit { limits, ..top }
 }
 
