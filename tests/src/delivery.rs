@@ -16,6 +16,8 @@ pub(crate) enum Delivery {
     Network(Step),
     /// A frame arrived while the process was paused.
     Arrived(Arrival),
+    /// A busy server takes the next frame of its inbox.
+    Serve(ProcessId),
     /// A socket became writable while the process was paused.
     Space(SocketWritable),
     /// A process's disk thread executes its next batch.

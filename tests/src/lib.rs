@@ -14,6 +14,7 @@ mod delivery;
 mod event_queue;
 mod faults;
 pub mod fuzz;
+mod inboxes;
 pub mod injected_bugs;
 pub mod kind;
 mod lone_master;

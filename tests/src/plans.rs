@@ -38,6 +38,8 @@ pub(crate) struct JobPlan {
     pub(crate) awaits: Option<JobId>,
     /// The maximum number of tasks that may run at once.
     pub(crate) at_most: Option<u64>,
+    /// The factor of `--duplicate-after`, or 0.
+    pub(crate) duplicate_after: u32,
 }
 
 impl JobPlan {
@@ -56,6 +58,7 @@ impl JobPlan {
             lends: false,
             awaits: None,
             at_most: None,
+            duplicate_after: 0,
         }
     }
 
@@ -71,6 +74,7 @@ impl JobPlan {
         let mut options = Options::default();
         options.after.extend(self.awaits.map(|job| After { job, is_any_end: true }));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
+        options.duplicate_after = self.duplicate_after;
         let short = "a noop description is short";
         let plain = Submission::new(self.job, &description, self.task_count, Vec::new());
         let description = FullDescription::new(description, &options).encode().expect(short);

@@ -5,6 +5,7 @@
 
 pub mod changes;
 pub mod groups;
+pub mod large;
 pub mod machines;
 pub mod results;
 pub mod stage;

@@ -11,6 +11,7 @@
 
 mod fault_injection;
 mod folders;
+mod load;
 mod ring;
 mod seen;
 
@@ -41,6 +42,7 @@ use crate::complaints;
 use crate::delivery::{Delivery, FaultEnd};
 use crate::event_queue::EventQueue;
 use crate::faults::{Fault, Swarm};
+use crate::inboxes::Load;
 use crate::injected_bugs::InjectedBug;
 use crate::machine::Machine;
 use crate::network::{Arrival, Network, NotSent, SocketWritable, Source};
@@ -149,6 +151,7 @@ pub(crate) struct World {
     silent: BTreeSet<NodeId>,
     /// The time of the last full invariant check of a master's state.
     looked_at: Instant,
+    load: Option<Load>,
     loss: Option<Loss>,
     planted: Option<InjectedBug>,
     plot: Option<ScenarioHandler>,
@@ -232,6 +235,7 @@ impl World {
             rings: <(RingVersion, RingVersion)>::default(),
             silent: BTreeSet::new(),
             looked_at: Instant(0),
+            load: None,
             loss: None,
             planted: None,
             plot: None,
@@ -406,8 +410,9 @@ impl World {
                 if let Some(space) = brought.space {
                     self.make_space(space);
                 }
-                brought.arrival.map_or(Ok(()), |arrival| self.arrive(arrival))
+                brought.arrival.map_or(Ok(()), |arrival| self.receive(arrival))
             }
+            Delivery::Serve(process) => self.serve(process),
             Delivery::Arrived(arrival) => self.arrive(arrival),
             Delivery::Space(space) => {
                 self.make_space(space);
@@ -498,12 +503,15 @@ impl World {
     /// Passes an event to a running process and performs its requests.
     fn handle(&mut self, process: ProcessId, event: Event<'_>) -> Result<(), Violation> {
         let now = self.agenda.now();
+        // A check visits all of a server's workers, so a large world makes it less often.
+        let is_checked =
+            self.trace.events().is_multiple_of(1 + self.workers.len() as u64 / 10 * 10);
         let machine = &mut self.machines[process.0];
         let local = machine.clock.local(now);
         let mut requests = std::mem::take(&mut self.requests);
         if let Some(process) = &mut machine.process {
             process.handle(local, event, &mut requests);
-            process.check_invariants();
+            is_checked.then(|| process.check_invariants());
             process.with_edges(|edge| requests.extend(edge.dismissal().map(Request::Dismissed)));
         }
         let result = self.check_queues(process).and_then(|()| self.perform(process, &mut requests));

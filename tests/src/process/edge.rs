@@ -155,6 +155,10 @@ impl Edge {
         self.sessions.next_deadline()
     }
 
+    pub(crate) fn is_less_urgent(&self, routing_id: &[u8], frame: &[u8]) -> bool {
+        self.sessions.is_less_urgent(routing_id, frame)
+    }
+
     pub(crate) fn take_frame(&mut self) -> Option<(Route, Vec<u8>)> {
         self.sessions.take_frame()
     }

@@ -250,10 +250,10 @@ impl Tier for MasterProcess {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),
                 Effect::Disk(job) => requests.push(Request::Work(Job::Master(job))),
-                Effect::Access(index, _) if self.mistakes.withholds_access(index) => {
-                    self.edge.set_access(index, &access::founded().access.permits());
+                Effect::Access(list) if self.mistakes.withholds_access(list.index()) => {
+                    self.edge.set_access(list.index(), &access::founded().access.permits());
                 }
-                Effect::Access(index, permits) => self.edge.set_access(index, &permits),
+                Effect::Access(list) => self.edge.set_access(list.index(), &list.permits()),
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
                 Effect::Halt(reason @ consensus::HaltReason::RolledBack) => {
                     requests.push(Request::Dismissed(Dismissal::Outdated(reason.to_string())));

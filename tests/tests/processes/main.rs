@@ -43,6 +43,7 @@ mod inputs;
 mod islands;
 mod jobs;
 mod joining;
+mod large_clusters;
 mod lifecycle;
 mod live;
 mod load;

@@ -2,7 +2,7 @@
 
 use cluster_tests::report::Counter;
 use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, ScenarioResult};
-use cluster_tests::scenarios::{changes, groups, machines, results, takeover};
+use cluster_tests::scenarios::{changes, groups, large, machines, results, takeover};
 use proto::status::JobState;
 use proto::time::Duration;
 
@@ -12,6 +12,29 @@ fn happened(reported: &ScenarioResult, facts: &[&str]) {
     for fact in facts {
         assert!(reported.count(fact) > 0, "it never happened that {fact}:\n{}", reported.notes);
     }
+}
+
+#[test]
+fn a_thousand_workers_cause_no_election_and_no_false_death() {
+    let reported = large::a_thousand_workers_lose_the_leader_and_the_primary(true);
+    happened(&reported, &[]);
+    assert_eq!(reported.notes.count("a master leads"), 2, "{}", reported.notes);
+    assert!(reported.notes.attempts(JOB) == [1; 2_000], "{}", reported.notes);
+}
+
+#[test]
+fn masters_that_read_raft_behind_the_workers_are_found() {
+    let reported = large::a_thousand_workers_lose_the_leader_and_the_primary(false);
+    assert!(reported.notes.count("a master leads") > 2, "{}", reported.notes);
+}
+
+#[test]
+fn both_attempts_of_a_straggler_outlast_a_takeover_and_give_one_outcome() {
+    let reported = large::stragglers_are_duplicated_across_a_takeover();
+    happened(&reported, &["a straggler was duplicated"]);
+    assert_eq!(reported.job(JOB).state, JobState::Done);
+    // Each of the two primaries may start one.
+    assert!(matches!(reported.notes.attempts(JOB)[..], [1, 1, 2 | 3]), "{}", reported.notes);
 }
 
 #[test]
