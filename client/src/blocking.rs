@@ -130,7 +130,13 @@ impl Client {
 
     /// Returns a new set of connections to single nodes, with this client's key.
     pub(crate) fn connect_directly(&self) -> Result<DirectConnections, ClientError> {
-        DirectConnections::new(self.credentials())
+        // Only known masters are trusted, and the key file has those that have joined since.
+        let current = self.credentials().map(|own| {
+            let stored = own.file.as_deref().and_then(|it| Credentials::read(it).ok()?);
+            let stored = stored.filter(|it| it.key == own.key);
+            stored.map_or_else(|| own.clone(), |it| it.preferring(&own.masters))
+        });
+        DirectConnections::new(current.as_ref())
     }
 
     /// Returns the client's key and masters, or `None` for an open cluster.
