@@ -50,6 +50,7 @@ mod blocking;
 mod checks;
 mod completion;
 pub mod credentials;
+mod demand;
 mod direct;
 mod error;
 mod explain;

@@ -1115,6 +1115,7 @@ struct worker_heartbeat {
     uint64_t lent_memory_bytes;
     uint64_t left_us;
     uint32_t stretch_ms;
+    uint8_t is_for_upkeep;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -2192,6 +2193,38 @@ struct log_lines {
     uint64_t text_length;
 };
 
+/* Counts the unfinished tasks that may run now. Answered by `demand_list`. */
+struct demand_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+    uint64_t first_index;
+};
+
+/* Answers `demand_query` for at most 5,000 jobs. Jobs that are held or wait for other jobs are
+ * left out. */
+struct demand_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t next;
+    uint64_t entries_length;
+};
+
+/* The tasks of one owner that have the same size. Part of a `demand_list`. */
+struct demand_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t waiting_count;
+    uint64_t running_count;
+    uint64_t unfinished_count;
+    uint32_t cpu_milli;
+    uint64_t memory_bytes;
+    uint64_t time_us;
+    uint64_t owner_length;
+    uint64_t resources_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2359,6 +2392,9 @@ enum remuda_message_type {
     REMUDA_TOTALS = 0xd4,
     REMUDA_LOG_QUERY = 0xd5,
     REMUDA_LOG_LINES = 0xd6,
+    REMUDA_DEMAND_QUERY = 0xd8,
+    REMUDA_DEMAND_LIST = 0xd9,
+    REMUDA_DEMAND_ENTRY = 0xda,
 };
 
 enum remuda_role {
@@ -2878,7 +2914,7 @@ static_assert(sizeof(struct runs_unfinished) == 73, "packed");
 static_assert(sizeof(struct deal_mark) == 106, "packed");
 static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 93, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 194, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 195, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");
 static_assert(sizeof(struct task_free) == 82, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
@@ -2984,5 +3020,8 @@ static_assert(sizeof(struct totals_query) == 65, "packed");
 static_assert(sizeof(struct totals) == 137, "packed");
 static_assert(sizeof(struct log_query) == 57, "packed");
 static_assert(sizeof(struct log_lines) == 65, "packed");
+static_assert(sizeof(struct demand_query) == 73, "packed");
+static_assert(sizeof(struct demand_list) == 81, "packed");
+static_assert(sizeof(struct demand_entry) == 117, "packed");
 
 #endif

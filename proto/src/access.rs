@@ -92,6 +92,15 @@ impl OwnerId {
     /// The ID of the empty name, which the masters' own jobs have.
     pub const NONE: OwnerId = OwnerId(0);
 
+    /// Stands for the owner of a worker that runs only the masters' own jobs.
+    pub const UPKEEP: OwnerId = OwnerId(u128::MAX);
+
+    /// Returns true if a worker of this owner may run a job of `owner`.
+    #[must_use]
+    pub fn serves(self, owner: OwnerId) -> bool {
+        [OwnerId::NONE, owner].contains(&self) || (self, owner) == (OwnerId::UPKEEP, OwnerId::NONE)
+    }
+
     /// Computes the ID of a name.
     #[must_use]
     pub fn of(name: &str) -> OwnerId {

@@ -9,6 +9,7 @@ use crate::messages::access::{
     AccessEntry, AccessInvite, AccessJoin, AccessJoined, AccessPull, AccessQuery, AccessRevoke,
     AccessToken, AccessUpdate, AccessVouch, ClusterSecure, KeyOffer, KeyRequest, TokenQuery,
 };
+use crate::messages::demand::{DemandEntry, DemandList, DemandQuery};
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
     BlockQuery, BlockReceipt, BlockReferral, BlockStored, FileRequest, FileResponse, LackingList,
@@ -279,6 +280,10 @@ catalogue! {
     0xd4 totals                     Totals                   master   -> client;
     0xd5 log_query                  LogQuery                 client   -> any;
     0xd6 log_lines                  LogLines                 any      -> client;
+    // Pools.
+    0xd8 demand_query               DemandQuery              client   -> master: Read => DemandList;
+    0xd9 demand_list                DemandList               master   -> client;
+    0xda demand_entry               DemandEntry              master   -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

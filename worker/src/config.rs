@@ -66,6 +66,8 @@ pub struct WorkerConfig {
     /// forever.
     #[serde(deserialize_with = "idle_timeout")]
     pub idle_timeout: String,
+    /// True if the worker runs no tasks of users. It only merges results and finds unused files.
+    pub upkeep_only: bool,
     /// Table `[worker.resources]`: the devices, amounts and labels that tasks can request.
     #[serde(deserialize_with = "resources")]
     pub resources: BTreeMap<String, Resource>,

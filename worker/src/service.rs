@@ -46,6 +46,9 @@ use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
 /// The interval between status publications.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The shortest idle timeout of a worker whose results are not recorded yet.
+const UNDELIVERED_TIMEOUT: Duration = Duration::from_secs(1_800);
+
 /// How long a leaving worker tries to reach the masters.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -245,6 +248,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
         },
         offer: crate::resources::find(&worker.resources, allocation.tenure),
         tenure: allocation.tenure,
+        is_for_upkeep: worker.upkeep_only,
         zone: worker.zone.clone(),
         machine: Default::default(),
         node: Default::default(),
@@ -369,12 +373,13 @@ impl Service {
     /// Returns true if the worker's time is up or its idle timeout has expired.
     fn is_due_to_leave(&mut self) -> bool {
         let (now, ended_count) = (self.daemon.clock.now(), self.logic.ended_count());
-        if self.idle_timeout.is_some()
-            && (self.logic.held().run_count() > 0 || ended_count != self.last_busy.1)
-        {
+        if self.logic.is_busy() || ended_count != self.last_busy.1 {
             self.last_busy = (now, ended_count);
         }
-        let idle_until = self.idle_timeout.map(|timeout| self.last_busy.0 + timeout);
+        let idle_until = self.idle_timeout.map(|timeout| match self.logic.held().run_count() {
+            0 => self.last_busy.0 + timeout,
+            _ => self.last_busy.0 + timeout.max(UNDELIVERED_TIMEOUT),
+        });
         self.leaves_at.into_iter().chain(idle_until).any(|at| at <= now)
     }
 

@@ -114,6 +114,7 @@ impl StandIns {
             memory_bytes: 1 << 30,
             offer: Default::default(),
             tenure: Default::default(),
+            is_for_upkeep: false,
         };
         let mut publisher = Publisher::without_socket(Publications::new(node, role, incarnation));
         // The filler gives it the length of a real worker's.

@@ -6,7 +6,6 @@
 use std::cmp::Ordering;
 
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
-use proto::access::OwnerId;
 use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
@@ -220,10 +219,10 @@ impl Balancer {
             return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];
         }
         let owner_of = |node| self.workers.get(node).map(|it| it.owner).unwrap_or_default();
-        large.retain(|(node, _)| [OwnerId::NONE, job.owner].contains(&owner_of(*node)));
+        large.retain(|(node, _)| owner_of(*node).serves(job.owner));
         if large.is_empty() {
             let text =
-                "those that are large enough are personal workers of other people".to_owned();
+                "those that are large enough are personal workers of other people, or only for upkeep".to_owned();
             return vec![TaskReason { text, ..with(Reason::NoWorker) }];
         }
         let number = large.len() as u64;

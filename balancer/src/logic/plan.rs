@@ -127,7 +127,7 @@ impl WorkerView {
     /// Returns true if the worker may run tasks of this owner.
     #[must_use]
     pub fn serves(&self, owner: OwnerId) -> bool {
-        self.owner == OwnerId::NONE || self.owner == owner
+        self.owner.serves(owner)
     }
 
     /// Returns the number of slots without a task.

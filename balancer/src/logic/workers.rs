@@ -107,9 +107,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Returns true if the worker is large enough for the job and serves its owner.
     pub(super) fn fits(&self, job: &JobTasks) -> bool {
-        self.slot_count > 0
-            && self.capacity.holds(&job.needs)
-            && [OwnerId::NONE, job.owner].contains(&self.owner)
+        self.slot_count > 0 && self.capacity.holds(&job.needs) && self.owner.serves(job.owner)
     }
 
     /// Builds an unsolicited heartbeat reply, which carries the epoch and kill orders.
@@ -290,7 +288,11 @@ impl Workers {
             stretch: Stretch::from_wire(heartbeat.stretch_ms).max(self.stretch()),
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
-            owner,
+            owner: if heartbeat.is_for_upkeep == 1 && owner == OwnerId::NONE {
+                OwnerId::UPKEEP
+            } else {
+                owner
+            },
             slot_count: heartbeat.slot_count,
             capacity: Resources {
                 resources: before.map(|it| it.capacity.resources).unwrap_or_default(),

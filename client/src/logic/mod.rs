@@ -8,6 +8,7 @@
 
 pub mod answers;
 pub mod client;
+pub mod demand;
 pub mod explain;
 mod fields;
 pub mod files;

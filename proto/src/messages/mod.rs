@@ -10,6 +10,7 @@
 //! changing one, run `UPDATE=1 cargo test --workspace --test protocol`.
 
 pub mod access;
+pub mod demand;
 pub mod file;
 pub mod history;
 pub mod job;

@@ -236,6 +236,8 @@ message! {
             left_us: u64,
             /// Milliseconds beyond 0.5 s that may pass until the next heartbeat.
             stretch_ms: u32,
+            /// 1 if the worker takes only merges and the live sets of garbage collection.
+            is_for_upkeep: u8,
         }
     }
     parts {

@@ -127,6 +127,7 @@ impl WorkerProcess {
         let (node, incarnation) = (node_id(b'w', place, 0), start.incarnation());
         let setting = WorkerParams {
             tenure: if place == ALLOCATED_PLACE { Tenure::Allocation } else { Tenure::Own },
+            is_for_upkeep: false,
             node,
             incarnation,
             cluster: cluster_of(start),

@@ -70,6 +70,8 @@ pub struct WorkerParams {
     pub offer: Offer,
     /// The setting in which the worker runs.
     pub tenure: Tenure,
+    /// True if the worker takes only the masters' own jobs.
+    pub is_for_upkeep: bool,
 }
 
 /// The result of one execution of a task.
@@ -393,6 +395,12 @@ impl Worker {
         self.is_drained
     }
 
+    /// Returns true if a slot has a task, even one that waits for other tasks.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.capacity.is_busy()
+    }
+
     /// Returns the number of free slots.
     #[must_use]
     pub fn free_slot_count(&self) -> u32 {
@@ -649,6 +657,7 @@ impl Worker {
             cpu_milli: self.setting.cpu_milli,
             memory_bytes: self.setting.memory_bytes,
             loans: self.capacity.loans(),
+            is_for_upkeep: self.setting.is_for_upkeep,
             resources: self.capacity.amounts(),
             machine: self.setting.machine,
             refusing,

@@ -4,12 +4,14 @@
 //! until it has caught up, so a client never sees the state of a job go back.
 
 mod context;
+mod demand;
 mod history;
 mod summaries;
 mod watch;
 
 use proto::ids::{JobId, LogIndex};
 use proto::messages::access::{AccessQuery, TokenQuery};
+use proto::messages::demand::DemandQuery;
 use proto::messages::history::{EventQuery, TotalsQuery};
 use proto::messages::job::{
     AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
@@ -79,6 +81,7 @@ pub(crate) fn answer(
             jobs(cluster, LogIndex(query.before_index), limit(query.limit), around)
         }
         JobSearch::TYPE => vec![summaries::search(record, cluster, around)?],
+        DemandQuery::TYPE => vec![demand::list(&record.read()?, cluster, around)],
         TaskMapQuery::TYPE => vec![summaries::task_map(&record.read()?, cluster)?],
         FailureQuery::TYPE => vec![summaries::failures(&record.read()?, cluster)?],
         TaskQuery::TYPE => {

@@ -82,6 +82,7 @@ impl Fixture {
     pub(super) fn new() -> Fixture {
         let setting = WorkerParams {
             tenure: Default::default(),
+            is_for_upkeep: false,
             node: NodeId(0xa),
             incarnation: Incarnation(7),
             cluster: ClusterId(0),

@@ -1,0 +1,76 @@
+//! Answers the query for the tasks that wait for workers.
+
+use std::collections::BTreeMap;
+
+use proto::description::FullDescription;
+use proto::ids::LogIndex;
+use proto::messages::demand::{DemandEntry, DemandList, DemandQuery};
+use proto::messages::job::JobSubmit;
+use proto::record::{Record, encode};
+
+use super::context::{ANSWER_BYTES, QueryContext};
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::jobs::Job;
+
+/// The most jobs of one reply. Decoding a description takes a few microseconds (an estimate).
+const JOBS: usize = 5_000;
+
+pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext<'_>) -> Vec<u8> {
+    let mut open = cluster.open_jobs.by_index().range(LogIndex(query.first_index)..);
+    let (mut jobs, mut bytes) = (Vec::new(), 0);
+    // The tasks that may still start under each named limit follow from these counts.
+    let mut used: BTreeMap<String, u64> = BTreeMap::new();
+    for (_, id) in open.by_ref().take(JOBS) {
+        let job = &cluster.jobs[id];
+        let Some(full) = description(job).filter(|_| !job.is_waiting) else { continue };
+        let (options, unfinished) = (full.options(), job.task_count - job.finished_count());
+        let running = (around.running)(*id).min(unfinished);
+        for (name, _) in &options.at_most {
+            *used.entry(name.clone()).or_default() += running;
+        }
+        bytes += job.record.len();
+        jobs.extend((!job.is_held).then_some((full.description, options, running, unfinished)));
+        if bytes >= 4 * ANSWER_BYTES {
+            break;
+        }
+    }
+    let mut sums = BTreeMap::<_, [u64; 3]>::new();
+    for (job, options, running, unfinished) in jobs {
+        let room = |(name, most): &(String, u64)| {
+            most.saturating_sub(if name.is_empty() { running } else { used[name] })
+        };
+        let waiting = options.at_most.iter().map(room).fold(unfinished - running, u64::min);
+        for (name, _) in options.at_most {
+            *used.entry(name).or_default() += waiting;
+        }
+        let time_us = options.time_request.or(job.time_limit).unwrap_or_default().as_micros();
+        let resources: Vec<String> =
+            job.resources.iter().map(|(name, amount)| format!("{name}={amount}")).collect();
+        let size = (job.owner, resources.join(","), job.cpu_milli, job.memory_bytes, time_us);
+        let [waiting_sum, running_sum, unfinished_sum] = sums.entry(size).or_default();
+        *waiting_sum += waiting;
+        *running_sum += running;
+        *unfinished_sum += unfinished;
+    }
+    let mut entries = Vec::new();
+    for ((owner, resources, cpu_milli, memory_bytes, time_us), counts) in sums {
+        let [waiting_count, running_count, unfinished_count] = counts;
+        let entry = DemandEntry {
+            waiting_count,
+            running_count,
+            unfinished_count,
+            cpu_milli,
+            memory_bytes,
+            time_us,
+            ..DemandEntry::default()
+        };
+        entries.extend(encode(&entry, &[owner.as_bytes(), resources.as_bytes()]));
+    }
+    let next = open.next().map_or(0, |(index, _)| index.0);
+    encode(&DemandList { index: cluster.applied.0, next, ..DemandList::default() }, &[&entries])
+}
+
+fn description(job: &Job) -> Option<FullDescription> {
+    let (_, [_, _, bytes]) = Record::first(&job.record).ok()?.open::<JobSubmit, 3>().ok()?;
+    FullDescription::decode(bytes).ok()
+}
