@@ -1,5 +1,7 @@
 //! The configuration of a master: the settings common to all daemons, and the `[master]` table.
 
+use std::path::PathBuf;
+
 use node::config::NodeConfig;
 use proto::time::Duration;
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,10 @@ pub struct MasterConfig {
     /// The number of seconds after which writes go on with the replicas that can be had, or 0 for
     /// never. Use the same value on all masters.
     pub fewer_replicas_after_s: u32,
+    /// The file with the keys that `remuda cluster keys` has drawn. With it, masters with empty
+    /// folders found the cluster or join it by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub founders: Option<PathBuf>,
 }
 
 /// The lower limit of `repair_grace_s`.
@@ -58,6 +64,7 @@ impl Default for MasterConfig {
             snapshot_bytes: 64 << 20,
             repair_grace_s: 300,
             fewer_replicas_after_s: 10,
+            founders: None,
         }
     }
 }

@@ -8,6 +8,9 @@ use node::daemon::DaemonError;
 /// An error that prevents a master from running.
 #[derive(Debug, thiserror::Error)]
 pub enum MasterError {
+    /// The file of `founders` is wrong.
+    #[error("{}: {}", .0.display(), .1)]
+    Founders(PathBuf, String),
     /// The setup that is common to all daemons failed.
     #[error(transparent)]
     Daemon(#[from] DaemonError),

@@ -7,6 +7,7 @@
 pub mod backup_file;
 pub mod config;
 mod error;
+pub mod founding;
 pub mod logic;
 mod service;
 mod setup;

@@ -32,6 +32,9 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns a [`MasterError`] if the master cannot start or its Raft member stops itself.
 pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     let Config { node: settings, master } = config;
+    if let Some(file) = &master.founders {
+        crate::founding::prepare(&settings, file, &stop)?;
+    }
     let mut folder = daemon::open_folder(&settings, Role::Master)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles);
     let path = consensus_folder(folder.path());

@@ -32,7 +32,7 @@ pub(crate) fn consensus_folder(folder: &Path) -> PathBuf {
 }
 
 /// Returns the address at which other nodes reach this one, or `None` if its port is not fixed.
-fn fixed_address(settings: &NodeConfig) -> Option<&str> {
+pub(crate) fn fixed_address(settings: &NodeConfig) -> Option<&str> {
     let address = without_key(settings.reachable.as_deref().unwrap_or(&settings.listen));
     let (_, port) = address.rsplit_once(':')?;
     (port != "0" && port != "*").then_some(address)
@@ -108,23 +108,24 @@ pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
 /// Like [`init`], for a closed cluster. Also returns the invitation of its first admin.
 pub fn init_closed(config: &Config) -> Result<(ClusterId, Credentials), MasterError> {
     let key = new_key()?;
-    let (cluster, address) = init_with(config, |master| Access::founded(master, key.public()))?;
+    let (cluster, address) =
+        found_with(&config.node, new_key()?, |master| Access::founded(master, key.public()))?;
     Ok((cluster, Credentials { key, masters: vec![address], file: None }))
 }
 
 /// Like [`init`], for a closed local cluster.
 pub fn init_local(config: &Config, keys: &LocalKeys) -> Result<ClusterId, MasterError> {
-    Ok(init_with(config, |master| Access::founded_locally(master, keys))?.0)
+    Ok(found_with(&config.node, new_key()?, |master| Access::founded_locally(master, keys))?.0)
 }
 
 /// Creates a closed cluster. Returns its UUID and the address of its master.
-fn init_with(
-    config: &Config,
+pub(crate) fn found_with(
+    settings: &NodeConfig,
+    own: KeyPair,
     access: impl FnOnce((PublicKey, NodeId)) -> Access,
 ) -> Result<(ClusterId, String), MasterError> {
-    let mut first = FirstMaster::open(&config.node)?;
+    let mut first = FirstMaster::open(settings)?;
     let cluster = first.folder.cluster().unwrap_or(ClusterId::from_random(bits()?));
-    let own = new_key()?;
     let state = Cluster::founded_with(access((own.public(), first.folder.node())));
     first.close(own)?;
     let address = first.address.clone();
@@ -226,7 +227,10 @@ fn discover(
             let mut cluster = None;
             while cluster.is_none() && clock.now() < until && !is_stopped() {
                 network.poll(Some(until), &mut |event| match event {
-                    NetworkEvent::Connected { cluster: found, .. } => cluster = Some(found),
+                    // A master that waits for the founding has no cluster yet.
+                    NetworkEvent::Connected { cluster: found, .. } => {
+                        cluster = Some(found).filter(|it| !it.is_nil());
+                    }
                     NetworkEvent::Refused { text, .. } => {
                         tracing::warn!("{address}: {text}");
                         refusal = Some(format!("{address}: {text}"));

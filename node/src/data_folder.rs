@@ -67,8 +67,15 @@ impl DataFolder {
     /// # Errors
     /// An error in writing the identity.
     pub fn renew(self) -> io::Result<()> {
-        let node = NodeId::from_random(crate::random::bits()?);
-        let renewed = Identity { node, incarnation: Incarnation(0), ..self.identity.clone() };
+        self.become_node(NodeId::from_random(crate::random::bits()?), Incarnation(0))
+    }
+
+    /// Durably makes the folder that of `node`, whose next start follows `incarnation`.
+    ///
+    /// # Errors
+    /// An error in writing the identity.
+    pub fn become_node(self, node: NodeId, incarnation: Incarnation) -> io::Result<()> {
+        let renewed = Identity { node, incarnation, ..self.identity.clone() };
         identity::store(&RealFiles, &self.path, &renewed)
     }
 

@@ -132,7 +132,7 @@ impl Access {
     #[must_use]
     pub fn founded((master, node): (PublicKey, NodeId), invitation: PublicKey) -> Access {
         let mut access = Access { index: LogIndex(1), ..Access::default() };
-        access.keys.insert(master, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
+        access.add_master((master, node));
         let invited = Key::new(KeyRole::Admin, "", MASTER, 0);
         access.keys.insert(invitation, Key { invitation: Some((1, 24 * HOUR_US)), ..invited });
         access
@@ -143,15 +143,24 @@ impl Access {
     #[must_use]
     pub fn founded_locally((master, node): (PublicKey, NodeId), keys: &LocalKeys) -> Access {
         let mut access = Access { index: LogIndex(1), ..Access::default() };
-        access.keys.insert(master, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
-        access.keys.insert(keys.admin, Key::new(KeyRole::Person, &keys.admin_name, MASTER, 0));
-        let admin = Person { is_admin: true, weight: 1, ..Person::default() };
-        access.people.insert(keys.admin_name.clone(), admin);
+        access.add_master((master, node));
+        access.add_person(&keys.admin_name, keys.admin, true);
         for (role, key) in &keys.invitations {
             let invitation = Some((u64::MAX, u64::MAX));
             access.keys.insert(*key, Key { invitation, ..Key::new(*role, "", MASTER, 0) });
         }
         access
+    }
+
+    /// Adds a master to the list of a new cluster.
+    pub(crate) fn add_master(&mut self, (key, node): (PublicKey, NodeId)) {
+        self.keys.insert(key, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
+    }
+
+    /// Adds a person to the list of a new cluster.
+    pub(crate) fn add_person(&mut self, name: &str, key: PublicKey, is_admin: bool) {
+        self.keys.insert(key, Key::new(KeyRole::Person, name, MASTER, 0));
+        self.people.insert(name.to_owned(), Person { is_admin, weight: 1, ..Person::default() });
     }
 
     /// Returns the log index of the last change to a permit, or 0 if there never was a key.
