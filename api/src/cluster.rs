@@ -274,6 +274,11 @@ impl Cluster {
         self.call(blocking::Cluster::health).await
     }
 
+    /// Lists the pools, as `remuda pool list` does.
+    pub async fn pools(&self) -> Result<Vec<crate::view::Pool>> {
+        self.call(blocking::Cluster::pools).await
+    }
+
     /// Tries the whole way on every machine, as `remuda doctor` does. It needs an admin.
     pub async fn diagnose(&self) -> Result<Diagnosis> {
         self.call(blocking::Cluster::diagnose).await

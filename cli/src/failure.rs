@@ -60,6 +60,10 @@ impl Failure {
         Failure { exit: Exit::Interrupted, signal: stop.signal(), ..Failure::failed("") }
     }
 
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.exit == Exit::Unreachable
+    }
+
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

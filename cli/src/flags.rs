@@ -8,9 +8,11 @@ mod cluster;
 mod coordination;
 mod dashboard;
 mod events;
+mod hosts;
 mod live;
 mod machines;
 mod overview;
+mod pool;
 mod register;
 mod ring;
 mod submit;
@@ -31,11 +33,13 @@ pub(crate) use self::cluster::Cluster;
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
 pub(crate) use self::events::Events;
+pub(crate) use self::hosts::{Down, Up};
 pub(crate) use self::live::{Logs, Progress};
 pub(crate) use self::machines::{
-    Doctor, DrainNodes, ForgetNodes, NodeLog, Nodes, NodesCommand, Workers,
+    Doctor, DrainNodes, ForgetNodes, Health, NodeLog, Nodes, NodesCommand, Probe, Workers,
 };
 pub(crate) use self::overview::{command, parse};
+pub(crate) use self::pool::{Pool, PoolCommand};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
 pub(crate) use self::submit::{Limits, Submit};
@@ -118,7 +122,7 @@ pub(crate) enum Command {
     /// Check the health of every node; exit code 1 if anything is degraded or down
     #[command(after_help = "Exit codes: 0 all is well, 1 something is degraded or down, 2 wrong \
                             usage, 3 no master answers.")]
-    Health(OutputArgs),
+    Health(Health),
     /// Try tasks, disks and connections on every machine, and say what to repair
     Doctor(Doctor),
     /// Show the space on the storage nodes, and the shares and use of owners
@@ -130,6 +134,15 @@ pub(crate) enum Command {
     Dev(Dev),
     /// Run benchmarks on a temporary cluster on this machine
     Bench(Bench),
+    /// Make, grow, repair or upgrade a cluster on hosts that you reach with ssh
+    Up(Up),
+    /// Stop the cluster of remuda up
+    Down(Down),
+    /// Carry out a request of remuda up on this host
+    #[command(hide = true)]
+    Host,
+    /// Start workers in Slurm, PBS or Kubernetes while tasks wait
+    Pool(Box<Pool>),
     /// Run one node of a tier in the foreground
     Serve(Serve),
     /// Invite a person or nodes to a closed cluster
@@ -433,10 +446,12 @@ pub(crate) enum Tier {
     Storage,
     /// Serves the dashboard, the HTTP interface and metrics to the holders of tokens
     Gateway,
+    /// Runs one node for each TIER.toml in the folder of --config
+    Machine,
 }
 
 impl Tier {
-    /// Returns the role of the tier's nodes.
+    /// Returns the role of the tier's nodes. A machine is not a node, so it counts as a client.
     pub(crate) fn role(self) -> Role {
         match self {
             Tier::Master => Role::Master,
@@ -444,6 +459,7 @@ impl Tier {
             Tier::Worker => Role::Worker,
             Tier::Storage => Role::Storage,
             Tier::Gateway => Role::Gateway,
+            Tier::Machine => Role::Client,
         }
     }
 }
@@ -466,6 +482,12 @@ pub(crate) struct Serve {
     /// A worker leaves after this long without a task, such as 10m [default: never]
     #[arg(long, value_name = "DURATION")]
     pub(crate) idle_timeout: Option<String>,
+    /// A worker is temporary, also as root, and is named HOST.TOKEN; a pool finds it by that
+    #[arg(long, value_name = "TOKEN", conflicts_with = "install")]
+    pub(crate) allocation: Option<String>,
+    /// Keep trying while no master answers a node that has to join
+    #[arg(long, conflicts_with = "install")]
+    pub(crate) wait: bool,
     /// A gateway accepts the token in this file, and creates it if it is missing
     #[arg(long, value_name = "FILE", conflicts_with = "install")]
     pub(crate) token_file: Option<String>,
@@ -603,6 +625,11 @@ pub(crate) struct DevStart {
     /// of this machine can then run programs as you, unless the cluster is closed
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) tcp: Option<u16>,
+    /// Be the servers for workers elsewhere: listen on this host name or address with --tcp, and run no
+    /// tasks of users here
+    #[arg(long, value_name = "HOST", hide = true, requires_all = ["tcp", "closed"])]
+    #[arg(conflicts_with = "detach")]
+    pub(crate) head: Option<String>,
     /// Give a new cluster keys, and make you its admin
     #[arg(long)]
     pub(crate) closed: bool,

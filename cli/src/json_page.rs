@@ -68,6 +68,7 @@ fn page() -> String {
         "nodes forget",
         "An array of objects, the last state of the forgotten nodes.",
     );
+    page.add::<view::Pool>("pool list", "An array of objects, one for each pool.");
     page.add::<view::Health>(
         "health",
         "One object. The exit code is 0 if `state` is `ok`, otherwise 1.",

@@ -5,14 +5,17 @@
 
 mod allocator;
 mod bench;
+mod child;
 mod commands;
 mod dev;
 mod failure;
 mod flags;
+mod hosts;
 mod identity;
 #[cfg(test)]
 mod json_page;
 mod output;
+mod pool;
 mod quantity;
 
 use std::process::ExitCode;

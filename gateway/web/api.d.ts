@@ -78,6 +78,7 @@ export type Event = {
 export type EventKind = "gap" | "job_submitted" | "job_ended" | "node_joined" | "node_silent" | "node_returned" | "node_left" | "takeover" | "job_cancelled" | "job_held" | "job_released" | "priority_changed" | "job_forgotten" | "name_set" | "name_removed" | "setting_changed" | "ring_changed" | "node_drained" | "node_resumed" | "node_removed" | "invited" | "key_added" | "key_revoked" | "person_changed" | "refused" | "restored" | "unknown";
 export type Explanation = {
   job: string;
+  pools: Array<Pool>;
   reasons: Array<Reason>;
   share: string | null;
   silent: Array<UnresponsiveNode>;
@@ -188,6 +189,18 @@ export type Owner = {
   share: number;
   system_user: string | null;
   weight: number;
+};
+export type Pool = {
+  error: string | null;
+  max: number;
+  name: string;
+  owner: string;
+  reported_unix_us: number;
+  shared: boolean;
+  size: string;
+  starting: number;
+  text: string;
+  workers: number;
 };
 export type Problem = {
   code: Code;

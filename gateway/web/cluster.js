@@ -1,6 +1,6 @@
 // The page of the nodes, by tier.
 
-/** @import { Health, Node, TierHealth } from "./api.d.ts" */
+/** @import { Health, Node, Pool, TierHealth } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
 import { element, h } from "./dom.js";
 import { count, sentence } from "./format.js";
@@ -42,9 +42,13 @@ export function clusterPage() {
     const { value: health } = use("health", 3);
     /** @type {Polled<Node[]>} */
     const { value: nodes } = use("nodes", 2);
+    /** @type {Polled<Pool[]>} */
+    const { value: pools = [] } = use("pools", 3);
     return [
         head("Cluster", [health && healthSentence(health)]),
         health && complaints(health),
+        pools.length > 0 &&
+        section("Pools", "they start workers while tasks wait", h("div.card.rows", pools.map(pool))),
         nodes && health?.tiers.map((tier) => tierSection(tier, nodes.filter((it) => it.tier === tier.tier))),
     ];
 }
@@ -66,6 +70,15 @@ export function nodePage(id) {
         ),
     ];
 }
+
+/** @param {Pool} it */
+const pool = (it) =>
+    h(
+        "div",
+        badge(it.error ? "degraded" : "ok", h("b", named(it.name), " of ", named(it.owner))),
+        h("p", `${it.workers} of at most ${it.max} workers with ${it.size}. `, sentence(it.text)),
+        it.error && h("p", h("code", it.error)),
+    );
 
 /** @param {TierHealth} tier @param {Node[]} nodes */
 function tierSection(tier, nodes) {

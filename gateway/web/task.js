@@ -74,7 +74,7 @@ export function taskPage(id, number, query) {
 }
 
 /** The reasons why a job or task waits. @param {Explanation} explanation */
-export function reasons({ task, state, reasons, silent, share }) {
+export function reasons({ task, state, reasons, silent, share, pools }) {
     const shown = reasons.filter((it) => task !== null || state !== "running" || !USUAL.includes(it.reason));
     const rows = [
         ...shown.slice(0, 5).map((it) =>
@@ -86,6 +86,9 @@ export function reasons({ task, state, reasons, silent, share }) {
             )
         ),
         ...silent.slice(0, 5).map((it) => h("li", `The ${it.tier} `, named(it.name), " does not answer.")),
+        ...pools.map((it) =>
+            h("li", "Pool ", named(it.name), `: ${it.text}`, it.error && h("small", it.error))
+        ),
         ...share ? [h("li", sentence(share))] : [],
     ];
     return rows.length > 0 && h("ul.reasons", rows);

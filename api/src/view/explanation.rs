@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use self::sentences::Sentences;
 use super::jobs::JobStatus;
+use super::pools::Pool;
 use super::storage::{Owner, owners};
 use super::words::Tier;
 use crate::blocking::Job;
@@ -37,6 +38,8 @@ pub struct Explanation {
     pub unresponsive: Vec<UnresponsiveNode>,
     /// The owner's share in words, if tasks wait for slots and several owners have jobs.
     pub share: Option<String>,
+    /// The pools that start workers for the job's owner, if tasks wait for a worker.
+    pub pools: Vec<Pool>,
     /// The status of the job.
     #[serde(skip)]
     pub status: JobStatus,
@@ -142,7 +145,19 @@ impl Job {
         };
         let share =
             found.told.iter().any(waits).then(|| share(&owners(self.client()), &status.owner));
-        let (reasons, unresponsive) = (reasons.collect(), unresponsive.collect());
+        let lacks_worker = |it: &ReportedReason| {
+            use wire::Reason::{NoTime, NoWorker, TooLarge};
+            waits(it) || matches!(it.reason, NoWorker | NoTime | TooLarge)
+        };
+        let mut pools = match found.told.iter().any(lacks_worker) {
+            true => self.cluster.pools()?,
+            false => Vec::new(),
+        };
+        pools.retain(|it| it.shared || it.owner == status.owner);
+        let (mut reasons, unresponsive) = (reasons.collect::<Vec<_>>(), unresponsive.collect());
+        for it in reasons.iter_mut().filter(|it| it.reason == wire::Reason::NoWorker.name()) {
+            it.advice.take_if(|_| !pools.is_empty());
+        }
         Ok(Explanation {
             job: self.id(),
             task,
@@ -150,6 +165,7 @@ impl Job {
             reasons,
             unresponsive,
             share: share.flatten(),
+            pools,
             status,
         })
     }

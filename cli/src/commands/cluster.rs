@@ -9,7 +9,7 @@ use node::config::Loaded;
 use proto::ids::ClusterId;
 use proto::status::Role;
 
-use super::{backup, masters, secure};
+use super::{backup, founders, masters, secure};
 use crate::failure::{Context, Failure};
 use crate::flags::Cluster;
 use crate::identity::identity_of;
@@ -27,6 +27,7 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
             super::serve::admit(&config.settings.node, Role::Master)?;
             output::print(&format!("{}\n", join(&config.settings)?))
         }
+        Cluster::Keys { kubernetes } => founders::print_secret(kubernetes),
         Cluster::Secure { yes, cluster_args } => secure::run(*yes, cluster_args),
         Cluster::Masters(cluster_args) => masters::list(cluster_args),
         Cluster::Remove { master, cluster_args } => masters::remove(master, cluster_args),

@@ -26,7 +26,7 @@ pub(crate) fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
 }
 
 /// Locates the selected cluster without contacting it.
-pub(super) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
+pub(crate) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
     let around = ClusterLookup::of_process(place.cluster.clone());
     let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
     let note_if_unnamed = |found: &ClusterAddresses| {

@@ -16,7 +16,7 @@ use crate::output::{self, json};
 const SHOWN: usize = 10;
 
 /// Runs `remuda doctor`.
-pub(super) fn run(flags: &Doctor) -> Result<(), Failure> {
+pub(crate) fn run(flags: &Doctor) -> Result<(), Failure> {
     let cluster_args = &flags.listing.cluster_args;
     let diagnosis: Diagnosis = match flags.local {
         true => local::check(cluster_args)?.into_iter().map(Finding::from).collect(),

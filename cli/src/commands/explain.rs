@@ -41,6 +41,10 @@ fn text(found: &Explanation) -> String {
         lines.is_empty().then(|| "- no reason for a delay was found; try again\n".to_owned()),
     );
     lines.extend(found.share.iter().map(|share| format!("- {share}\n")));
+    for pool in &found.pools {
+        let error = pool.error.as_ref().map(|error| format!("  error: {error}\n"));
+        lines.push(format!("- pool {}: {}\n{}", pool.name, pool.text, error.unwrap_or_default()));
+    }
     head + &lines.concat()
 }
 

@@ -15,6 +15,7 @@ use proto::time::Duration;
 use super::connect::{OrFail, TIMEOUT, connect};
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Invite, Join};
+use crate::hosts::record::tasks_can_read_a_master;
 use crate::output;
 use node::display::span;
 
@@ -50,6 +51,13 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
     }
     let text = Credentials { key, masters, file: None }.invitation();
     output::note(&format!("this command is a secret, and works for {}", span(lifetime)));
+    let file = client.credentials().and_then(|it| it.file.clone());
+    if role == KeyRole::Person && file.is_some_and(|it| tasks_can_read_a_master(&it)) {
+        output::note(
+            "this person can become an admin: tasks run as the user of the masters, and can read \
+             their keys",
+        );
+    }
     if tier.is_some() {
         output::note("for a service that starts at boot, add --install and run it as root");
     }
@@ -60,7 +68,7 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
 }
 
 /// Draws the key of an invitation and enters it into the access list.
-pub(super) fn add_invitation(
+pub(crate) fn add_invitation(
     client: &Client,
     role: KeyRole,
     name: &str,

@@ -16,15 +16,15 @@ use crate::output;
 use crate::output::human::Table;
 
 /// A member of the Raft group.
-pub(super) struct Member {
+pub(crate) struct Member {
     id: u64,
-    pub(super) is_voter: bool,
+    pub(crate) is_voter: bool,
     /// Nil for a master that is not in the roster yet.
     pub(super) node: NodeId,
-    pub(super) summary: NodeSummary,
+    pub(crate) summary: NodeSummary,
 }
 
-pub(super) fn members(client: &Client) -> Result<Vec<Member>, Failure> {
+pub(crate) fn members(client: &Client) -> Result<Vec<Member>, Failure> {
     let reply = client.ask(&MemberQuery::default(), &[]).or_fail()?;
     let mut members = Vec::new();
     for entry in reply.open() {

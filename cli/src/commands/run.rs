@@ -2,12 +2,12 @@
 
 use super::{
     access, accounting, change, cluster, completion, config, dashboard, df, doctor, drain, events,
-    explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
+    explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, probe,
     progress, register, report, retry, ring_change, serve, submit, tasks, top,
 };
 use crate::failure::Failure;
-use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Token};
-use crate::{bench, dev};
+use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Tier, Token};
+use crate::{bench, dev, hosts, pool};
 
 /// Runs the command selected on the command line.
 pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
@@ -60,7 +60,9 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             None if flags.follow => follow::follow(&flags.listing),
             None => nodes::list(&flags.listing),
         },
-        Command::Health(flags) => health::run(&flags),
+        Command::Health(flags) => {
+            flags.node.map_or_else(|| health::run(&flags.listing), probe::run)
+        }
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Df(flags) => df::run(&flags),
         Command::Ring(flags) => ring_change::run(&flags),
@@ -71,6 +73,11 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             Some(DevCommand::Status { folder, json }) => dev::status(&folder.dir, json),
         },
         Command::Bench(flags) => bench::run(&flags),
+        Command::Up(flags) => hosts::up::run(&flags),
+        Command::Down(flags) => hosts::down::run(&flags),
+        Command::Host => hosts::agent::run(),
+        Command::Pool(flags) => pool::run(&flags),
+        Command::Serve(flags) if flags.tier == Tier::Machine => hosts::machine::run(&flags),
         Command::Serve(flags) => serve::run(&flags),
         Command::Invite(flags) => invitations::invite(&flags),
         Command::Join(flags) => invitations::join(&flags),

@@ -5,7 +5,8 @@ mod gateway;
 mod install;
 mod joining;
 
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 
 use client::credentials::resolve;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
@@ -18,8 +19,18 @@ use worker::FolderLifetime;
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Serve, Tier, VERSION};
 use crate::output;
+pub(crate) use joining::admit;
+pub(super) use joining::lasting_data;
 use joining::{Entrance, TemporaryData, own_address, setting};
-pub(super) use joining::{admit, lasting_data};
+
+/// The pause between the attempts of `--wait`.
+const JOIN_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
+/// The part of a configuration that all tiers have.
+#[derive(serde::Deserialize)]
+pub(crate) struct AnyTier {
+    pub(crate) node: NodeConfig,
+}
 
 /// Runs a node of the tier selected by the flags.
 pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
@@ -51,6 +62,7 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
             |it: &storage::config::Config| &it.node,
             |it, stop, _| storage::run(it, stop).context(failed),
         ),
+        Tier::Machine => Err(Failure::usage("a machine is not a node")),
         Tier::Gateway => serve(
             flags,
             |it: &::gateway::config::Config| &it.node,
@@ -64,7 +76,13 @@ fn serve<C: DeserializeOwned + Serialize>(
     node: fn(&C) -> &NodeConfig,
     run: impl FnOnce(C, Stop, FolderLifetime) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (loaded, entrance): (Loaded<C>, _) = settings(flags, node)?;
+    // The file is read several times, and a pipe would be empty after the first.
+    let copy = flags.config.as_deref().filter(|it| it.exists() && !it.is_file() && !it.is_dir());
+    let copy = copy.map(|pipe| crate::child::input(&std::fs::read(pipe)?));
+    let copy = copy.transpose().context(|| "read the configuration".into())?;
+    let copied = copy.as_ref().map(|it| PathBuf::from(format!("/proc/self/fd/{}", it.as_raw_fd())));
+    let file = copied.as_deref().or(flags.config.as_deref());
+    let (loaded, entrance): (Loaded<C>, _) = with_retries(flags, || settings(flags, file, node))?;
     if flags.show_config {
         let text = loaded.show().context(|| "show the configuration".into())?;
         return output::print(&text);
@@ -80,7 +98,7 @@ fn serve<C: DeserializeOwned + Serialize>(
     if let Err(error) = node::descriptors::raise() {
         tracing::warn!(%error, "the limit of open descriptors stays low");
     }
-    entrance.enter(settings, tier)?;
+    with_retries(flags, || entrance.enter(settings, tier))?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     tracing::info!(%tier, version = VERSION, "starting");
     let log_file = settings.log_file.is_some();
@@ -102,12 +120,34 @@ fn serve<C: DeserializeOwned + Serialize>(
     ended
 }
 
+/// With `--wait`, repeats a step while it finds no master.
+fn with_retries<T>(flags: &Serve, step: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let mut is_said = false;
+    loop {
+        match step() {
+            Err(failure) if flags.wait && failure.is_unreachable() => {
+                if !std::mem::replace(&mut is_said, true) {
+                    output::note(&format!("waiting for a master: {}", failure.text()));
+                }
+                std::thread::park_timeout(JOIN_PAUSE);
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Returns the effective settings. A node that is given a cluster or an invitation needs no file.
 fn settings<C: DeserializeOwned>(
     flags: &Serve,
+    file: Option<&Path>,
     node: fn(&C) -> &NodeConfig,
 ) -> Result<(Loaded<C>, Entrance), Failure> {
+    let named = |token: &String| format!("{}.{token}", node::machine::host_name());
+    if flags.allocation.is_some() && flags.tier != Tier::Worker {
+        return Err(Failure::usage("--allocation is for workers only"));
+    }
     let given = [
+        ("--allocation", "node.name", flags.allocation.as_ref().map(named)),
         ("--insecure", "node.insecure", flags.insecure.then(|| "true".to_owned())),
         ("--until", "worker.until", flags.until.clone()),
         ("--idle-timeout", "worker.idle_timeout", flags.idle_timeout.clone()),
@@ -126,7 +166,7 @@ fn settings<C: DeserializeOwned>(
     }
     let installed =
         Some(install::config_path(tier.role())).filter(|it| flags.install && it.exists());
-    let file = flags.config.as_deref().or(installed.as_deref());
+    let file = file.or(installed.as_deref());
     let mut entrance = Entrance::default();
     if flags.cluster.is_some() && tier != Tier::Gateway {
         let found = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
@@ -140,7 +180,8 @@ fn settings<C: DeserializeOwned>(
         let trial: Loaded<C> = load(file, &placeholder)?;
         let is_invited = node(&trial.settings).join.is_some();
         let is_in_file = matches!(trial.origin("node.join"), Origin::File { .. });
-        let is_service = is_in_file || is_invited && rustix::process::geteuid().is_root();
+        let is_service = flags.allocation.is_none()
+            && (is_in_file || is_invited && rustix::process::geteuid().is_root());
         if tier == Tier::Worker && !is_service && (is_invited || flags.cluster.is_some()) {
             let temporary = entrance.temporary.insert(TemporaryData::make()?);
             overrides.push(setting("data", temporary.0.display().to_string()));

@@ -28,14 +28,18 @@ fn invitation_key(folder: &Path, tier: Role) -> Result<KeyPair, Failure> {
     key_in(&folder.join(format!("{tier}-invitation.toml")))
 }
 
+/// Returns the name under which this user becomes the admin of a new cluster.
+pub(crate) fn admin_name() -> String {
+    let owner = client::owner::of_this_process();
+    owner.split('@').next().filter(|name| check_name(name).is_ok()).unwrap_or("owner").to_owned()
+}
+
 /// Returns the first keys of the access list, and draws those that the folder lacks.
 pub(super) fn first_keys(folder: &Path) -> Result<LocalKeys, Failure> {
-    let owner = client::owner::of_this_process();
-    let user = owner.split('@').next().filter(|name| check_name(name).is_ok());
     let invitation = |tier| Ok((KeyRole::of(tier), invitation_key(folder, tier)?.public()));
     Ok(LocalKeys {
         admin: key_in(&user_file(folder))?.public(),
-        admin_name: user.unwrap_or("owner").to_owned(),
+        admin_name: admin_name(),
         invitations: TIERS.into_iter().map(invitation).collect::<Result<_, Failure>>()?,
     })
 }

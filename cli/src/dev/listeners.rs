@@ -5,13 +5,12 @@
 //! folders of WSL and Docker cannot hold sockets, and `$XDG_RUNTIME_DIR` is removed at logout while
 //! a detached cluster keeps running.
 
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
-use rustix::net;
-use rustix::net::{AddressFamily, Ipv4Addr, SocketAddrV4, SocketType};
 
 use super::files::make_private;
 use crate::failure::{Context, Failure};
@@ -23,8 +22,8 @@ const PREFIX: &str = "/tmp/remuda-";
 #[derive(Debug)]
 pub(crate) enum Listeners {
     Sockets(SocketFolder),
-    /// Consecutive ports, starting at this one.
-    Ports(u32),
+    /// Consecutive ports of this address, starting at this one.
+    Ports(IpAddr, u32),
 }
 
 /// A folder that only this user can enter and no other cluster uses.
@@ -37,11 +36,20 @@ pub(crate) struct SocketFolder {
 }
 
 impl Listeners {
-    /// Uses ports starting at `tcp`, if given. Otherwise reuses the socket folder of `before`, an
-    /// address from the last start, or creates a new folder if that one is unavailable.
-    pub(crate) fn open(tcp: Option<u16>, before: Option<&str>) -> Result<Listeners, Failure> {
+    /// Uses ports of `host` or loopback starting at `tcp`, if given. Otherwise reuses the socket folder
+    /// of `before`, an address from the last start, or creates a new folder if that one is unavailable.
+    pub(crate) fn open(
+        tcp: Option<u16>,
+        host: Option<&str>,
+        before: Option<&str>,
+    ) -> Result<Listeners, Failure> {
         if let Some(port) = tcp {
-            return Ok(Listeners::Ports(port.into()));
+            let find = |host| {
+                node::network::resolve(&format!("tcp://{host}:0"))
+                    .context(|| format!("find {host}"))
+            };
+            let ip = host.map(find).transpose()?.map_or(Ipv4Addr::LOCALHOST.into(), |it| it.ip());
+            return Ok(Listeners::Ports(ip, port.into()));
         }
         let new =
             || SocketFolder::take(format!("{PREFIX}{:016x}", node::random::bits()? as u64).into());
@@ -51,18 +59,18 @@ impl Listeners {
 
     /// Returns the next address. `name` is the name of its socket.
     pub(crate) fn address(&mut self, name: &str) -> Result<String, Failure> {
-        let next = match self {
+        let (ip, next) = match self {
             Listeners::Sockets(folder) => {
                 return Ok(format!("ipc://{}/{name}", folder.path.display()));
             }
-            Listeners::Ports(next) => next,
+            Listeners::Ports(ip, next) => (*ip, next),
         };
         let port = std::mem::replace(next, *next + 1);
-        try_port(port).map_err(|error| {
+        let place = try_port(ip, port).map_err(|error| {
             Failure::usage(format!("{name} cannot listen on port {port}: {error}"))
                 .hint("give --tcp another port; each process takes two, from that one on")
         })?;
-        Ok(format!("tcp://127.0.0.1:{port}"))
+        Ok(format!("tcp://{place}"))
     }
 }
 
@@ -90,9 +98,8 @@ impl Drop for SocketFolder {
     }
 }
 
-fn try_port(port: u32) -> io::Result<()> {
+fn try_port(ip: IpAddr, port: u32) -> io::Result<SocketAddr> {
     let port = u16::try_from(port).map_err(|_| io::Error::other("the last port is 65535"))?;
-    let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
-    net::sockopt::set_socket_reuseaddr(&socket, true)?;
-    Ok(net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))?)
+    let place = SocketAddr::new(ip, port);
+    node::network::listen_once(&place.to_string()).map(|()| place)
 }

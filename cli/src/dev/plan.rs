@@ -33,6 +33,9 @@ pub(crate) struct Plan {
     /// The value of `--inherit-env`, which holds for one start.
     #[serde(skip)]
     pub(crate) inherit_env: bool,
+    /// True if `--head` is given, which holds for one start.
+    #[serde(skip)]
+    pub(crate) is_head: bool,
     #[serde(rename = "process")]
     pub(crate) processes: Vec<Planned>,
 }
@@ -101,7 +104,11 @@ impl Plan {
             (Role::Balancer, count(Role::Balancer, flags.balancers, 2)),
             (Role::Worker, workers),
         ];
-        let mut listeners = Listeners::open(flags.tcp, before.and_then(Plan::first_address))?;
+        let mut listeners = Listeners::open(
+            flags.tcp,
+            flags.head.as_deref(),
+            before.and_then(Plan::first_address),
+        )?;
         let mut processes = Vec::new();
         for (tier, count) in wanted {
             for number in 1..=count {
@@ -111,8 +118,8 @@ impl Plan {
             }
         }
         let closed = before.map_or(flags.closed, |plan| plan.closed);
-        let inherit_env = flags.inherit_env;
-        Ok((Plan { slots, inputs, machines, closed, inherit_env, processes }, listeners))
+        let (inherit_env, is_head) = (flags.inherit_env, flags.head.is_some());
+        Ok((Plan { slots, inputs, machines, closed, inherit_env, is_head, processes }, listeners))
     }
 
     /// Returns the listen address of the first process.

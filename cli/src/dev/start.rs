@@ -22,7 +22,7 @@ use super::lookup::{addresses, client_of};
 use super::plan::{Plan, Planned};
 use super::record::Record;
 use super::registry::Entry;
-use super::supervisor::{Change, Program, Report, Restart, Starter, Supervisor};
+use super::supervisor::{Change, Program, Report, Restart, STOP_TIMEOUT, Starter, Supervisor};
 use super::{detach, keys, lock, registry, roster};
 use crate::commands::cluster::InitResult;
 use crate::commands::{cluster, serve};
@@ -30,9 +30,6 @@ use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
 use crate::output;
-
-/// How long a process may take to exit after SIGTERM before it is killed.
-const TIMEOUT: Duration = Duration::from_secs(17);
 
 /// How long the processes of a killed supervisor may take to exit.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -83,7 +80,7 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     let restart = if flags.no_restart { Restart::Never } else { Restart::AfterASecond };
     let programs = programs(&made)?;
     let report = report(&made, &programs, restart);
-    let mut supervisor = Supervisor::new(programs, restart, TIMEOUT, report);
+    let mut supervisor = Supervisor::new(programs, restart, STOP_TIMEOUT, report);
     obey(made.clone(), Requests::open(&made.folder)?, supervisor.starter());
     supervisor.run(&stop);
     clean_mounts(&made);
@@ -279,6 +276,9 @@ fn write_config(
         // Tasks run as the user who starts the local cluster, even if that is root.
         let user = rustix::process::geteuid().as_raw();
         worker.insert("user".into(), user.to_string().into());
+        if plan.is_head {
+            worker.insert("upkeep_only".into(), true.into());
+        }
         if plan.inherit_env {
             worker.insert("inherit_env".into(), true.into());
         }
@@ -322,7 +322,7 @@ fn programs(made: &PreparedCluster) -> Result<Vec<Program>, Failure> {
             "--parent".into(),
             std::process::id().to_string().into(),
         ],
-        log: log_of(&made.folder, planned),
+        log: Some(log_of(&made.folder, planned)),
         stage: stage(planned.tier),
     };
     Ok(made.plan.processes.iter().map(program).collect())
@@ -331,7 +331,7 @@ fn programs(made: &PreparedCluster) -> Result<Vec<Program>, Failure> {
 /// Returns a callback that records process changes and prints unexpected exits.
 fn report(made: &PreparedCluster, programs: &[Program], restart: Restart) -> Report {
     let names: Vec<String> = programs.iter().map(|program| program.name.clone()).collect();
-    let logs: Vec<PathBuf> = programs.iter().map(|program| program.log.clone()).collect();
+    let logs: Vec<PathBuf> = programs.iter().filter_map(|program| program.log.clone()).collect();
     let mut record = Record::new(&made.folder, names.iter().cloned());
     Box::new(move |position, change| {
         if let Err(failure) = record.change(position, change) {

@@ -21,6 +21,9 @@ use rustix::process::{Pid, Signal};
 /// The delay before a dead process is restarted, like `RestartSec=1` in systemd.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// How long a node may take to exit after SIGTERM before it is killed.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(17);
+
 /// A program to supervise.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
@@ -28,8 +31,8 @@ pub(crate) struct Program {
     pub(crate) name: String,
     pub(crate) executable: PathBuf,
     pub(crate) arguments: Vec<OsString>,
-    /// The file to which its output is appended.
-    pub(crate) log: PathBuf,
+    /// The file to which its output is appended, or `None` for the supervisor's own streams.
+    pub(crate) log: Option<PathBuf>,
     /// The shutdown stage. The highest stage stops first, and each stage waits for the one before
     /// it.
     pub(crate) stage: usize,
@@ -276,15 +279,13 @@ impl Supervisor {
 }
 
 fn spawn(program: &Program) -> io::Result<(Child, ProcessHandle)> {
-    let log = OpenOptions::new().create(true).append(true).open(&program.log)?;
     let mut command = Command::new(&program.executable);
-    command
-        .args(&program.arguments)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        // Only the supervisor should receive Ctrl-C. It then stops the children in order.
-        .process_group(0);
+    // Only the supervisor should receive Ctrl-C. It then stops the children in order.
+    command.args(&program.arguments).stdin(Stdio::null()).process_group(0);
+    if let Some(log) = &program.log {
+        let log = OpenOptions::new().create(true).append(true).open(log)?;
+        command.stdout(log.try_clone()?).stderr(log);
+    }
     // A variable meant for one daemon would change the settings of all of them.
     for (variable, _) in node::config::environment() {
         if variable != node::log::VARIABLE {
@@ -334,7 +335,7 @@ mod tests {
                 name: format!("script-{position}"),
                 executable: "/bin/sh".into(),
                 arguments: vec!["-c".into(), (*script).into()],
-                log: folder.join(format!("{position}.log")),
+                log: Some(folder.join(format!("{position}.log"))),
                 stage: position,
             };
             let programs: Vec<Program> = scripts.iter().enumerate().map(program).collect();
@@ -470,7 +471,7 @@ mod tests {
             name: "nothing".into(),
             executable: folder.path().join("nothing"),
             arguments: Vec::new(),
-            log: folder.path().join("log"),
+            log: None,
             stage: 0,
         };
         let stop = Stop::new();

@@ -32,6 +32,12 @@ pub(crate) enum Cluster {
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
+    /// Draw the keys of a new cluster, and print them as the Secret that the Helm chart needs
+    Keys {
+        /// The namespace and the name of the Helm release, such as lab/remuda
+        #[arg(long, value_name = "NAMESPACE/RELEASE")]
+        kubernetes: String,
+    },
     /// Give an open cluster keys, and print the first admin's invitation
     ///
     /// Every node must be running. Afterwards remove `insecure` and restart the nodes, masters first.

@@ -1,4 +1,4 @@
-//! The flags of `remuda nodes` and `remuda doctor`.
+//! The flags of `remuda nodes`, `remuda health` and `remuda doctor`.
 
 use clap::{Args, Subcommand};
 
@@ -76,6 +76,26 @@ pub(crate) struct ForgetNodes {
     pub(crate) silent: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
+}
+
+/// `remuda health`.
+#[derive(Debug, Args)]
+pub(crate) struct Health {
+    /// Check only the node of REMUDA_NODE_DATA and REMUDA_NODE_LISTEN, as a probe for Kubernetes
+    #[arg(long, value_name = "STATE", conflicts_with_all = ["json", "cluster"])]
+    #[arg(num_args = 0..=1, default_missing_value = "ready")]
+    pub(crate) node: Option<Probe>,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
+}
+
+/// The states that `remuda health --node` checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Probe {
+    /// It answers
+    Alive,
+    /// It has also registered, and votes if it is a master
+    Ready,
 }
 
 /// `remuda doctor`.

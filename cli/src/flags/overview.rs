@@ -22,7 +22,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
     ("Monitor the cluster", &["dashboard", "top", "events", "nodes", "health", "doctor", "df"]),
-    ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
+    ("Set up a cluster", &["up", "down", "pool", "serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "token", "revoke"]),
     ("This program", &["completion", "man", "help"]),
 ];

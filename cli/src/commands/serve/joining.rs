@@ -80,7 +80,7 @@ fn refuse_other_cluster(
 }
 
 /// Like [`Entrance::enter`], with only the invitation in the settings.
-pub(in crate::commands) fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
+pub(crate) fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
     Entrance::default().enter(settings, tier)
 }
 

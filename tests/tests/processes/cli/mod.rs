@@ -408,6 +408,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("remuda register watch", "it does not end; another test reads what it prints"),
     ("remuda ring lacking", "a storage node has to be silent; another test reads what it prints"),
     ("remuda access", "it needs a closed cluster; another test reads what it prints"),
+    ("remuda pool list", "it needs a pool; another test reads what it prints"),
     ("remuda nodes forget", "a node has to leave for it; another test reads what it prints"),
 ];
 

@@ -1,0 +1,41 @@
+//! `remuda health --node`: checks the one node that the variables of this process describe.
+
+use proto::access::with_key;
+use proto::status::Role;
+
+use super::connect::OrFail;
+use super::invitations::connect_as;
+use super::serve::AnyTier;
+use crate::failure::{Context, Failure};
+use crate::flags::Probe;
+use crate::identity::identity_of;
+
+/// Fails unless the node is alive or ready. Only the second needs a master.
+pub(super) fn run(probe: Probe) -> Result<(), Failure> {
+    let AnyTier { node: settings } = super::serve::load(None, &[])?.settings;
+    let credentials =
+        node::daemon::credentials(&settings).context(|| "read the node's key".into())?;
+    let (Some(credentials), Some(identity)) = (credentials, identity_of(&settings.data)) else {
+        return Err(Failure::failed("the node has not joined a closed cluster yet"));
+    };
+    let client = connect_as(&credentials)?;
+    let address = with_key(&settings.listen, credentials.key.public());
+    if client.cluster_at(std::slice::from_ref(&address)).or_fail()?.is_none() {
+        return Err(Failure::failed(format!("the node does not answer at {}", settings.listen)));
+    } else if probe == Probe::Alive {
+        return Ok(());
+    }
+    let mut nodes = client.nodes().or_fail()?;
+    nodes.retain(|it| (it.node, it.incarnation) == (identity.node, identity.incarnation));
+    let Some(mut own) = nodes.pop() else {
+        return Err(Failure::failed("the masters have not registered this start of the node"));
+    };
+    own.address = address;
+    let status = client.statuses(std::slice::from_ref(&own)).or_fail()?.pop().flatten();
+    let status: serde_json::Value =
+        serde_json::from_str(&status.unwrap_or_default()).unwrap_or_default();
+    match own.role != Role::Master || status["votes"] == true {
+        true => Ok(()),
+        false => Err(Failure::failed("the master does not vote yet")),
+    }
+}

@@ -1,0 +1,61 @@
+//! The flags of `remuda up` and `remuda down`.
+
+use core::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::quantity::number;
+
+/// `remuda up`.
+#[derive(Debug, Args)]
+#[command(after_help = "Run it again to add hosts, to repair, or to upgrade all hosts to this \
+                        program. The hosts and options of earlier runs are remembered.")]
+pub(crate) struct Up {
+    /// Hosts as ssh takes them, such as node1 or anna@10.0.0.7
+    #[arg(value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
+    /// File with one host on each line; # begins a comment
+    #[arg(long = "hosts", value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// Give up a host that is stopped or lost; other hosts take its place
+    #[arg(long, value_name = "HOST")]
+    pub(crate) remove: Option<String>,
+    /// Your name for the cluster
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub(crate) cluster: String,
+    /// Folder on a local disk of new hosts [default: ~/.local/state/remuda; /var/lib/remuda for root]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<String>,
+    /// The first of four ports on new hosts [default: 7101]
+    #[arg(long, value_name = "PORT", value_parser = number(1024u16..=65_532, "default: 7101"))]
+    pub(crate) port: Option<u16>,
+    /// Use the address in this network on new hosts, such as 10.0.0.0/8 [default: the one that ssh
+    /// connects to]
+    #[arg(long, value_name = "CIDR", value_parser = network)]
+    pub(crate) network: Option<String>,
+    /// The ssh command with its options, such as 'ssh -i KEY' [default: ssh]
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) ssh: Option<String>,
+}
+
+/// `remuda down`.
+#[derive(Debug, Args)]
+#[command(after_help = "Running tasks start again after the next `remuda up`.")]
+pub(crate) struct Down {
+    /// Stop only these hosts [default: all]
+    #[arg(value_name = "HOST", conflicts_with = "purge")]
+    pub(crate) hosts: Vec<String>,
+    /// Also delete all jobs, files and keys, and the program on the hosts
+    #[arg(long)]
+    pub(crate) purge: bool,
+    /// Your name for the cluster
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub(crate) cluster: String,
+}
+
+fn network(text: &str) -> Result<String, String> {
+    let (address, bits) = text.split_once('/').unwrap_or_default();
+    let is_network = address.parse::<IpAddr>().is_ok() && bits.parse::<u8>().is_ok();
+    is_network.then(|| text.to_owned()).ok_or_else(|| "expected one such as 10.0.0.0/8".into())
+}

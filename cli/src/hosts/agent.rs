@@ -1,0 +1,119 @@
+//! `remuda host`: carries out one request of `remuda up` or `remuda down` in the folder of this program.
+
+use std::path::Path;
+
+use master::logic::replicated::access::LocalKeys;
+use node::config::NodeConfig;
+use node::keys::{Credentials, NODE_FILE};
+use proto::status::Role;
+
+use super::machine::config_of;
+use super::requests::{Entrance, MARK, Place, Reply, Request, TIERS, own_digest};
+use super::service;
+use crate::commands::{cluster, serve};
+use crate::dev::lock::is_held;
+use crate::failure::{Context, Failure};
+use crate::output;
+
+/// Runs `remuda host`.
+pub(crate) fn run() -> Result<(), Failure> {
+    let request =
+        serde_json::from_reader(std::io::stdin()).context(|| "read the request".into())?;
+    let program = std::env::current_exe().context(|| "find this program".into())?;
+    let folder = program.parent().filter(|it| it.join("cluster").is_file());
+    let folder = folder.ok_or_else(|| Failure::usage("only `remuda up` runs this command"))?;
+    let mut reply = Reply::default();
+    match request {
+        Request::Show => {}
+        Request::Check { digest, place } => check(folder, &digest, place)?,
+        Request::Prepare { name, place, cluster, tiers } => {
+            for (tier, entrance) in tiers {
+                write_config(folder, tier, &name, place, &cluster)?;
+                enter(folder, tier, entrance).map_err(|it| it.within(tier.name()))?;
+            }
+        }
+        Request::Start => {
+            service::stop(folder)?;
+            let failed = || "take the new program into use".into();
+            std::fs::rename(&program, folder.join("remuda")).context(failed)?;
+            std::fs::write(folder.join("digest"), own_digest()?).context(failed)?;
+            reply.starts_at_boot = service::start(folder)?;
+        }
+        Request::Stop { purge } => {
+            service::stop(folder)?;
+            if purge && folder.join("worker").exists() {
+                // A killed worker leaves mounts and read-only folders.
+                worker::remove_data(&folder.join("worker"))
+                    .context(|| "remove the inputs".into())?;
+            }
+        }
+    }
+    reply.is_running = is_held(folder);
+    let key = |tier: Role| {
+        let data = Some(folder.join(tier.name())).filter(|_| config_of(folder, tier).exists())?;
+        Some((tier, Credentials::read(&data.join(NODE_FILE)).ok()??.key.public().to_string()))
+    };
+    reply.keys = TIERS.into_iter().filter_map(key).collect();
+    let reply = serde_json::to_string(&reply).context(|| "write the reply".into())?;
+    output::print(&format!("\n{MARK}reply {reply}\n"))
+}
+
+fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
+    if own_digest()? != digest {
+        // The next run then copies the program again.
+        let _ = std::fs::remove_file(folder.join("digest"));
+        return Err(Failure::failed("the copy of the program is damaged: run `remuda up` again"));
+    }
+    for tier in TIERS.into_iter().filter(|tier| !is_held(&folder.join(tier.name()))) {
+        let address = place.address(tier);
+        node::network::listen_once(address.trim_start_matches("tcp://")).map_err(|error| {
+            Failure::failed(format!(
+                "cannot listen on {address}: {error}; stop the program that has the port, or give \
+                 a new host another --port"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+/// Writes the configuration of a node, unless it has one. Its user may have edited that.
+fn write_config(
+    folder: &Path,
+    tier: Role,
+    name: &str,
+    place: Place,
+    cluster: &str,
+) -> Result<(), Failure> {
+    let path = config_of(folder, tier);
+    if path.exists() {
+        return Ok(());
+    }
+    let inside = |name: &str| folder.join(name).display().to_string();
+    let settings = [
+        ("name", name.to_owned()),
+        ("cluster", cluster.to_owned()),
+        ("listen", place.address(tier)),
+        ("data", inside(tier.name())),
+        ("log_file", inside(&format!("{tier}.log"))),
+    ];
+    let lines = settings.map(|(key, value)| format!("{key} = {}\n", toml::Value::from(value)));
+    let text = format!("[node]\n{}", lines.concat());
+    node::keys::write_private(&path, text.as_bytes())
+        .context(|| format!("write {}", path.display()))
+}
+
+fn enter(folder: &Path, tier: Role, entrance: Entrance) -> Result<(), Failure> {
+    let config = config_of(folder, tier);
+    match entrance {
+        Entrance::Founding { admin, admin_name } => {
+            let admin = admin.parse().context(|| "read the admin's key".into())?;
+            let keys = LocalKeys { admin, admin_name, invitations: Vec::new() };
+            cluster::found(&config, Some(&keys)).map(drop)
+        }
+        Entrance::Invitation(text) => {
+            let serve::AnyTier { node } = serve::load_file(&config)?.settings;
+            let join = Some(Credentials::of_invitation(&text).map_err(Failure::usage)?);
+            serve::admit(&NodeConfig { join, ..node }, tier)
+        }
+    }
+}

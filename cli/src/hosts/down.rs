@@ -1,0 +1,70 @@
+//! `remuda down`: stops the hosts of a cluster, and deletes their folders.
+
+use node::stop::Stop;
+
+use super::record::{Files, Host, Record};
+use super::requests::Request;
+use super::ssh::{Ssh, for_all};
+use crate::failure::{Context, Failure};
+use crate::flags::Down;
+use crate::output;
+
+/// Stops a host. It touches only a folder of this cluster.
+const SCRIPT: &str = r#"
+if [ "$(cat "$folder/cluster" 2>/dev/null)" = "$cluster" ]; then
+  if [ -x "$folder/remuda" ]; then echo "$request" | "$folder/remuda" host || exit; fi
+  if [ -n "$kept" ]; then rm -rf "$folder" || exit; fi
+fi
+while [ -n "$kept" ] && [ "$folder" != "$kept" ] && { [ ! -e "$folder" ] || rmdir "$folder"; } 2>/dev/null; do
+  folder=$(dirname "$folder")
+done"#;
+
+/// Runs `remuda down`.
+pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
+    let files = Files::open(&flags.cluster)?;
+    let mut record = files.read()?.ok_or_else(|| {
+        Failure::usage(format!("`remuda up` has made no cluster {} from here", flags.cluster))
+            .hint("name it with --cluster; a local cluster stops with: remuda dev stop")
+    })?;
+    let named = flags.hosts.iter().map(|name| record.host(name).cloned());
+    let named: Vec<Host> = named.collect::<Result<_, _>>()?;
+    let hosts = if named.is_empty() { record.hosts.clone() } else { named };
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    let errors = end(&Ssh::of(&record, stop), &files, &mut record, &hosts, flags.purge)?;
+    let (count, what) =
+        (hosts.len() - errors.len(), if flags.purge { "purged" } else { "stopped" });
+    output::print(&format!("{count} of {} hosts are {what}\n", hosts.len()))?;
+    match errors.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed(errors.join("\n")).hint("run the same command again later")),
+    }
+}
+
+/// Stops hosts, and returns the errors. Purged hosts leave the record, and its files go with the last.
+pub(super) fn end(
+    ssh: &Ssh,
+    files: &Files,
+    record: &mut Record,
+    hosts: &[Host],
+    purge: bool,
+) -> Result<Vec<String>, Failure> {
+    let request = serde_json::to_string(&Request::Stop { purge }).context(|| "stop".into())?;
+    let results = for_all(hosts, |host| {
+        let variables = [
+            ("folder", &*host.folder),
+            ("cluster", &record.cluster),
+            ("request", &request),
+            ("kept", if purge { &host.kept } else { "" }),
+        ];
+        ssh.script(&host.name, &variables, SCRIPT)
+    });
+    let mut errors = Vec::new();
+    for (host, result) in hosts.iter().zip(results) {
+        match result {
+            Ok(_) => record.hosts.retain(|it| !purge || it.name != host.name),
+            Err(error) => errors.push(format!("{}: {error}", host.name)),
+        }
+    }
+    if record.hosts.is_empty() { files.remove() } else { files.write(record) }?;
+    Ok(errors)
+}

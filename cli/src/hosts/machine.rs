@@ -1,0 +1,66 @@
+//! `remuda serve machine`: runs a node for each configuration in a folder, and restarts those that die.
+//!
+//! The nodes are processes of their own, so that a worker that runs out of memory does not end a master.
+
+use std::path::{Path, PathBuf};
+
+use node::stop::Stop;
+use proto::status::Role;
+
+use crate::commands::serve::{end_with, end_with_folder};
+use crate::dev::lock::Lock;
+use crate::dev::supervisor::{Change, Program, Restart, STOP_TIMEOUT, Supervisor};
+use crate::failure::{Context, Failure};
+use crate::flags::Serve;
+use crate::output;
+
+/// The tiers in the order of their stages: the last stops first.
+const STAGES: [Role; 5] =
+    [Role::Master, Role::Storage, Role::Balancer, Role::Worker, Role::Gateway];
+
+pub(super) fn config_of(folder: &Path, tier: Role) -> PathBuf {
+    folder.join(format!("{tier}.toml"))
+}
+
+/// Runs `remuda serve machine`.
+pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
+    let usage = |text: &str| {
+        Failure::usage(text).hint(
+            "give --config a folder with any of master.toml, storage.toml, balancer.toml, \
+             worker.toml and gateway.toml, and put the settings into these files",
+        )
+    };
+    let texts = [&flags.cluster, &flags.until, &flags.idle_timeout, &flags.token_file];
+    let switches = [flags.show_config, flags.install, flags.insecure, flags.wait];
+    if switches.contains(&true) || texts.iter().any(|it| it.is_some()) || flags.allocation.is_some()
+    {
+        return Err(usage("a machine takes only --config"));
+    }
+    let folder = flags.config.as_deref().ok_or_else(|| usage("a machine needs --config"))?;
+    flags.parent.map(end_with).transpose()?;
+    let executable = std::env::current_exe().context(|| "find this program".into())?;
+    let program = |(stage, tier): (usize, Role)| {
+        let config = Some(config_of(folder, tier)).filter(|it| it.exists())?;
+        let parent = format!("--parent={}", std::process::id());
+        let words = ["serve", tier.name(), &parent, "--config"].map(Into::into);
+        let arguments = [&words[..], &[config.into()]].concat();
+        let (name, executable) = (tier.to_string(), executable.clone());
+        Some(Program { name, executable, arguments, log: None, stage })
+    };
+    let programs: Vec<Program> = STAGES.into_iter().enumerate().filter_map(program).collect();
+    if programs.is_empty() {
+        return Err(usage(&format!("{} has no configuration of a tier", folder.display())));
+    }
+    let is_taken = || Failure::usage(format!("the machine of {} runs already", folder.display()));
+    let _lock = Lock::take(folder)?.ok_or_else(is_taken)?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    end_with_folder(folder, stop.clone());
+    let names: Vec<String> = programs.iter().map(|it| it.name.clone()).collect();
+    let report = move |position: usize, change: &Change| {
+        if let Change::Ended { how, wanted: false } = change {
+            output::note(&format!("the {} ended ({how}), and starts again", names[position]));
+        }
+    };
+    Supervisor::new(programs, Restart::AfterASecond, STOP_TIMEOUT, Box::new(report)).run(&stop);
+    Ok(())
+}

@@ -1,0 +1,17 @@
+//! `remuda up`, `remuda down` and `remuda serve machine`: a cluster on hosts that SSH reaches.
+//!
+//! On the user's machine, `record` remembers the hosts and `ssh` calls them. `survey` checks them and
+//! copies the program, `up` starts them, `settling` waits for their nodes, and `down` stops them.
+//! On a host, `agent` answers the `requests`, `service` starts and stops the supervisor, and `machine`
+//! is that supervisor.
+
+pub(crate) mod agent;
+pub(crate) mod down;
+pub(crate) mod machine;
+pub(crate) mod record;
+mod requests;
+mod service;
+mod settling;
+mod ssh;
+mod survey;
+pub(crate) mod up;

@@ -1,0 +1,33 @@
+# Prints the facts about a host that `remuda up` needs, and changes nothing. The caller sets the
+# variables folder (empty for a new host), data, name, network, python and python_path.
+say() { printf '\n@remuda %s %s\n' "$1" "$2"; }
+if [ -z "$folder" ]; then
+  [ "$(id -u)" = 0 ] && usual=/var/lib || usual=${XDG_STATE_HOME:-$HOME/.local/state}
+  folder=${data:-$usual/remuda}/cluster-$name
+fi
+case $folder in /*) ;; *) folder=$HOME/${folder#\~/} ;; esac
+existing=$folder
+until [ -d "$existing" ]; do existing=$(dirname "$existing"); done
+
+say system "$(uname -s -m)"
+say folder "$folder"
+say existing "$existing"
+say user "$(id -u)"
+say identity "$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+say disk "$(stat -f -c %T "$existing")"
+say free_kib "$(df -P -k "$existing" | awk 'END { print $4 }')"
+[ -w "$existing" ] && say writable yes
+if [ -f "$folder/cluster" ]; then
+  say cluster "$(cat "$folder/cluster")"
+elif [ -n "$(ls -A "$folder" 2>/dev/null)" ]; then
+  say cluster unknown
+fi
+[ -x "$folder/remuda" ] && [ ! -e "$folder/remuda.new" ] && say digest "$(cat "$folder/digest" 2>/dev/null)"
+if [ -n "$network" ]; then
+  say address "$(PATH=$PATH:/usr/sbin:/sbin ip -o address show to "$network" | awk -F '[ /]+' '{ print $4; exit }')"
+else
+  say address "$(echo "$SSH_CONNECTION" | awk '{ print $3 }')"
+fi
+for program in "$python_path" "python$python"; do
+  [ "$("$program" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null)" = "$python" ] && say python yes
+done

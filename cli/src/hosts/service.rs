@@ -1,0 +1,140 @@
+//! Starts and stops `remuda serve machine` on a host.
+//!
+//! It is a systemd unit if that outlives a logout: for root, or for a user who lingers. Otherwise it is
+//! a process in a session of its own.
+
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use node::clock::Clock;
+use node::stop::Stop;
+use proto::time::Duration;
+
+use super::requests::TIERS;
+use crate::child;
+use crate::dev::lock::{Holder, is_held};
+use crate::failure::{Context, Failure};
+
+/// The time for stopping four tiers in turn.
+const STOP_SECONDS: u32 = 75;
+
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Starts the supervisor. Returns true if it also starts at boot.
+pub(super) fn start(folder: &Path) -> Result<bool, Failure> {
+    let (program, log) = (folder.join("remuda"), folder.join("machine.log"));
+    let unit = Unit::of(folder).filter(Unit::outlives_logout);
+    let starts_at_boot = unit.as_ref().is_some_and(|unit| unit.install(folder));
+    if !starts_at_boot {
+        unit.inspect(Unit::remove);
+        let failed = || format!("start {}", program.display());
+        let log = std::fs::File::create(&log).context(failed)?;
+        let mut command = Command::new(&program);
+        command.args(["serve", "machine", "--config"]).arg(folder).current_dir(folder);
+        command.stdin(Stdio::null()).stdout(log.try_clone().context(failed)?).stderr(log);
+        // SAFETY: the closure makes one system call, and neither allocates nor locks.
+        unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+        command.spawn().context(failed)?;
+    }
+    // A probe of the lock could make the supervisor fail to take it. So this waits for a node.
+    if awaits(START_TIMEOUT, || any_node_runs(folder)) {
+        return Ok(starts_at_boot);
+    }
+    let said = child::last_lines(&std::fs::read_to_string(log).unwrap_or_default());
+    Err(Failure::failed(format!("its nodes do not start: {said}")))
+}
+
+/// Stops the supervisor and its nodes, also for the next boot.
+pub(super) fn stop(folder: &Path) -> Result<(), Failure> {
+    Unit::of(folder).filter(|it| it.path.exists()).inspect(Unit::remove);
+    if let Some(holder) = Holder::find(folder) {
+        holder.terminate()?;
+        holder.wait(STOP_SECONDS);
+    }
+    // The nodes of a killed supervisor stop by themselves.
+    let is_over = || !is_held(folder) && TIERS.iter().all(|it| !is_held(&folder.join(it.name())));
+    match awaits(START_TIMEOUT, is_over) {
+        true => Ok(()),
+        false => Err(Failure::failed(format!("the nodes in {} do not stop", folder.display()))),
+    }
+}
+
+/// Returns true if a node's lock file names a running process.
+fn any_node_runs(folder: &Path) -> bool {
+    let pid = |tier: &proto::status::Role| {
+        let text = std::fs::read_to_string(folder.join(tier.name()).join("lock")).ok()?;
+        text.trim().parse::<u32>().ok().filter(|pid| *pid != std::process::id())
+    };
+    TIERS.iter().filter_map(pid).any(|pid| Path::new(&format!("/proc/{pid}")).exists())
+}
+
+fn awaits(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
+    let clock = Clock::start();
+    while !is_met() {
+        if clock.now().0 > timeout.0 {
+            return false;
+        }
+        std::thread::park_timeout(PAUSE.to_std());
+    }
+    true
+}
+
+/// The systemd unit of a host's folder.
+struct Unit {
+    name: String,
+    path: PathBuf,
+    is_of_root: bool,
+}
+
+impl Unit {
+    fn of(folder: &Path) -> Option<Unit> {
+        let is_of_root = rustix::process::geteuid().is_root();
+        let units = match is_of_root {
+            true => PathBuf::from("/etc/systemd/system"),
+            false => client::credentials::config_folder()?.with_file_name("systemd/user"),
+        };
+        let name = format!("remuda-{}.service", folder.file_name()?.to_str()?);
+        let unit = Unit { path: units.join(&name), name, is_of_root };
+        Path::new("/run/systemd/system").is_dir().then_some(unit)
+    }
+
+    fn outlives_logout(&self) -> bool {
+        let user = std::env::var_os("USER").unwrap_or_default();
+        self.is_of_root || Path::new("/var/lib/systemd/linger").join(user).is_file()
+    }
+
+    /// Returns false if systemd does not take the unit.
+    fn install(&self, folder: &Path) -> bool {
+        let (folder, path) = (folder.display(), std::env::var("PATH").unwrap_or_default());
+        let target = if self.is_of_root { "multi-user" } else { "default" };
+        let text = format!(
+            "[Unit]\nDescription=The nodes of Remuda in {folder}\nRequiresMountsFor=\"{folder}\"\n\n\
+             [Service]\nExecStart=\"{folder}/remuda\" serve machine --config \"{folder}\"\n\
+             Environment=\"PATH={path}\"\nStandardError=append:{folder}/machine.log\nRestart=always\n\
+             KillMode=mixed\nTimeoutStopSec={STOP_SECONDS}\nTasksMax=infinity\nOOMPolicy=continue\n\n\
+             [Install]\nWantedBy={target}.target\n"
+        );
+        self.path.parent().is_some_and(|units| std::fs::create_dir_all(units).is_ok())
+            && std::fs::write(&self.path, text.replace('%', "%%")).is_ok()
+            && self.control(&["daemon-reload"])
+            && self.control(&["enable", "--now", &self.name])
+    }
+
+    /// Stops the unit and deletes it. The caller checks that the nodes have stopped.
+    fn remove(&self) {
+        self.control(&["disable", "--now", &self.name]);
+        let _ = std::fs::remove_file(&self.path);
+        self.control(&["daemon-reload"]);
+    }
+
+    fn control(&self, arguments: &[&str]) -> bool {
+        let mut command = Command::new("systemctl");
+        command.args((!self.is_of_root).then_some("--user")).args(arguments);
+        let timeout = Duration::from_secs(STOP_SECONDS.into()) + START_TIMEOUT;
+        let ended = child::run(&mut command, b"", timeout, &Stop::new());
+        ended.is_ok_and(|it| it.code == Some(0))
+    }
+}

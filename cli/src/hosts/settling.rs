@@ -1,0 +1,216 @@
+//! The steps of `remuda up` that go through the masters: invitations, drains, waits and removals.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use client::logic::answers::NodeSummary;
+use node::clock::Clock;
+use node::keys::Credentials;
+use node::stop::Stop;
+use proto::access::key_of;
+use proto::status::{KeyRole, Role};
+use proto::time::Duration;
+use remuda::blocking::Cluster;
+use remuda::view::HealthState;
+
+use super::record::Host;
+use super::requests::{Entrance, Reply, TIERS};
+use crate::child;
+use crate::commands::connect::{OrFail, cluster};
+use crate::commands::{invitations, masters};
+use crate::failure::{Context, Failure};
+use crate::flags::ClusterArgs;
+use crate::output;
+
+/// The reason of a drain for a restart. A later run resumes such workers.
+const DRAIN_REASON: &str = "remuda up";
+
+/// The time in which started nodes must answer. It includes reading a large log.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The time for the tasks of a worker, or for the repair of a lost host's blocks.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
+
+const INVITATION: Duration = Duration::from_secs(600);
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// An admin's connection to the cluster of `remuda up`.
+pub(super) struct Admin {
+    cluster: Cluster,
+    key: PathBuf,
+    stop: Stop,
+}
+
+impl Admin {
+    pub(super) fn connect(key: &Path, stop: &Stop) -> Result<Admin, Failure> {
+        let cluster = cluster(&ClusterArgs { cluster: Some(key.display().to_string()) })?;
+        Ok(Admin { cluster, key: key.to_owned(), stop: stop.clone() })
+    }
+
+    /// Returns an invitation for each tier of a host that has no key.
+    pub(super) fn invite(
+        &self,
+        host: &Host,
+        state: &Reply,
+    ) -> Result<BTreeMap<Role, Entrance>, Failure> {
+        let client = self.cluster.client();
+        let invite = |tier: &Role| {
+            let voters = masters::members(client)?.into_iter().filter(|it| it.is_voter);
+            let masters = voters.map(|it| it.summary.address).collect();
+            let key = invitations::add_invitation(client, KeyRole::of(*tier), "", 1, INVITATION)?;
+            Ok((*tier, Entrance::Invitation(Credentials { key, masters, file: None }.invitation())))
+        };
+        host.tiers.iter().filter(|tier| !state.keys.contains_key(tier)).map(invite).collect()
+    }
+
+    /// Returns the roster's nodes, with the masters that do not vote yet.
+    fn nodes(&self) -> Result<Vec<NodeSummary>, Failure> {
+        let mut nodes = self.cluster.client().nodes().or_fail()?;
+        nodes.retain(|it| it.role != Role::Master);
+        nodes.extend(masters::members(self.cluster.client())?.into_iter().map(|it| it.summary));
+        Ok(nodes)
+    }
+
+    /// Waits until all nodes of a host have joined and answer.
+    pub(super) fn await_host(&self, host: &Host, state: &Reply) -> Result<(), Failure> {
+        let mut missing = Vec::new();
+        let is_there = self.awaits(START_TIMEOUT, || {
+            let mut own = self.nodes().unwrap_or_default();
+            own.retain(|it| is_of(it, state));
+            let answers = self.cluster.client().answering(&own).unwrap_or_default();
+            let answering: Vec<Role> =
+                own.iter().zip(answers).filter(|it| it.1).map(|it| it.0.role).collect();
+            missing = host.tiers.iter().filter(|tier| !answering.contains(tier)).copied().collect();
+            missing.is_empty()
+        })?;
+        let Some(tier) = missing.first().filter(|_| !is_there) else { return Ok(()) };
+        let Host { name, folder, place, .. } = host;
+        Err(Failure::failed(format!(
+            "{name}: its {tier} does not answer at {}",
+            place.address(*tier)
+        ))
+        .hint(format!(
+            "open ports {} to {} between the hosts and from here, or read {folder}/{tier}.log there",
+            place.port,
+            place.port + TIERS.len() as u16 - 1
+        )))
+    }
+
+    /// Waits for a healthy cluster, and returns false if the time passes first.
+    pub(super) fn await_health(&self, timeout: Duration) -> Result<bool, Failure> {
+        self.awaits(timeout, || self.cluster.health().is_ok_and(|it| it.state == HealthState::Ok))
+    }
+
+    fn awaits(&self, timeout: Duration, mut is_met: impl FnMut() -> bool) -> Result<bool, Failure> {
+        let clock = Clock::start();
+        while !is_met() {
+            if self.stop.is_requested() {
+                return Err(Failure::interrupted(&self.stop));
+            } else if clock.now().0 > timeout.0 {
+                return Ok(false);
+            }
+            std::thread::park_timeout(PAUSE.to_std());
+        }
+        Ok(true)
+    }
+
+    /// Waits until the worker of a host has finished its tasks.
+    pub(super) fn drain(&self, host: &Host, state: &Reply) -> Result<(), Failure> {
+        let roster = self.cluster.client().roster().or_fail()?;
+        let worker = roster.nodes.iter().find(|it| it.role == Role::Worker && is_of(it, state));
+        let Some(worker) = worker else { return Ok(()) };
+        if self.cluster.client().answering(std::slice::from_ref(worker)).or_fail()? != [true] {
+            return Ok(());
+        }
+        output::note(&format!("{}: its running tasks finish first", host.name));
+        let reason = roster.profile(worker.node).drain.as_deref().unwrap_or(DRAIN_REASON);
+        let (node, reason) = (worker.node.to_string(), format!("--reason={reason}"));
+        self.command(&["nodes", "drain", &node, "--wait", &reason])
+    }
+
+    /// Lets the workers take tasks again that this run or a killed one has drained.
+    pub(super) fn resume(&self) -> Result<(), Failure> {
+        let client = self.cluster.client();
+        let roster = client.roster().or_fail()?;
+        let is_ours =
+            |it: &&NodeSummary| roster.profile(it.node).drain.as_deref() == Some(DRAIN_REASON);
+        let workers: Vec<NodeSummary> = roster.nodes.iter().filter(is_ours).cloned().collect();
+        workers.iter().try_for_each(|it| client.set_drain(it.node, None)).or_fail()?;
+        client.notify_of_drain(&workers).or_fail()
+    }
+
+    /// Removes the nodes at a host's addresses that its state lacks: their folders are lost.
+    pub(super) fn retire(&self, host: &Host, state: &Reply) -> Result<(), Failure> {
+        let is_gone = |it: &NodeSummary| {
+            it.plain_address() == host.place.address(it.role) && !is_of(it, state)
+        };
+        for node in self.nodes()?.into_iter().filter(is_gone) {
+            let id = node.node.to_string();
+            match node.role {
+                // A new master at the same address replaces the old one by itself.
+                Role::Master if state.keys.contains_key(&Role::Master) => continue,
+                Role::Master => {
+                    self.command(&["cluster", "remove", node.plain_address()])?;
+                    continue;
+                }
+                Role::Storage => {
+                    self.refuse_second_loss(&node)?;
+                    output::note(&format!(
+                        "{}: its files are copied from other replicas",
+                        host.name
+                    ));
+                    self.repeat(&["ring", "remove", &id, "--force", "--wait"])?;
+                }
+                _ => {}
+            }
+            self.repeat(&["nodes", "forget", &id])?;
+        }
+        Ok(())
+    }
+
+    /// Fails if another storage node is missing too. The two may have all replicas of a file.
+    fn refuse_second_loss(&self, lost: &NodeSummary) -> Result<(), Failure> {
+        let mut others = self.nodes()?;
+        others.retain(|it| it.role == Role::Storage && it.node != lost.node);
+        if !self.cluster.client().answering(&others).or_fail()?.contains(&false) {
+            return Ok(());
+        }
+        Err(Failure::failed("several storage nodes are missing, so files would be lost with them").hint(
+            "start those hosts or mount their disks; to give a node up anyway: remuda ring remove NODE",
+        ))
+    }
+
+    /// Repeats a command that the masters refuse until they have noticed a node's absence.
+    fn repeat(&self, words: &[&str]) -> Result<(), Failure> {
+        let mut result = Ok(());
+        self.awaits(Duration::from_secs(30), || {
+            result = self.command(words);
+            result.is_ok()
+        })?;
+        result
+    }
+
+    /// Runs a command of this program in another process, which Ctrl-C can end.
+    fn command(&self, words: &[&str]) -> Result<(), Failure> {
+        let mut command = Command::new("/proc/self/exe");
+        command.args(words).arg("--cluster").arg(&self.key);
+        let what = || format!("run remuda {}", words.join(" "));
+        let ended = child::run(&mut command, b"", LONG_TIMEOUT, &self.stop);
+        match ended.context(what)? {
+            ended if ended.code == Some(0) => Ok(()),
+            ended => Err(Failure::failed(format!(
+                "cannot {}: {}",
+                what(),
+                child::last_lines(&ended.stderr)
+            ))),
+        }
+    }
+}
+
+/// Returns true if the node has one of the keys of a host.
+fn is_of(node: &NodeSummary, state: &Reply) -> bool {
+    let key = key_of(&node.address).map(|it| it.to_string());
+    state.keys.get(&node.role).is_some_and(|own| Some(own) == key.as_ref())
+}

@@ -1,0 +1,134 @@
+//! Runs commands on hosts with the system's `ssh`, so that agents, jump hosts and host keys work.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::process::Command;
+
+use node::stop::Stop;
+use node::text::quoted;
+use proto::time::Duration;
+
+use super::record::{Host, Record};
+use super::requests::{MARK, Reply, Request};
+use crate::child;
+
+/// The most hosts that are called at once.
+const AT_ONCE: usize = 32;
+
+/// The time for a script. Stopping a host may take 75 s.
+const TIMEOUT: Duration = Duration::from_secs(150);
+
+/// The time for copying the program.
+const COPY_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+/// The user's options come first, because `ssh` takes the first value of each.
+const OPTIONS: [&str; 7] = [
+    "-T",
+    "-oBatchMode=yes",
+    "-oConnectTimeout=10",
+    "-oServerAliveInterval=10",
+    "-oRemoteCommand=none",
+    "-oClearAllForwardings=yes",
+    "--",
+];
+
+/// The words in errors of `ssh`, each with its remedy.
+const REMEDIES: [(&str, &str); 2] = [
+    ("Permission denied", "it must let you in without a password: use ssh-copy-id or ssh-add"),
+    ("Host key verification failed", "log in once with ssh, and check its host key"),
+];
+
+#[derive(Clone)]
+pub(super) struct Ssh {
+    words: Vec<String>,
+    /// A request of it ends the running commands.
+    stop: Stop,
+}
+
+impl Ssh {
+    pub(super) fn of(record: &Record, stop: Stop) -> Ssh {
+        let words = record.ssh.as_deref().and_then(shlex::split).filter(|it| !it.is_empty());
+        Ssh { words: words.unwrap_or_else(|| vec!["ssh".into()]), stop }
+    }
+
+    /// Returns one whose commands go on after Ctrl-C.
+    pub(super) fn steady(&self) -> Ssh {
+        Ssh { words: self.words.clone(), stop: Stop::new() }
+    }
+
+    /// Runs a script with `sh`, and returns the first word and the rest of each marked line.
+    pub(super) fn script(
+        &self,
+        host: &str,
+        variables: &[(&str, &str)],
+        script: &str,
+    ) -> Result<BTreeMap<String, String>, String> {
+        let lines = variables.iter().map(|(name, value)| format!("{name}={}\n", quoted(value)));
+        // The braces make `sh` read the whole script before a command can read from it.
+        let script =
+            format!("{{\n{}{script}\necho; echo '{MARK}end'\n}}\n", lines.collect::<String>());
+        let input = child::input(script.as_bytes()).map_err(|error| error.to_string())?;
+        let said = self.run(host, "sh -s", input, TIMEOUT)?;
+        let marked = said.lines().filter_map(|it| it.split_once(MARK)).map(|it| it.1.trim_end());
+        let pairs = marked.map(|line| line.split_once(' ').unwrap_or((line, "")));
+        let found: BTreeMap<_, _> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
+        match found.contains_key("end") {
+            true => Ok(found),
+            false => Err(format!(
+                "its login does not run commands; check that .bashrc neither reads input nor \
+                 starts another shell; it said: {}",
+                child::last_lines(&said)
+            )),
+        }
+    }
+
+    /// Copies this program to `remuda.new` in the host's folder.
+    pub(super) fn copy_program(&self, host: &Host) -> Result<(), String> {
+        let program = File::open("/proc/self/exe").map_err(|error| error.to_string())?;
+        let path = quoted(&format!("{}/remuda.new", host.folder));
+        let command = format!("rm -f {path} && cat >{path} && chmod 755 {path}");
+        self.run(&host.name, &command, program, COPY_TIMEOUT).map(drop)
+    }
+
+    /// Sends a request to the newest program in the host's folder.
+    pub(super) fn ask(&self, host: &Host, request: &Request) -> Result<Reply, String> {
+        const SCRIPT: &str = "program=$folder/remuda.new\n[ -x \"$program\" ] || program=$folder/remuda\n\
+                              \"$program\" host <<END || exit\n$request\nEND";
+        let request = serde_json::to_string(request).map_err(|error| error.to_string())?;
+        let said =
+            self.script(&host.name, &[("folder", &host.folder), ("request", &request)], SCRIPT)?;
+        serde_json::from_str(said.get("reply").map_or("", |it| it)).map_err(|it| it.to_string())
+    }
+
+    fn run(
+        &self,
+        host: &str,
+        remote: &str,
+        input: File,
+        timeout: Duration,
+    ) -> Result<String, String> {
+        let mut command = Command::new(&self.words[0]);
+        command.args(&self.words[1..]).args(OPTIONS).args([host, remote]);
+        let ended = child::run_on(&mut command, input, timeout, &self.stop);
+        let ended = ended.map_err(|error| format!("{}: {error}", self.words[0]))?;
+        if ended.code == Some(0) {
+            return Ok(ended.stdout);
+        }
+        let own = ended.stderr.rsplit_once("error: ").map_or(&*ended.stderr, |it| it.1);
+        let said = child::last_lines(own);
+        let remedy = REMEDIES.iter().find(|it| ended.code == Some(255) && said.contains(it.0));
+        Err(remedy.map_or(said.clone(), |it| format!("{said}; {}", it.1)))
+    }
+}
+
+/// Calls `work` for several items at once, and returns the results in order.
+pub(super) fn for_all<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let run = |some: &[T]| -> Vec<R> {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = some.iter().map(|item| scope.spawn(|| work(item))).collect();
+            let joined = threads.into_iter().map(|thread| thread.join());
+            joined.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+        })
+    };
+    items.chunks(AT_ONCE).flat_map(run).collect()
+}

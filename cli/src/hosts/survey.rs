@@ -1,0 +1,228 @@
+//! Checks hosts before `remuda up` changes the cluster, and gives them the program.
+
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+
+use node::stop::Stop;
+use proto::time::Duration;
+
+use super::record::{Host, Record};
+use super::requests::{Place, Reply, Request, own_digest};
+use super::ssh::{Ssh, for_all};
+use crate::child;
+use crate::failure::Failure;
+use crate::flags::Up;
+
+/// The most hosts of a cluster. More are a task for a configuration tool.
+const HOSTS: usize = 1_000;
+
+const USUAL_PORT: u16 = 7101;
+
+/// The space below which `remuda health` calls a storage node nearly full.
+const FREE_KIB: u64 = 1 << 20;
+
+/// The names that `stat` gives to file systems on other machines.
+const REMOTE_DISKS: [&str; 10] =
+    ["nfs", "lustre", "gpfs", "cifs", "smb", "smb2", "ceph", "afs", "panfs", "fhgfs"];
+
+/// A host that has passed the checks.
+#[derive(Clone, Debug)]
+pub(super) struct Surveyed {
+    pub(super) host: Host,
+    pub(super) is_new: bool,
+    pub(super) has_program: bool,
+    pub(super) has_python: bool,
+    pub(super) state: Reply,
+    identity: String,
+}
+
+/// The Python of the user's machine.
+#[derive(Default)]
+pub(super) struct Python {
+    /// Such as `3.11`, or empty if there is none.
+    pub(super) version: String,
+    path: String,
+}
+
+/// Returns the hosts of the command line and of its file.
+pub(super) fn named(flags: &Up) -> Result<Vec<String>, Failure> {
+    let mut text = flags.hosts.join("\n");
+    if let Some(file) = &flags.file {
+        let read = node::text::read(file);
+        let read = read.map_err(|it| Failure::usage(format!("{}: {it}", file.display())))?;
+        text = format!("{text}\n{read}");
+    }
+    let lines = text.split(['\n', '\r']).map(|it| it.split('#').next().unwrap_or_default());
+    let is_between = |it: char| it.is_whitespace() || ",;\"\u{feff}".contains(it);
+    let names: Vec<&str> =
+        lines.flat_map(|it| it.split(is_between)).filter(|it| !it.is_empty()).collect();
+    if names.len() > HOSTS {
+        return Err(Failure::usage(format!("`remuda up` takes at most {HOSTS} hosts")));
+    }
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.@:/[]%+".contains(it);
+    let mut seen = BTreeSet::new();
+    for name in &names {
+        if name.starts_with('-') || name.len() > 255 || !name.chars().all(is_plain) {
+            return Err(Failure::usage(format!("{name:?} is not the name of a host")));
+        } else if !seen.insert(name.to_lowercase()) {
+            return Err(Failure::usage(format!("{name} is named twice")));
+        }
+    }
+    Ok(names.into_iter().map(str::to_owned).collect())
+}
+
+impl Python {
+    /// Finds the interpreter next to this program, which came with the wheel, or else on the path.
+    pub(super) fn find() -> Python {
+        let near = std::env::current_exe().map(|it| it.with_file_name("python3")).ok();
+        let mut command = Command::new(near.filter(|it| it.exists()).unwrap_or("python3".into()));
+        command.args(["-c", "import sys; print('%d.%d' % sys.version_info[:2], sys.executable)"]);
+        let ended = child::run(&mut command, b"", Duration::from_secs(10), &Stop::new());
+        let said = ended.map(|it| it.stdout).unwrap_or_default();
+        let (version, path) = said.trim().split_once(' ').unwrap_or_default();
+        Python { version: version.into(), path: path.into() }
+    }
+}
+
+/// The checks of one run of `remuda up`.
+pub(super) struct Survey<'a> {
+    ssh: &'a Ssh,
+    record: &'a Record,
+    name: &'a str,
+    python: &'a Python,
+    digest: String,
+}
+
+impl<'a> Survey<'a> {
+    /// `name` is the user's name for the cluster.
+    pub(super) fn new(
+        ssh: &'a Ssh,
+        record: &'a Record,
+        name: &'a str,
+        python: &'a Python,
+    ) -> Result<Survey<'a>, Failure> {
+        Ok(Survey { ssh, record, name, python, digest: own_digest()? })
+    }
+
+    /// Checks the hosts without changing them. An error begins with the name of its host.
+    pub(super) fn probe(&self, names: &[String]) -> (Vec<Surveyed>, Vec<String>) {
+        let (mut passed, mut errors) = (Vec::<Surveyed>::new(), Vec::new());
+        for (name, result) in names.iter().zip(for_all(names, |name| self.probe_one(name))) {
+            let result = result.and_then(|new| {
+                let twin = passed.iter().find(|it| it.identity == new.identity).map(|it| &it.host);
+                let mut others = passed.iter().map(|it| &it.host).chain(&self.record.hosts);
+                let ip = new.host.place.ip;
+                match (twin, others.find(|it| it.name != *name && it.place.ip == ip)) {
+                    (Some(other), _) => Err(format!("it is the same machine as {}", other.name)),
+                    (_, Some(other)) => Err(format!(
+                        "it has the address {ip}, like {}: choose others with --network",
+                        other.name
+                    )),
+                    _ if ip.is_loopback() && names.len() > 1 => Err(format!(
+                        "ssh reaches it at {ip}, but other hosts cannot: use its real name, or \
+                         --network"
+                    )),
+                    _ => Ok(new),
+                }
+            });
+            match result {
+                Ok(surveyed) => passed.push(surveyed),
+                Err(error) => errors.push(format!("{name}: {error}")),
+            }
+        }
+        (passed, errors)
+    }
+
+    fn probe_one(&self, name: &str) -> Result<Surveyed, String> {
+        let (record, known) = (self.record, self.record.host(name).ok());
+        let variables = [
+            ("folder", known.map_or("", |it| &it.folder)),
+            ("data", record.data.as_deref().unwrap_or_default()),
+            ("name", self.name),
+            ("network", record.network.as_deref().unwrap_or_default()),
+            ("python", &self.python.version),
+            ("python_path", &self.python.path),
+        ];
+        let facts = self.ssh.script(name, &variables, include_str!("probe.sh"))?;
+        let fact = |key: &str| facts.get(key).map_or("", String::as_str);
+        self.judge(&facts, known.is_none())?;
+        let host = match known {
+            Some(known) => known.clone(),
+            None => {
+                let ip = fact("address").parse::<IpAddr>().map_err(|_| {
+                    "its address is unknown: give --network the network of the hosts".to_owned()
+                })?;
+                Host {
+                    name: name.to_owned(),
+                    place: Place { ip: ip.to_canonical(), port: record.port.unwrap_or(USUAL_PORT) },
+                    folder: fact("folder").to_owned(),
+                    kept: fact("existing").to_owned(),
+                    is_root: fact("user") == "0",
+                    tiers: BTreeSet::new(),
+                }
+            }
+        };
+        Ok(Surveyed {
+            host,
+            is_new: known.is_none(),
+            has_program: fact("digest") == self.digest,
+            has_python: facts.contains_key("python"),
+            state: Reply::default(),
+            identity: fact("identity").to_owned(),
+        })
+    }
+
+    fn judge(&self, facts: &BTreeMap<String, String>, is_new: bool) -> Result<(), String> {
+        let fact = |key: &str| facts.get(key).map_or("", String::as_str);
+        let (own, folder) = (format!("Linux {}", std::env::consts::ARCH), fact("folder"));
+        let elsewhere = "give --data a folder on a local disk that you may write to";
+        let free_kib = fact("free_kib").parse().unwrap_or(u64::MAX);
+        Err(match (fact("system"), fact("disk"), fact("cluster")) {
+            (system, ..) if system != own => {
+                format!("it is {system}, and this program is for {own}")
+            }
+            (_, disk, _) if REMOTE_DISKS.contains(&disk) => {
+                format!("{folder} is on {disk}: {elsewhere}")
+            }
+            (_, "tmpfs", _) if free_kib >= FREE_KIB => {
+                format!("{folder} is in memory, and would be lost at a reboot: {elsewhere}")
+            }
+            (.., "unknown") => {
+                format!("{folder} has other files: choose another --cluster or --data")
+            }
+            (.., cluster) if !["", &self.record.cluster].contains(&cluster) => format!(
+                "it is a host of another cluster, {cluster}: end that one with `remuda down \
+                 --purge` where it was made, or choose another --cluster and --port"
+            ),
+            _ if !facts.contains_key("writable") => format!("cannot create {folder}: {elsewhere}"),
+            _ if is_new && free_kib < FREE_KIB => format!(
+                "the disk of {folder} has only {} MiB free, and needs 1 GiB: free space, or {elsewhere}",
+                free_kib >> 10
+            ),
+            _ => return Ok(()),
+        })
+    }
+
+    /// Gives a host its folder and the program, and returns its state.
+    pub(super) fn stage(&self, it: &Surveyed) -> Result<Reply, String> {
+        const SCRIPT: &str =
+            "umask 022; mkdir -p \"$folder\" && echo $cluster >\"$folder/cluster\" || exit";
+        let (ssh, host) = (self.ssh, &it.host);
+        if !it.has_program {
+            let variables = [("folder", &*host.folder), ("cluster", &self.record.cluster)];
+            ssh.script(&host.name, &variables, SCRIPT)?;
+            ssh.copy_program(host)?;
+        }
+        let check = Request::Check { digest: self.digest.clone(), place: host.place };
+        ssh.ask(host, &check).map_err(|error| match error {
+            _ if error.contains("GLIBC") || error.contains("shared libraries") => {
+                format!("{error}; use the program of the wheel, which needs only glibc 2.28")
+            }
+            _ if error.contains("not found") || error.contains("ermission denied") => {
+                format!("{error}; if that disk is mounted with noexec, choose another with --data")
+            }
+            _ => error,
+        })
+    }
+}

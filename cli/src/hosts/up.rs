@@ -1,0 +1,366 @@
+//! `remuda up`: brings the hosts of a cluster to the state that the record and this program describe.
+//!
+//! A new cluster is made whole or not at all. In an existing one, a host that fails its checks is left
+//! as it is, and the others go on. Each step can be repeated, so another run completes a killed one.
+
+use node::keys::{Credentials, KeyFile};
+use node::stop::Stop;
+use proto::access::with_key;
+use proto::status::Role;
+use proto::time::Duration;
+
+use super::down;
+use super::record::{Files, Host, Record, assign_tiers};
+use super::requests::{Entrance, Reply, Request};
+use super::settling::Admin;
+use super::ssh::{Ssh, for_all};
+use super::survey::{Python, Survey, Surveyed, named};
+use crate::commands::doctor;
+use crate::failure::{Context, Failure};
+use crate::flags::{ClusterArgs, Doctor, OutputArgs, Up};
+use crate::output;
+
+/// How long a run waits for a healthy cluster: after each restart, and at its end.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
+
+struct Run {
+    files: Files,
+    record: Record,
+    ssh: Ssh,
+    stop: Stop,
+    /// The hosts that have passed the checks.
+    hosts: Vec<Surveyed>,
+    /// The errors of the other hosts.
+    errors: Vec<String>,
+    /// The started hosts that stay down after a reboot.
+    fleeting: Vec<String>,
+}
+
+/// Runs `remuda up`.
+pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
+    let (named, python) = (named(flags)?, Python::find());
+    let mut run = Run::open(flags)?;
+    let names = run.names(named, flags.remove.as_deref())?;
+    let is_founding = run.record.hosts.is_empty();
+    let result = run.check(&names, flags, &python).and_then(|()| run.start(flags, is_founding));
+    let result = result.map_err(|failure| match run.stop.is_requested() {
+        true => Failure::interrupted(&run.stop),
+        false => failure,
+    });
+    if result.is_err() {
+        // A new host of an existing cluster may be a member once it has keys.
+        run.take_back(|it| is_founding || it.is_new && it.state.keys.is_empty())?;
+        output::notes(&run.errors);
+    }
+    result?;
+    run.conclude(flags, &python)
+}
+
+impl Run {
+    fn open(flags: &Up) -> Result<Run, Failure> {
+        let files = Files::open(&flags.cluster)?;
+        let mut record = match files.read()? {
+            Some(record) => record,
+            None if files.key.exists() => {
+                return Err(Failure::usage(format!(
+                    "{} is of a cluster that `remuda up` has not made from here",
+                    files.key.display()
+                ))
+                .hint("give the new cluster another name: --cluster NAME"));
+            }
+            None => Record::new()?,
+        };
+        if flags.ssh.as_ref().is_some_and(|it| shlex::split(it).is_none()) {
+            return Err(Failure::usage("--ssh has a quote that is not closed"));
+        }
+        record.ssh = flags.ssh.clone().or(record.ssh);
+        record.data = flags.data.as_ref().map(|it| it.trim_end_matches('/').into()).or(record.data);
+        record.network = flags.network.clone().or(record.network);
+        record.port = flags.port.or(record.port);
+        let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+        let ssh = Ssh::of(&record, stop.clone());
+        Ok(Run {
+            files,
+            record,
+            ssh,
+            stop,
+            hosts: Vec::new(),
+            errors: Vec::new(),
+            fleeting: Vec::new(),
+        })
+    }
+
+    /// Returns all hosts that shall run, the known ones first.
+    fn names(&self, named: Vec<String>, removed: Option<&str>) -> Result<Vec<String>, Failure> {
+        let known = self.record.hosts.iter().map(|it| it.name.clone());
+        let new = named.into_iter().filter(|it| self.record.host(it).is_err());
+        let names: Vec<String> = known.chain(new).filter(|it| Some(&**it) != removed).collect();
+        if let Some(host) = removed.map(|it| self.record.host(it)).transpose()? {
+            let masters = self.record.hosts.iter().filter(|it| it.tiers.contains(&Role::Master));
+            if host.tiers.contains(&Role::Master) && masters.count() == 1 {
+                return Err(Failure::usage(format!("{} has the only master", host.name))
+                    .hint("first add hosts, until there are three"));
+            } else if host.tiers.contains(&Role::Master) && names.len() < 3 {
+                return Err(Failure::usage(format!(
+                    "the master of {} needs a successor",
+                    host.name
+                ))
+                .hint(format!("name another host: remuda up NEW --remove {}", host.name)));
+            } else if self.ssh.ask(host, &Request::Show).is_ok_and(|it| it.is_running) {
+                return Err(Failure::usage(format!("{} is running", host.name))
+                    .hint(format!("stop it first: remuda down {}", host.name)));
+            }
+        }
+        if names.is_empty() {
+            return Err(Failure::usage("name the hosts").hint("remuda up host1 host2 host3"));
+        }
+        Ok(names)
+    }
+
+    /// Checks the hosts, copies the program, and records the hosts with their tiers.
+    fn check(&mut self, names: &[String], flags: &Up, python: &Python) -> Result<(), Failure> {
+        let is_founding = self.record.hosts.is_empty();
+        let refuse = |errors: &mut Vec<String>| match errors.is_empty() || !is_founding {
+            true => Ok(()),
+            false => Err(Failure::failed(std::mem::take(errors).join("\n"))
+                .hint("no host was changed; repair these or leave them out")),
+        };
+        let (hosts, errors) =
+            Survey::new(&self.ssh, &self.record, &flags.cluster, python)?.probe(names);
+        self.errors = errors;
+        refuse(&mut self.errors)?;
+        self.hosts = hosts;
+        // `remuda down` must know a host before anything is on it.
+        self.record
+            .hosts
+            .extend(self.hosts.iter().filter(|it| it.is_new).map(|it| it.host.clone()));
+        self.files.write(&self.record)?;
+        let survey = Survey::new(&self.ssh, &self.record, &flags.cluster, python)?;
+        let (states, mut failed) = (for_all(&self.hosts, |it| survey.stage(it)), Vec::new());
+        for (it, state) in self.hosts.iter_mut().zip(states) {
+            match state {
+                Ok(state) => it.state = state,
+                Err(error) => {
+                    self.errors.push(format!("{}: {error}", it.host.name));
+                    failed.push(it.host.name.clone());
+                }
+            }
+        }
+        if self.stop.is_requested() {
+            self.errors.clear();
+            return Err(Failure::interrupted(&self.stop));
+        }
+        refuse(&mut self.errors)?;
+        self.take_back(|it| it.is_new && failed.contains(&it.host.name))?;
+        self.hosts.retain(|it| !failed.contains(&it.host.name));
+        let staying =
+            self.record.hosts.iter_mut().filter(|it| Some(&it.name) != flags.remove.as_ref());
+        assign_tiers(&mut staying.collect::<Vec<_>>());
+        for it in &mut self.hosts {
+            it.host = self.record.host(&it.host.name)?.clone();
+        }
+        self.files.write(&self.record)
+    }
+
+    /// Purges hosts that this run has added.
+    fn take_back(&mut self, is_meant: impl Fn(&Surveyed) -> bool) -> Result<(), Failure> {
+        let hosts: Vec<Host> =
+            self.hosts.extract_if(.., |it| is_meant(it)).map(|it| it.host).collect();
+        let errors = down::end(&self.ssh.steady(), &self.files, &mut self.record, &hosts, true)?;
+        output::notes(
+            errors.iter().map(|it| format!("{it}; `remuda down --purge` cleans up there")),
+        );
+        Ok(())
+    }
+
+    fn start(&mut self, flags: &Up, is_founding: bool) -> Result<(), Failure> {
+        if Credentials::read(&self.files.key).context(|| "read your key".into())?.is_none() {
+            self.found()?;
+        }
+        // Stopped hosts come first, because the masters may need them for a majority.
+        let mut started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
+        let admin = Admin::connect(&self.files.key, &self.stop)?;
+        let changed = self.prepare(&admin).map_err(|failure| match failure.is_unreachable() {
+            true => failure.hint(
+                "most masters must run, and this machine must reach the ports of the hosts \
+                 without ssh; check the firewall, or choose other addresses with --network",
+            ),
+            false => failure,
+        })?;
+        let is_changed = |it: &Surveyed| changed.contains(&it.host.name);
+        let fresh = self.start_all(|it| !it.state.is_running || is_founding && is_changed(it))?;
+        started.extend(fresh.iter().cloned());
+        for it in self.hosts.iter().filter(|it| started.contains(&it.host.name)) {
+            // A host whose tiers have changed lacks nodes until its restart.
+            if fresh.contains(&it.host.name) || !is_changed(it) {
+                admin.await_host(&it.host, &it.state)?;
+            }
+        }
+        let is_stale =
+            |it: &&Surveyed| !it.has_program || is_changed(it) && !fresh.contains(&it.host.name);
+        for it in self.hosts.iter().filter(is_stale).cloned().collect::<Vec<_>>() {
+            let restarted = self.restart(&admin, &it);
+            restarted.and(admin.resume())?;
+        }
+        admin.resume()?;
+        self.hosts.iter().try_for_each(|it| admin.retire(&it.host, &it.state))?;
+        if let Some(host) =
+            flags.remove.as_ref().map(|it| self.record.host(it).cloned()).transpose()?
+        {
+            admin.retire(&host, &Reply::default())?;
+            let errors = down::end(
+                &self.ssh,
+                &self.files,
+                &mut self.record,
+                std::slice::from_ref(&host),
+                true,
+            )?;
+            output::notes(errors.iter().map(|it| format!("{it}; delete {} there", host.folder)));
+            self.record.hosts.retain(|it| it.name != host.name);
+            self.files.write(&self.record)?;
+        }
+        if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
+            self.errors.push("the cluster is not healthy: see `remuda health`".into());
+        }
+        Ok(())
+    }
+
+    /// Makes the first master, with the user as its admin.
+    fn found(&mut self) -> Result<(), Failure> {
+        let failed = || "store your key".into();
+        let is_member = |it: &Surveyed| it.state.is_running || it.state.keys.len() > 1;
+        let first = self.hosts.iter().position(|it| it.host.tiers.contains(&Role::Master));
+        let Some(first) = first.filter(|_| !self.hosts.iter().any(is_member)) else {
+            return Err(Failure::failed(format!(
+                "your key, {}, is missing",
+                self.files.key.display()
+            ))
+            .hint(
+                "get back in as docs/operations.md says, or start anew after: remuda down --purge",
+            ));
+        };
+        let key = KeyFile::key_or_new(&self.files.key).context(failed)?;
+        let founding = Entrance::Founding {
+            admin: key.public().to_string(),
+            admin_name: crate::dev::admin_name(),
+        };
+        let it = &mut self.hosts[first];
+        let request = prepare(&self.record, &it.host, [(Role::Master, founding)].into());
+        it.state =
+            self.ssh.steady().ask(&it.host, &request).map_err(|error| of(&it.host, &error))?;
+        let master = it.state.keys.get(&Role::Master).and_then(|it| it.parse().ok());
+        let master = master.ok_or_else(|| of(&it.host, "its master has no key"))?;
+        let addresses = vec![with_key(&it.host.place.address(Role::Master), master)];
+        KeyFile { addresses, key: Some(key) }.write(&self.files.key).context(failed)
+    }
+
+    /// Gives keys to the nodes that lack one, and returns the names of their hosts.
+    fn prepare(&mut self, admin: &Admin) -> Result<Vec<String>, Failure> {
+        let mut requests = Vec::new();
+        for (at, it) in self.hosts.iter().enumerate() {
+            let tiers = admin.invite(&it.host, &it.state)?;
+            requests
+                .extend((!tiers.is_empty()).then(|| (at, prepare(&self.record, &it.host, tiers))));
+        }
+        self.ask_all(&requests)
+    }
+
+    /// Starts or restarts hosts at once, and returns their names.
+    fn start_all(&mut self, is_meant: impl Fn(&Surveyed) -> bool) -> Result<Vec<String>, Failure> {
+        let meant = self.hosts.iter().enumerate().filter(|(_, it)| is_meant(it));
+        let requests: Vec<_> = meant.map(|(at, _)| (at, Request::Start)).collect();
+        let names = self.ask_all(&requests)?;
+        for it in self.hosts.iter_mut().filter(|it| names.contains(&it.host.name)) {
+            it.has_program = true;
+            self.fleeting.extend((!it.state.starts_at_boot).then(|| it.host.name.clone()));
+        }
+        Ok(names)
+    }
+
+    /// Sends requests to the hosts at these positions, and returns their names. Ctrl-C waits for them.
+    fn ask_all(&mut self, requests: &[(usize, Request)]) -> Result<Vec<String>, Failure> {
+        if self.stop.is_requested() {
+            return Err(Failure::interrupted(&self.stop));
+        }
+        let ssh = self.ssh.steady();
+        let replies = for_all(requests, |(at, request)| ssh.ask(&self.hosts[*at].host, request));
+        let mut result = Ok(requests.iter().map(|it| self.hosts[it.0].host.name.clone()).collect());
+        for ((at, _), reply) in requests.iter().zip(replies) {
+            match reply {
+                Ok(state) => self.hosts[*at].state = state,
+                Err(error) => result = Err(of(&self.hosts[*at].host, &error)),
+            }
+        }
+        result
+    }
+
+    /// Restarts one running host without interrupting its tasks.
+    fn restart(&mut self, admin: &Admin, it: &Surveyed) -> Result<(), Failure> {
+        admin.drain(&it.host, &it.state)?;
+        self.start_all(|other| other.host.name == it.host.name)?;
+        admin.await_host(&it.host, &it.state)?;
+        admin.resume()?;
+        output::note(&format!("{}: it runs this program now", it.host.name));
+        // A cluster with another fault never gets healthy, and its upgrade may be the repair.
+        admin.await_health(HEALTH_TIMEOUT).map(drop)
+    }
+
+    /// Runs the doctor, and says what the cluster lacks.
+    fn conclude(self, flags: &Up, python: &Python) -> Result<(), Failure> {
+        let cluster_args = ClusterArgs { cluster: Some(self.files.key.display().to_string()) };
+        let diagnosis = doctor::run(&Doctor {
+            local: false,
+            listing: OutputArgs { json: false, cluster_args },
+        });
+        let first = self.record.hosts.first().map_or("", |it| &it.name);
+        output::notes(match self.record.hosts.len() {
+            1 => Some(format!(
+                "with one host, the cluster does not survive the loss of {first}: add two"
+            )),
+            2 => Some(format!(
+                "with two hosts, the cluster does not survive the loss of {first}, which has its only master: add a third"
+            )),
+            _ => None,
+        });
+        if !self.fleeting.is_empty() {
+            output::note(&format!(
+                "after a reboot of {}, run `remuda up` again; to avoid that, run `loginctl \
+                 enable-linger` there before the next start",
+                node::text::first_few(self.fleeting)
+            ));
+        }
+        let lacking: Vec<String> =
+            self.hosts.iter().filter(|it| !it.has_python).map(|it| it.host.name.clone()).collect();
+        if !lacking.is_empty() && !python.version.is_empty() {
+            let (version, hosts) = (&python.version, node::text::first_few(lacking));
+            output::note(&format!(
+                "Python calls from here need python{version} on the PATH of {hosts}"
+            ));
+        }
+        if !self.errors.is_empty() {
+            return Err(Failure::failed(self.errors.join("\n")).hint(
+                "run `remuda up` again when that is repaired, or give a host up with --remove",
+            ));
+        }
+        diagnosis?;
+        let (name, count) = (&flags.cluster, self.hosts.len());
+        let hosts = if count == 1 { "host" } else { "hosts" };
+        output::print(&format!(
+            "\ncluster {name} runs on {count} {hosts}, and you are its admin; try: remuda submit \
+             --cluster {name} --wait -- hostname\n"
+        ))
+    }
+}
+
+fn prepare(
+    record: &Record,
+    host: &Host,
+    tiers: std::collections::BTreeMap<Role, Entrance>,
+) -> Request {
+    let (name, cluster) = (host.node_name().to_owned(), record.cluster.clone());
+    Request::Prepare { name, place: host.place, cluster, tiers }
+}
+
+fn of(host: &Host, error: &str) -> Failure {
+    Failure::failed(error).within(&host.name)
+}

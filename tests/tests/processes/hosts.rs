@@ -1,0 +1,65 @@
+//! Tests `remuda up` with a stand-in for `ssh`, and masters whose keys were drawn beforehand.
+//!
+//! `make test-ssh` and `make test-kubernetes` run the same on real hosts and pods.
+
+use cluster_tests::needs::{self, Need};
+
+use crate::cluster::Cluster;
+
+/// Runs a script in its own network, in which all of 127.0.0.0/8 is free. Its processes end with it.
+fn prints(script: &str, wanted: &str) {
+    if !needs::has(Need::Root) || !needs::has(Need::Netns) {
+        return;
+    }
+    let head = "set -e; ip link set lo up; unset REMUDA_CLUSTER XDG_CONFIG_HOME; export HOME=$PWD\n\
+                mount -t tmpfs tmpfs /run; await() { until eval \"$1\"; do sleep 0.2; done; }";
+    let run = "unshare --net --pid --fork --kill-child --mount-proc bash script";
+    Cluster::small()
+        .prints(&format!("cat >script <<'SCRIPT'\n{head}\n{script}\nSCRIPT\n{run}"), wanted);
+}
+
+#[test]
+fn up_makes_a_cluster_that_down_stops_and_purges() {
+    let script = r#"
+        mkdir -m 777 /run/disk; mount --bind . /run/disk
+        printf '#!/bin/sh\nfor it; do command=$it; done; printf hello\nSSH_CONNECTION="a b 127.0.0.1 22" sh -c "$command"' >ssh
+        printf '\357\273\277only\r\n' >hosts
+        up() { remuda up --cluster lab --ssh "sh $PWD/ssh" --data "/run/disk/my data/deep" "$@" >said 2>&1; }
+        chmod 755 .
+        up only only || grep -o 'named twice' said
+        up -- -oProxyCommand=true || grep -o 'not the name of a host' said
+        up --hosts hosts || cat said
+        grep -o 'does not survive the loss of only' said
+        remuda submit --cluster lab --wait -- echo kept >/dev/null
+        remuda down --cluster lab
+        up || cat said
+        remuda logs --cluster lab last --stdout
+        remuda down --cluster lab --purge
+        ls .config/remuda; [ ! -e 'my data' ]"#;
+    let wanted = "named twice\nnot the name of a host\ndoes not survive the loss of only\n\
+                  1 of 1 hosts are stopped\nkept\n1 of 1 hosts are purged\n";
+    prints(script, wanted);
+}
+
+#[test]
+fn masters_with_drawn_keys_found_one_cluster_and_a_lost_first_master_joins_it() {
+    let script = r#"
+        remuda cluster keys --kubernetes lab/it 2>/dev/null | python3 -c '
+import json, re, sys
+for name, text in json.load(sys.stdin)["stringData"].items():
+    open(name, "w").write(re.sub(r"it-master-(\d)[a-z.-]*", r"127.0.1.1\1", text))'
+        as() { n=$1; shift; REMUDA_NODE_DATA=data$n REMUDA_NODE_LISTEN=tcp://127.0.1.1$n:7101 exec remuda "$@"; }
+        start() { REMUDA_MASTER_FOUNDERS=founders as $1 serve master 2>>log$1 & }
+        start 0; first=$!; start 1
+        await '(as 0 health --node alive) 2>/dev/null && (as 1 health --node alive) 2>/dev/null || [ $SECONDS -gt 3 ]'
+        ls data0 | grep -c consensus || true
+        start 2
+        await '(as 1 health --node) 2>/dev/null && (as 2 health --node) 2>/dev/null'
+        remuda kv put --cluster admin word kept
+        kill -9 $first; wait $first || true; rm -r data0
+        start 0
+        await '(as 0 health --node) 2>/dev/null'
+        remuda kv get --cluster data0 word; echo
+        grep -c 'founds the cluster' log0"#;
+    prints(script, "0\nkept\n1\n");
+}
