@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from ._lock import Lock
     from ._native import VERSION as __version__  # noqa: F401
     from ._output import TaskOutput
+    from ._slurm import SlurmCluster
     from ._status import Status
     from ._stored import File, Ref
     from ._task import Task, current_task
@@ -55,6 +56,7 @@ __all__ = [
     "RemoteError",
     "RemudaError",
     "RemudaWarning",
+    "SlurmCluster",
     "Status",
     "Task",
     "TaskOutput",
@@ -75,6 +77,7 @@ _MODULES = {
     "LocalCluster": "._local",
     "Lock": "._lock",
     "Ref": "._stored",
+    "SlurmCluster": "._slurm",
     "Status": "._status",
     "Task": "._task",
     "TaskOutput": "._output",

@@ -141,13 +141,7 @@ class LocalCluster:
     def _stop(self) -> None:
         process, self._process = self._process, None
         if process is not None:
-            process.terminate()
-            try:
-                process.wait(_END_SECONDS)
-            except subprocess.TimeoutExpired:
-                process.kill()
-            if process.stdout:
-                process.stdout.close()
+            _end(process)
         if self._is_temporary:
             _remove(self.folder)
 
@@ -189,10 +183,10 @@ class LocalCluster:
             interrupt_all(self.address)
 
     def __repr__(self) -> str:
-        return f"<remuda.LocalCluster in {self.folder}>"
+        return f"<remuda.{type(self).__name__} in {self.folder}>"
 
     def _repr_html_(self) -> str:
-        return _notebook.titled(f"LocalCluster in {self.folder}", Client(self)._overview)
+        return _notebook.titled(f"{type(self).__name__} in {self.folder}", Client(self)._overview)
 
 
 def _stays(supervisor: str) -> bool:
@@ -231,6 +225,16 @@ def _spawn(command: list[str], stderr: int) -> subprocess.Popen[str]:
 
     _notebook.Daemon("remuda-cluster", keep).start()
     return started.result()
+
+
+def _end(process: subprocess.Popen[str]) -> None:
+    process.terminate()
+    try:
+        process.wait(_END_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+    if process.stdout:
+        process.stdout.close()
 
 
 def _remove(folder: str) -> None:

@@ -33,13 +33,15 @@ _OBSTACLES = ("no_worker", "too_large", "no_time", "no_folder", "no_balancer", "
 def obstacles(connection: Connection, job: str) -> str:
     """Says why no task of a job can start. Returns "" if tasks run, or wait only for their turn."""
     try:
-        reasons = json.loads(connection.run("explain", job, flags=["--json"], timeout=_ANSWER))[
-            "reasons"
-        ]
+        said = json.loads(connection.run("explain", job, flags=["--json"], timeout=_ANSWER))
     except (RemudaError, OSError, ValueError, subprocess.TimeoutExpired):
         return ""
+    reasons = said["reasons"]
     if any(it["reason"] == "running" for it in reasons):
         return ""
+    if pools := said.get("pools"):
+        parts = ([f"it waits for pool {it['name']}", it["text"], it["error"]] for it in pools)
+        return "; ".join(": ".join(filter(None, it)) for it in parts)
     found = (it for it in reasons if it["reason"] in _OBSTACLES)
     sentences = (it["words"] + (f" ({it['advice']})" if it["advice"] else "") for it in found)
     return "; ".join(dict.fromkeys(sentences))
