@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web pictures test-install test-source test-snakemake test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -72,7 +72,7 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-closed test-web test-install test-source test-snakemake test-slurm test-systemd test-containers sim years
+FURTHER := test-workflows test-closed test-web test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -116,9 +116,17 @@ test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; need
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 1800 scripts/test-snakemake
 
-test-slurm: setup-tests ## start a worker with sbatch; needs root, slurmctld, slurmd, slurm-client and munge
+test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda up`; needs root and openssh-server
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
-	@scripts/test-slurm target/debug/remuda
+	@scripts/test-ssh target/debug/remuda
+
+test-kubernetes: setup-tests ## run the Helm chart in real pods; scripts/in-kubernetes lists what it needs
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@scripts/in-kubernetes scripts/test-kubernetes target/debug/remuda
+
+test-slurm: setup-tests ## start workers with sbatch, a pool and SlurmCluster; needs root, slurmctld, slurmd, slurm-client and munge
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@scripts/test-slurm target/debug
 
 test-systemd: setup-tests ## run the units in a virtual Debian, with a reboot; needs root, mmdebstrap and qemu-system-x86
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

@@ -42,3 +42,7 @@ WORKDIR /var/lib/remuda
 EXPOSE 7301
 ENTRYPOINT ["/usr/bin/remuda"]
 CMD ["serve", "worker", "--config", "/etc/remuda/worker.toml"]
+
+# The one image of the Helm chart. Its pools call kubectl.
+FROM worker AS kubernetes
+COPY kubectl /usr/bin/kubectl

@@ -1,0 +1,57 @@
+# An image with remuda and sh; for pools also kubectl. `make images` builds remuda-kubernetes.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+# The class of all volumes. Empty means the default class.
+storageClass: ""
+# Added to every pod. A change restarts the pods, one of each tier at a time.
+podAnnotations: {}
+
+# Each tier also takes `nodeSelector`, `tolerations`, and `env` with settings such as
+# REMUDA_NODE_LOG: debug. Kubernetes does not let an upgrade change a `volume`.
+
+# There are always three masters.
+master:
+  volume: 5Gi
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+balancer:
+  replicas: 2
+  volume: 1Gi
+  resources: {requests: {cpu: 100m, memory: 128Mi}}
+# Before you lower `replicas`, run `remuda ring drain` for the last node.
+storage:
+  replicas: 3
+  volume: 50Gi
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+gateway:
+  replicas: 1
+  volume: 1Gi
+  resources: {requests: {cpu: 50m, memory: 128Mi}}
+  serviceType: ClusterIP
+  # The address under which clients reach it. Without it, only IP addresses and localhost are served.
+  url: ""
+  # A Secret of type kubernetes.io/tls. Without it the gateway speaks plain HTTP, for an ingress.
+  tlsSecret: ""
+
+# The workers that always run. Keep at least one, to merge results and to find unused files.
+worker:
+  replicas: 1
+  cpus: 1
+  # Empty means `image`.
+  image: ""
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+  # True makes all workers privileged and root. They then mount inputs instead of copying them, limit
+  # tasks with cgroups, and run them as another user.
+  mount: false
+
+# Workers that start while tasks wait, by the name of their pool.
+pools: {}
+#  large:
+#    max: 50
+#    cpus: 4
+#    mem: 16G
+#    resources: [gpu=1]
+#    idleTimeout: 5m
+#    image: ""
+#    nodeSelector: {}
+#    tolerations: []
