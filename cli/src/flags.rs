@@ -15,6 +15,7 @@ mod overview;
 mod pool;
 mod register;
 mod ring;
+mod secret;
 mod submit;
 mod why;
 
@@ -42,6 +43,7 @@ pub(crate) use self::overview::{command, parse};
 pub(crate) use self::pool::{Pool, PoolCommand};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
+pub(crate) use self::secret::{Secret, SecretName, TrustWorkers};
 pub(crate) use self::submit::{Limits, Submit};
 pub(crate) use self::why::{Accounting, Explain};
 use crate::quantity::number;
@@ -154,6 +156,9 @@ pub(crate) enum Command {
     /// Make tokens, with which people and programs use a gateway
     #[command(subcommand)]
     Token(Token),
+    /// Keep passwords and tokens that only your tasks get
+    #[command(subcommand)]
+    Secret(Secret),
     /// Take away the access of a person, a node or a key
     Revoke(Revoke),
     /// Create, secure, back up or restore a cluster, and change its masters

@@ -80,6 +80,7 @@ fn page() -> String {
     );
     page.add::<view::AccessKey>("access", "An array of objects, one for each key.");
     page.add::<view::Token>("token new", "One object.");
+    page.add::<view::Secret>("secret list", "An array of objects, one for each secret.");
     page.add::<view::Event>("events", "One object a line, the oldest event first.");
     page.add::<view::Storage>("df", "One object.");
     page.add::<view::Ring>(

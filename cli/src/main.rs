@@ -14,6 +14,7 @@ mod hosts;
 mod identity;
 #[cfg(test)]
 mod json_page;
+mod keyboard;
 mod output;
 mod pool;
 mod quantity;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use node::keys::Credentials;
 use proto::ids::{BlockId, FileId, JobId, LogIndex, MachineId};
-use proto::status::BlockKind;
+use proto::status::{BlockKind, ErrorCode};
 use proto::time::Duration;
 
 use crate::completion::{Pending, completion};
@@ -198,7 +198,16 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. Submitting the same job again is harmless.
     pub fn submit(&self, submission: Submission) -> Result<LogIndex, ClientError> {
-        match self.request(Request::Submit(submission))? {
+        let with_access = submission.has_access().then(|| submission.clone());
+        let answer = match (self.request(Request::Submit(submission)), with_access) {
+            (Err(error), Some(again)) if error.code() == Some(ErrorCode::NotFound) => {
+                // A token may not add a key. The masters' first refusal says so.
+                self.offer_task_key().map_err(|_| error)?;
+                self.request(Request::Submit(again))?
+            }
+            (answer, _) => answer?,
+        };
+        match answer {
             Answer::Accepted { index, .. } => Ok(index),
             _ => Err(ClientError::OtherAnswer),
         }

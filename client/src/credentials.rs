@@ -1,13 +1,17 @@
 //! Finds the key with which a client connects to a closed cluster.
 //!
 //! An entry `key:FILE` in the list of addresses names the key file. Without one, the client takes
-//! the file in `~/.config/remuda` that knows one of the addresses.
+//! the key of its task, or the file in `~/.config/remuda` that knows one of the addresses.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use node::keys::{Credentials, KEY_ENTRY, KeyPair};
 use proto::access::{key_of, without_key};
+use proto::secret::TASK_KEY;
+
+const NO_ACCESS: &str = "this task has no key for its closed cluster: submit its job with --access, \
+                         or in Python with options(access=True)";
 
 /// Returns the folder of the user's cluster files.
 #[must_use]
@@ -37,6 +41,9 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
     let found = if let Some(path) = named.as_ref().and_then(|it| it.strip_prefix(KEY_ENTRY)) {
         let found = Credentials::read(Path::new(path))?;
         Some(found.ok_or_else(|| io::Error::other(format!("{path} is missing or has no key")))?)
+    } else if let Some(key) = variable(TASK_KEY).filter(|_| is_of_this_task(&addresses)) {
+        let key = key.parse().map_err(|error| io::Error::other(format!("${TASK_KEY}: {error}")))?;
+        Some(Credentials { key, masters: addresses.clone(), file: None })
     } else {
         let is_same = |known: &String, given: &String| match key_of(given) {
             Some(key) => key_of(known) == Some(key),
@@ -49,6 +56,7 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
     };
     let credentials = match found {
         Some(found) => found.preferring(&addresses),
+        None if is_of_this_task(&addresses) => return Err(io::Error::other(NO_ACCESS)),
         // With some key, the client at least hears that it needs an invitation.
         None if addresses.iter().any(|it| key_of(it).is_some()) => {
             Credentials { key: KeyPair::generate()?, masters: addresses, file: None }
@@ -56,4 +64,14 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
         None => return Ok((addresses, None)),
     };
     Ok((credentials.masters.clone(), Some(credentials)))
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+/// Returns true if this process belongs to a task of the closed cluster with these masters.
+fn is_of_this_task(addresses: &[String]) -> bool {
+    let own = variable("REMUDA_PROGRESS").and(variable("REMUDA_CLUSTER")).unwrap_or_default();
+    own.split(',').filter_map(key_of).any(|key| addresses.iter().any(|it| key_of(it) == Some(key)))
 }

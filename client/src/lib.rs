@@ -76,6 +76,7 @@ mod results;
 mod retry;
 mod ring;
 mod roster;
+mod secrets;
 mod sections;
 mod segment_map;
 mod service;

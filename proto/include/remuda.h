@@ -2225,6 +2225,42 @@ struct demand_entry {
     uint64_t resources_length;
 };
 
+/* Sets or removes a secret of the sender. */
+struct secret_set {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t public_key[32];
+    uint64_t name_length;
+    uint64_t value_length;
+};
+
+/* Lists the sender's secrets without their values. Answered by `secret_entry` records, then
+ * `list_end`. */
+struct secret_list {
+    struct generic_message header;
+    struct envelope envelope;
+};
+
+/* Requests the secrets that an unfinished job names. Answered by `secret_entry` records, then
+ * `list_end`. */
+struct secret_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+};
+
+/* A secret. */
+struct secret_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t age_us;
+    uint8_t needs_own_user;
+    uint64_t name_length;
+    uint64_t value_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2395,6 +2431,10 @@ enum remuda_message_type {
     REMUDA_DEMAND_QUERY = 0xd8,
     REMUDA_DEMAND_LIST = 0xd9,
     REMUDA_DEMAND_ENTRY = 0xda,
+    REMUDA_SECRET_SET = 0xe0,
+    REMUDA_SECRET_LIST = 0xe1,
+    REMUDA_SECRET_QUERY = 0xe2,
+    REMUDA_SECRET_ENTRY = 0xe3,
 };
 
 enum remuda_role {
@@ -2492,6 +2532,8 @@ enum remuda_event_kind {
     REMUDA_EVENT_KIND_REFUSED = 32,
     /* The masters were restored from a backup. The events since that backup are lost. */
     REMUDA_EVENT_KIND_RESTORED = 33,
+    /* A secret was set or removed. */
+    REMUDA_EVENT_KIND_SECRET_CHANGED = 34,
 };
 
 enum remuda_error_code {
@@ -3023,5 +3065,9 @@ static_assert(sizeof(struct log_lines) == 65, "packed");
 static_assert(sizeof(struct demand_query) == 73, "packed");
 static_assert(sizeof(struct demand_list) == 81, "packed");
 static_assert(sizeof(struct demand_entry) == 117, "packed");
+static_assert(sizeof(struct secret_set) == 113, "packed");
+static_assert(sizeof(struct secret_list) == 57, "packed");
+static_assert(sizeof(struct secret_query) == 73, "packed");
+static_assert(sizeof(struct secret_entry) == 82, "packed");
 
 #endif

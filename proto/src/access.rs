@@ -211,6 +211,7 @@ const fn senders(word: &str) -> Senders {
         b"person" => (key_holders, None),
         b"client" => (people, None),
         b"reader" => (people | workers, None),
+        b"runner" => (workers, None),
         b"upkeep" => (bit(KeyRole::Worker), None),
         b"leaver" => (admins | workers, None),
         b"joiner" => (bit(KeyRole::Admin) | bit(KeyRole::Person) | bit(KeyRole::Invitation), None),

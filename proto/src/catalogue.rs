@@ -40,6 +40,7 @@ use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
 };
+use crate::messages::secret::{SecretEntry, SecretList, SecretQuery, SecretSet};
 use crate::messages::session::{
     Done, ErrorReply, Hello, HelloReply, NodeCheck, NodeChecked, Ping, Pong,
 };
@@ -284,6 +285,11 @@ catalogue! {
     0xd8 demand_query               DemandQuery              client   -> master: Read => DemandList;
     0xd9 demand_list                DemandList               master   -> client;
     0xda demand_entry               DemandEntry              master   -> client;
+    // Secrets.
+    0xe0 secret_set                 SecretSet                person   -> master: Again => Done;
+    0xe1 secret_list                SecretList               client   -> master: List => SecretEntry;
+    0xe2 secret_query               SecretQuery              runner   -> master: List => SecretEntry;
+    0xe3 secret_entry               SecretEntry              master   -> any;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

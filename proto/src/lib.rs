@@ -24,6 +24,7 @@ pub mod name;
 pub mod record;
 pub mod register;
 pub mod ring;
+pub mod secret;
 pub mod segment;
 pub mod status;
 pub mod time;

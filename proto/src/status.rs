@@ -159,6 +159,8 @@ wire_enum! {
         Refused = 32 "refused",
         /// The masters were restored from a backup. The events since that backup are lost.
         Restored = 33 "restored",
+        /// A secret was set or removed.
+        SecretChanged = 34 "secret_changed",
     }
 }
 

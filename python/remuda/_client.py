@@ -143,6 +143,8 @@ class Client:
         max_fails: a job stops after more failed tasks than this.
         priority: higher runs first. replicas: copies on storage.
         env: environment variables; a list of names sends those of this process.
+        secrets: names of secrets that tasks get as variables; see `set_secret`.
+        access: tasks may use a closed cluster in your name, so calls can submit calls.
         in_place: tasks start in the current folder. workdir: each starts in a copy of this folder.
         python: the path of the interpreter on the workers.
         packages: "mine", a list of requirements, or a requirements file; they travel with the job.
@@ -155,6 +157,18 @@ class Client:
         client = object.__new__(Client)
         client._connector, client._options = self._connector, self._options.changed(options)
         return client
+
+    def set_secret(self, name: str, value: str | bytes) -> None:
+        """Stores a value that only your tasks get, with `options(secrets=[name])`."""
+        self._connection().jobs.set_secret(name, os.fsencode(value))
+
+    def remove_secret(self, name: str) -> None:
+        """Removes a secret. Tasks that need it and have not started fail."""
+        self._connection().jobs.set_secret(name, None)
+
+    def secrets(self) -> list[str]:
+        """Returns the names of your secrets."""
+        return self._connection().jobs.secrets()
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Calls `fn(*args, **kwargs)` on a worker.

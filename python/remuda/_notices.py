@@ -11,6 +11,7 @@ from typing import Any
 
 from . import _task
 from ._errors import RemudaWarning
+from ._masks import masked
 
 # The most warnings that one call passes on.
 _MOST = 100
@@ -75,7 +76,7 @@ def take() -> bytes | None:
     """Returns the pickled warnings of the call, if it had any."""
     if not _pending:
         return None
-    data = pickle.dumps(_pending, 5)
+    data = pickle.dumps(masked(_pending), 5)
     _pending.clear()
     # Python then forgets which warnings it has shown, so the next call reports its own.
     warnings.simplefilter("default", RemudaWarning)

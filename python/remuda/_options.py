@@ -32,6 +32,8 @@ class OptionArguments(TypedDict, total=False):
     max_fails: int | None
     priority: int
     env: Mapping[str, str | None] | Iterable[str]
+    secrets: Iterable[str]
+    access: bool
     python: StrPath | None
     packages: StrPath | Iterable[str] | None
     modules: Iterable[str | types.ModuleType]
@@ -69,6 +71,8 @@ class Options:
     max_fails: int | None = None
     priority: int = 0
     env: tuple[tuple[str, str], ...] = ()
+    secrets: tuple[str, ...] = ()
+    access: bool = False
     python: str = ""
     # "mine", the path of a requirements file, or requirements.
     packages: str | tuple[str, ...] | None = None
@@ -95,7 +99,8 @@ class Options:
                 options = dataclasses.replace(options, **options._fields(name, value))
             except (TypeError, ValueError) as error:
                 kind = TypeError if isinstance(error, TypeError) else ValueError
-                raise kind(f"{name}={value!r}: {error}") from None
+                shown = name if name == "secrets" else f"{name}={value!r}"
+                raise kind(f"{shown}: {error}") from None
         if options.in_place and options.workdir:
             raise ValueError("give in_place or workdir, not both")
         return options
@@ -161,6 +166,13 @@ def _env(value: Any) -> tuple[tuple[str, str], ...]:
     return tuple(sorted(pairs.items()))
 
 
+def _secrets(value: Any) -> tuple[str, ...]:
+    names = (value,) if isinstance(value, str) else tuple(value)
+    if isinstance(value, Mapping) or not all(isinstance(name, str) for name in names):
+        raise TypeError("give a list of names; Client.set_secret stores a value")
+    return tuple(sorted(set(names)))
+
+
 def _initializer(value: Any) -> Initializer | None:
     if value is not None and not callable(value):
         raise TypeError("give a function")
@@ -201,6 +213,8 @@ _READERS: dict[str, Any] = {
     "max_fails": lambda value: None if value is None else _whole(value, 0),
     "priority": lambda value: _whole(value, -(2**31)),
     "env": _env,
+    "secrets": _secrets,
+    "access": bool,
     "python": lambda value: "" if value is None else os.fspath(value),
     "packages": _packages,
     "modules": _modules,

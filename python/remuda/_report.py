@@ -10,6 +10,7 @@ import traceback
 from typing import Any
 
 from . import _task
+from ._masks import masked
 from ._pickler import ErrorPickler, ResultPickler
 from ._script import FILES_HINT
 from ._upstream import ArgumentFailed
@@ -30,7 +31,7 @@ def report(error: BaseException) -> bytes:
         described = {**_describe(error, [error]), "traceback": text, "hint": _hint(error)}
     with contextlib.suppress(OSError, ValueError):
         print(printed(described), end="", file=sys.__stderr__, flush=True)
-    return pickle.dumps(described)
+    return pickle.dumps(masked(described))
 
 
 def printed(described: dict[str, Any]) -> str:

@@ -12,6 +12,7 @@ use proto::description::{
     After, Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime, Start, WORKDIR_INPUT,
 };
 use proto::ids::{JobId, LogIndex};
+use proto::secret;
 use proto::status::{Role, TaskState};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -52,6 +53,8 @@ struct Options {
     time_limit: Option<f64>,
     retries: u32,
     duplicate_after: u32,
+    secrets: Vec<String>,
+    access: bool,
     max_fails: Option<u64>,
     priority: i32,
     env: Vec<(String, String)>,
@@ -65,6 +68,8 @@ impl Options {
         options.start =
             self.in_place.clone().map_or(Start::Scratch, |path| Start::InPlace(path.into_vec()));
         options.duplicate_after = self.duplicate_after;
+        options.secrets = self.secrets.iter().cloned().collect();
+        options.has_access = self.access;
     }
 
     fn description(self, name: String, runtime: Runtime) -> JobDescription {
@@ -217,6 +222,17 @@ impl Jobs {
             let job = client::new_job_id()?;
             client.upload_and_submit(&draft, job, &mut |_| {}).map(|_| job.to_string())
         })
+    }
+
+    /// Sets a secret, or removes it if `value` is `None`.
+    fn set_secret(&self, py: Python<'_>, name: String, value: Option<Vec<u8>>) -> PyResult<()> {
+        secret::check_name(&name).map_err(PyValueError::new_err)?;
+        value.as_deref().map(secret::check_value).transpose().map_err(PyValueError::new_err)?;
+        self.0.run(py, move |client| client.set_secret(&name, &value.unwrap_or_default()))
+    }
+
+    fn secrets(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        self.0.run(py, |client| Ok(client.secrets()?.into_iter().map(|it| it.0).collect()))
     }
 
     /// Resubmits the failed tasks of a job. Returns the new job's UUID, or `None` if no task

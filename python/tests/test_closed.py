@@ -57,3 +57,44 @@ def test_a_script_uses_the_key_of_its_user_until_that_is_revoked(shell, tmp_path
     refused = shell(script, check=False)
     assert refused.returncode == 1
     assert "revoked" in refused.stderr
+
+
+SECRETS = """
+import os, remuda
+
+def leak():
+    print("token", os.environ["TOKEN"])
+    raise ValueError("bad URL ?key=" + os.environ["TOKEN"])
+
+def outer():
+    return remuda.Client().submit(abs, -3).result()
+
+client = remuda.Client()
+for value in ("first-value", "second-value"):
+    client.set_secret("TOKEN", value)
+    print(client.options(secrets=["TOKEN"]).submit(lambda: os.environ["TOKEN"][::-1]).result())
+print(client.secrets(), client.submit(lambda: os.environ.get("TOKEN")).result())
+print(client.options(secrets="TOKEN").submit(leak).exception())
+client.set_secret("TOKEN", "Error")
+print("key=*****" in str(client.options(secrets="TOKEN").submit(leak).exception()))
+client.remove_secret("TOKEN")
+client = client.options(env={"XDG_CONFIG_HOME": "/absent"})
+print(client.options(access=True).submit(outer).result())
+print("access=True" in str(client.submit(outer).exception()))
+"""
+
+
+def test_calls_get_secrets_and_with_access_submit_calls(shell, tmp_path):
+    (tmp_path / "script.py").write_text(SECRETS)
+    ran = shell(f"{sys.executable} script.py")
+    assert ran.stdout.splitlines() == [
+        "eulav-tsrif",
+        "eulav-dnoces",
+        "['TOKEN'] None",
+        "bad URL ?key=************",
+        "True",
+        "3",
+        "True",
+    ]
+    assert "token ************" in ran.stderr
+    assert shell("grep -rl second-value storage balancer", check=False).returncode == 1

@@ -9,6 +9,7 @@ use master::logic::replicated::output::Output;
 use proto::access::{Permit, PublicKey};
 use proto::ids::{LogIndex, NodeId, RequestId};
 use proto::messages::access::{AccessInvite, AccessJoin, ClusterSecure};
+use proto::messages::secret::SecretSet;
 use proto::record::encode;
 use proto::status::KeyRole;
 use proto::wire::bytes_of;
@@ -72,6 +73,7 @@ pub(crate) fn founded() -> Cluster {
                 Some(invitation),
                 encode(&AccessJoin { public_key: key.0, ..Default::default() }, &[b""]),
             );
+            apply(Some(key), encode(&SecretSet::default(), &[name.as_bytes(), b"hunter2"]));
         }
     }
     cluster

@@ -84,6 +84,8 @@ mistakes! {
     SkippedSegments = "skipped-segments" Pipeline "a watch tells of every result",
     /// A master begins a page of events one too late.
     SkippedEvent = "skipped-event" Pipeline "invariant 14",
+    /// A master takes another key for the one that lists secrets.
+    ForeignSecrets = "foreign-secrets" Pipeline "invariant 15",
     /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
     /// The masters treat an exclusive claim on a lock as shared.

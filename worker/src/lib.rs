@@ -28,6 +28,7 @@ pub mod progress;
 mod resources;
 pub mod running;
 pub mod runtime;
+mod secrets;
 mod service;
 pub mod slots;
 pub mod spawn;

@@ -23,6 +23,7 @@ use rustix::fs::OFlags;
 use crate::progress::{self, Progress};
 use crate::running::{Running, RunningTask};
 use crate::runtime::END_BYTES;
+use crate::secrets::Secrets;
 
 /// The progress value of a task that reports no progress.
 const NO_PROGRESS: u16 = u16::MAX;
@@ -55,7 +56,7 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
         if !is_wanted {
             continue;
         }
-        let reported = reported(&task.progress);
+        let reported = reported(&task);
         let text = reported.as_ref().map_or("", |reported| reported.text.as_str());
         activities.push(TaskActivity {
             job_uuid: task.job.to_wire(),
@@ -74,8 +75,9 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
 }
 
 /// Reads a task's progress. Returns `None` if it is missing or malformed.
-fn reported(path: &Path) -> Option<Progress> {
-    let bytes = read(path, 0, progress::FILE_BYTES).ok()?;
+fn reported(task: &RunningTask) -> Option<Progress> {
+    let mut bytes = read(&task.progress, 0, progress::FILE_BYTES).ok()?;
+    task.secrets.mask(&mut bytes);
     String::from_utf8_lossy(&bytes).parse().ok()
 }
 
@@ -98,7 +100,7 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
     // Serve only the first `END_BYTES`: later bytes may end up in the middle part, which is
     // discarded.
     let left = END_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
-    let content = read(path(&found), pull.offset, usize::try_from(left).unwrap_or(0));
+    let content = read_masked(path(&found), pull.offset, left as usize, &found.secrets);
     let content = content.map_err(|error| {
         let text = format!("cannot read the output of task {task} of job {job}: {error}");
         refused(ErrorCode::Unavailable, text)
@@ -113,6 +115,16 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         ..OutputChunk::default()
     };
     Ok(encode(&chunk, &[&content]))
+}
+
+/// Works like [`read`], but hides secrets, and stops before an end that may become one.
+fn read_masked(path: &Path, offset: u64, longest: usize, secrets: &Secrets) -> io::Result<Vec<u8>> {
+    let margin = secrets.margin();
+    let before = offset.min(margin as u64) as usize;
+    let mut bytes = read(path, offset - before as u64, before + longest + margin)?;
+    let end = (bytes.len() - secrets.undecided(&bytes)).min(before + longest);
+    secrets.mask(&mut bytes);
+    Ok(bytes.get(before..end).unwrap_or_default().to_vec())
 }
 
 /// Reads up to `longest` bytes of a regular file from `offset`. A missing file reads as empty.
@@ -182,6 +194,7 @@ mod tests {
                 stdout: file("stdout"),
                 stderr: file("stderr"),
                 progress: file("progress"),
+                secrets: Secrets::new(vec![("A".into(), b"#secret".into())]),
             };
             self.listed.push(self.running.begin(task));
         }
@@ -284,6 +297,23 @@ mod tests {
         stdout.unwrap().set_len(END_BYTES + 10).unwrap();
         assert_eq!(fixture.pull(3, OutputKind::Stdout, END_BYTES - 3).unwrap().len(), 3);
         assert_eq!(fixture.pull(3, OutputKind::Stdout, END_BYTES), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_secret_stays_hidden_wherever_a_write_or_a_read_ends() {
+        let mut fixture = Fixture::new();
+        fixture.begin(JOB, 3, 1);
+        let (printed, masked) = (b"a #secret #sec.", b"a ******* #sec.");
+        for length in 0..=printed.len() {
+            fixture.write("stdout-3", &printed[..length]);
+            for offset in 0..=length {
+                let piece = fixture.pull(3, OutputKind::Stdout, offset as u64).unwrap();
+                assert!(masked[offset..].starts_with(&piece), "{offset} of {length}");
+            }
+        }
+        assert_eq!(fixture.pull(3, OutputKind::Stdout, 0).unwrap(), masked);
+        fixture.write("progress-3", b"1/2 #secret");
+        assert_eq!(fixture.activities(JOB.to_wire())[0].4, "*******");
     }
 
     #[test]

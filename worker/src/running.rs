@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use proto::ids::{JobId, TaskIndex};
 
 use crate::logic::RunningStage;
+use crate::secrets::Secrets;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningTask {
@@ -24,6 +25,8 @@ pub struct RunningTask {
     pub stderr: PathBuf,
     /// The progress file, which is missing if the task reports no progress.
     pub progress: PathBuf,
+    /// The values to hide in these files.
+    pub(crate) secrets: Secrets,
 }
 
 /// The list of running tasks. Clones share it.
@@ -117,6 +120,7 @@ mod tests {
             stdout: "stdout".into(),
             stderr: "stderr".into(),
             progress: "progress".into(),
+            secrets: Secrets::default(),
         }
     }
 

@@ -45,6 +45,8 @@ pub struct Command {
     pub(super) arguments: Vec<OsString>,
     pub(super) uploads_program: bool,
     pub(super) variables: Vec<(String, OsString)>,
+    pub(super) secrets: Vec<String>,
+    pub(super) has_access: bool,
     pub(super) tasks: Tasks,
     pub(super) step: Option<u64>,
     pub(super) chosen: Option<Vec<Range<u64>>>,
@@ -147,6 +149,18 @@ impl Command {
         let name = name.into();
         self.variables.retain(|(known, _)| *known != name);
         self.variables.push((name, value.as_ref().to_owned()));
+        self
+    }
+
+    /// Gives tasks one of your secrets as a variable of that name. The job holds only the name.
+    pub fn secret(&mut self, name: impl Into<String>) -> &mut Command {
+        self.secrets.push(name.into());
+        self
+    }
+
+    /// Lets tasks use a closed cluster in your name, but never as an admin.
+    pub fn access(&mut self, has_access: bool) -> &mut Command {
+        self.has_access = has_access;
         self
     }
 

@@ -110,6 +110,8 @@ impl Command {
             false => String::from_utf8_lossy(&tidy_path(text.as_bytes())).into_owned(),
         };
         self.limits.apply(job, options);
+        options.secrets = self.secrets.iter().cloned().collect();
+        options.has_access = self.has_access;
         job.name.clone_from(&self.name);
         job.registers.clone_from(&self.registers);
         job.outputs = self.outputs.iter().map(pattern).collect();

@@ -93,6 +93,10 @@ pub struct Plan {
     pub time_request: Option<Duration>,
     /// The factor of `--duplicate-after`, or 0.
     pub duplicate_after: u32,
+    /// The names of the secrets that tasks get.
+    pub secrets: Vec<String>,
+    /// True if tasks get a key of the owner.
+    pub access: bool,
     /// The most files to upload. Data that the cluster already has is not sent again.
     pub upload_files: u64,
     /// The total size of these files.
@@ -199,6 +203,8 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         at_most: options.at_most.iter().cloned().collect(),
         grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
         duplicate_after: options.duplicate_after,
+        secrets: options.secrets.iter().cloned().collect(),
+        access: options.has_access,
         time_request: options.time_request.map(|it| it.to_std()),
         upload_files: whole.files,
         upload_bytes: whole.bytes,

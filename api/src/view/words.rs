@@ -222,6 +222,8 @@ words! {
         Refused = "refused",
         /// `remuda cluster restore`. The events since the backup are lost.
         Restored = "restored",
+        /// `remuda secret set` or `rm`.
+        SecretChanged = "secret_changed",
         /// A kind of a later version.
         Unknown = "unknown",
     }

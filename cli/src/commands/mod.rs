@@ -41,6 +41,7 @@ mod ring;
 mod ring_change;
 mod roster;
 mod run;
+mod secret;
 mod secure;
 pub(crate) mod serve;
 mod submit;

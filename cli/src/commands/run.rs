@@ -85,6 +85,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             Some(AccessCommand::Set(flags)) => access::set(flags),
             None => access::list(&flags),
         },
+        Command::Secret(flags) => super::secret::run(&flags),
         Command::Token(Token::New(flags)) => access::new_token(&flags),
         Command::Revoke(flags) => access::revoke(&flags),
         Command::Cluster(flags) => cluster::run(&flags),

@@ -23,7 +23,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Shared values", &["register", "kv", "lock"]),
     ("Monitor the cluster", &["dashboard", "top", "events", "nodes", "health", "doctor", "df"]),
     ("Set up a cluster", &["up", "down", "pool", "serve", "cluster", "ring", "config"]),
-    ("Control access", &["invite", "join", "access", "token", "revoke"]),
+    ("Control access", &["invite", "join", "access", "token", "secret", "revoke"]),
     ("This program", &["completion", "man", "help"]),
 ];
 

@@ -73,6 +73,12 @@ pub(crate) struct Submit {
     /// Set a variable for tasks; without =VALUE, to its value here [repeatable]
     #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = TASKS)]
     pub(crate) environment: Vec<OsString>,
+    /// Give tasks this secret as a variable; see `remuda secret` [repeatable]
+    #[arg(long = "secret", value_name = "NAME", help_heading = TASKS)]
+    pub(crate) secrets: Vec<String>,
+    /// Let tasks use a closed cluster in your name, for example to submit jobs
+    #[arg(long, help_heading = TASKS)]
+    pub(crate) access: bool,
 
     /// Start each task in its own copy of this folder; the command is what you would type there
     #[arg(long, value_name = "DIR", help_heading = FILES)]

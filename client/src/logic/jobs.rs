@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use proto::description::{InputSource, JobDescription, Program, Runtime};
+use proto::description::{FullDescription, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{FileId, Incarnation, JobId, LogIndex, NodeId, TaskIndex};
 use proto::limits;
 use proto::messages::job::{
@@ -52,6 +52,11 @@ impl Submission {
     pub fn with_files_of(self, round: u64) -> Submission {
         let known = [self.stored_round, round].into_iter().filter(|it| *it != 0);
         Submission { stored_round: known.min().unwrap_or(0), ..self }
+    }
+
+    /// Returns true if the tasks need a key of the owner.
+    pub(crate) fn has_access(&self) -> bool {
+        FullDescription::decode(&self.description).is_ok_and(|it| it.options().has_access)
     }
 
     /// Builds a submission from a description. `program` is the script if the description's program

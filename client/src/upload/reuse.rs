@@ -16,7 +16,7 @@ impl Client {
     /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
     /// state of the equal job if there is one.
     ///
-    /// Jobs are equal if they have the same program, arguments, variables, inputs, tasks, outputs
+    /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
     /// and awaited jobs.
     pub fn submit_once(
         &self,
@@ -58,6 +58,7 @@ impl Client {
             lines,
             array,
             retry,
+            owner,
             ..
         } = all;
         environment.retain(|(name, _)| name != UMASK_VARIABLE);
@@ -75,6 +76,8 @@ impl Client {
             lines,
             array,
             retry,
+            // Another person has other values.
+            owner: given.secret_names().next().map(|_| owner).unwrap_or_default(),
             ..JobDescription::new(runtime)
         };
         let mut options = Options::default();
@@ -82,6 +85,7 @@ impl Client {
             (given.columns, given.start, given.has_stdin);
         (options.byte_variables, options.after, options.results) =
             (given.byte_variables, given.after, given.results);
+        (options.secrets, options.has_access) = (given.secrets, given.has_access);
         let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
         Ok([&submission.task_count.to_le_bytes()[..], &encoded, &submission.program].concat())
     }

@@ -53,6 +53,10 @@ struct NewJob {
     stdin: Option<String>,
     /// Patterns of files to keep, such as `*.csv`.
     outputs: Vec<String>,
+    /// The names of your secrets that tasks get as variables.
+    secrets: Vec<String>,
+    /// Lets tasks use the cluster in your name.
+    access: bool,
     cpus: Option<f64>,
     /// Such as `4G`.
     mem: Option<String>,
@@ -138,6 +142,7 @@ fn submit(call: &Call, new: NewJob, id: Option<Uuid>) -> Result<Accepted> {
     new.stdin.as_deref().map(stored).transpose()?.map(|it| command.stdin(it));
     new.env.into_iter().fold(&mut command, |command, (name, value)| command.env(name, value));
     new.outputs.into_iter().fold(&mut command, Command::output);
+    new.secrets.into_iter().fold(&mut command, Command::secret).access(new.access);
     new.after.into_iter().fold(&mut command, Command::after);
     new.after_any.into_iter().fold(&mut command, Command::after_any);
     new.max_fails.map(|it| command.max_fails(it));

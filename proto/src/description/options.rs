@@ -1,8 +1,11 @@
 //! The settings of a description as typed values. See `settings.rs` for their encoding.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ids::JobId;
+use crate::secret::TASK_KEY;
 use crate::time::Duration;
 
 /// The default time between SIGTERM and SIGKILL, and the upper limit of that time when a worker
@@ -95,6 +98,20 @@ options! {
     /// A task that has run this many times as long as the job's median gets a second attempt; 0 for
     /// never.
     13 duplicate_after: u32,
+    /// The owner's secrets that tasks get as variables.
+    14 secrets: BTreeSet<String>,
+    /// True if tasks get a key that acts as the owner.
+    15 has_access: bool,
+}
+
+/// The last setting of data format 2.
+const LAST_OF_FORMAT_2: u16 = 12;
+
+impl Options {
+    /// Returns the names of all secrets that the tasks get.
+    pub fn secret_names(&self) -> impl Iterator<Item = &str> {
+        self.secrets.iter().map(String::as_str).chain(self.has_access.then_some(TASK_KEY))
+    }
 }
 
 /// The folder in which a task starts.
@@ -140,6 +157,12 @@ impl Settings {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the data format that introduced the newest of these settings, or 0 without any.
+    #[must_use]
+    pub fn format(&self) -> u32 {
+        self.0.last().map_or(0, |(number, _)| if *number > LAST_OF_FORMAT_2 { 3 } else { 2 })
     }
 
     /// Returns the encoded value of a setting.

@@ -226,3 +226,12 @@ fn untrusted_bytes_never_cause_a_panic() {
     println!("mutated descriptions: {} accepted, {} refused", accepted.get(), refused.get());
     assert!(accepted.get() > 0 && refused.get() > 0);
 }
+
+#[test]
+fn settings_that_release_0_2_lacks_need_format_3() {
+    let format = |options: Options| Settings::from(&options).format();
+    let released = Options { system_user: "ada".into(), ..Options::default() };
+    assert_eq!((format(Options::default()), format(released.clone())), (0, 2));
+    assert_eq!(format(Options { duplicate_after: 3, ..released.clone() }), 3);
+    assert_eq!(format(Options { has_access: true, ..released }), 3);
+}

@@ -10,8 +10,8 @@ use crate::description::{
     Start,
 };
 use crate::ids::{FileId, TaskIndex};
-use crate::limits;
 use crate::time::Duration;
+use crate::{limits, secret};
 
 /// The maximum number of arguments, variables, output patterns or resources. An estimate, far above
 /// any real use.
@@ -113,6 +113,20 @@ impl Options {
             demand!(
                 !matches!(self.start, Start::InPlace(_)),
                 "with --duplicate-after, two attempts would write into the folder of --in-place: use --workdir"
+            );
+        }
+        demand!(
+            self.secrets.len() <= secret::PER_JOB,
+            "a job has at most {} secrets",
+            secret::PER_JOB
+        );
+        for name in &self.secrets {
+            secret::check_name(name).map_err(|rule| Invalid(rule.to_owned(), None))?;
+            let variables = description.environment.iter().map(|it| &it.0);
+            let mut variables = variables.chain(self.byte_variables.iter().map(|it| &it.0));
+            demand!(
+                variables.all(|it| it != name),
+                "{name} is a secret and also a variable of the job: leave the variable out"
             );
         }
         if let Start::InPlace(path) = &self.start {

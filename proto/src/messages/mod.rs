@@ -21,6 +21,7 @@ pub mod owner;
 pub mod raft;
 pub mod recovery;
 pub mod register;
+pub mod secret;
 pub mod session;
 pub mod summary;
 pub mod sweep;

@@ -9,6 +9,7 @@ use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
+use proto::messages::secret::SecretList;
 use proto::messages::task::{
     TaskRun, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
 };
@@ -16,6 +17,8 @@ use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::TaskState;
 use proto::wire::{bytes_of, items_of};
 
+use super::id::node_id;
+use crate::access::key_of;
 use crate::injected_bugs::InjectedBug;
 
 /// The injected bug of one process.
@@ -58,6 +61,10 @@ impl BugInjector {
             InjectedBug::SkippedEvent if record.message_type() == EventQuery::TYPE => {
                 let (query, parts) = record.open::<EventQuery, 1>().ok()?;
                 Some(encode(&EventQuery { after_id: query.after_id + 1, ..query }, &parts))
+            }
+            InjectedBug::ForeignSecrets if record.message_type() == SecretList::TYPE => {
+                sender.permit.as_mut()?.key = key_of(node_id(b'p', 0, 0));
+                None
             }
             InjectedBug::IgnoredOwner if record.message_type() == JobCancel::TYPE => {
                 sender.permit = None;

@@ -21,8 +21,8 @@ use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::access::{key_of, revoked_worker};
-use crate::checkers::check;
 use crate::checkers::revocations::ACCESS;
+use crate::checkers::{check, secrets};
 use crate::random::span;
 use crate::report::Counter;
 
@@ -104,7 +104,8 @@ impl Tier for PersonClient {
         self.is_finishing |= matches!(event, Event::Finish);
         while let Some(replied) = self.logic.session_mut().next_replied() {
             if !self.is_admin {
-                let taken = self.follower.take(now, &replied.result.unwrap_or_default());
+                let reply = replied.result.unwrap_or_default();
+                let taken = secrets::check_reply("p2", &reply).and(self.follower.take(now, &reply));
                 requests.extend(taken.err().map(|it| Request::Note(Observation::Broken(it))));
                 continue;
             }

@@ -68,6 +68,7 @@ mod released;
 mod replicas;
 mod resources;
 mod rust_api;
+mod secrets;
 mod shell;
 mod small_disk;
 mod strangers;

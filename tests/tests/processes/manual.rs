@@ -57,6 +57,12 @@ fn the_example_of_the_page_on_locks_runs() {
 }
 
 #[test]
+fn the_example_of_the_page_on_secrets_runs() {
+    let script = format!("{{\n{}}} | grep got", block("docs/secrets.md", "sh", 0));
+    Cluster::small().prints(&script, "got *******\n");
+}
+
+#[test]
 fn uninstalling_removes_every_installed_file() {
     let script = format!(
         "'{0}/install' \"$(which remuda)\" prefix >&2; test -x prefix/bin/remuda\n\

@@ -49,12 +49,13 @@ pub(super) fn execute(
 ) -> TaskEnd {
     let mut run = Run::new(context, slot, epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
-        context.check_user()?;
+        let environment = Environment::of(task, calls, context.admit(task.spec, cancel)?);
         if let Start::InPlace(path) = &task.spec.options.start {
             // The job's own code enters the folder.
             folder_in_place(path, context.spawner.user())?;
         }
-        let mut interpreter = warm_interpreter(context, task, calls, cancel, &wake)?;
+        let mut interpreter =
+            warm_interpreter(context, (task, calls), &environment, cancel, &wake)?;
         loop {
             let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
             if matches!(ending, Err(RunError::HelperDied)) {
@@ -95,8 +96,8 @@ pub(super) fn execute(
 /// Returns an idle interpreter with the job's environment, or starts a new one.
 fn warm_interpreter(
     context: &RuntimeContext,
-    task: &Task<'_>,
-    calls: &Calls,
+    (task, calls): (&Task<'_>, &Calls),
+    environment: &Environment,
     cancel: &Cancel,
     wake: &OwnedFd,
 ) -> Result<Interpreter, RunError> {
@@ -104,10 +105,10 @@ fn warm_interpreter(
         let reason = format!("this worker cannot run calls in {:?}: upgrade it", calls.language);
         return Err(RunError::Unfit(reason));
     }
-    let (pool, environment) = (&context.interpreters, Environment::of(task, calls));
-    pool.free_devices_for(task.devices, Some(&environment).filter(|_| !calls.is_fresh));
+    let pool = &context.interpreters;
+    pool.free_devices_for(task.devices, Some(environment).filter(|_| !calls.is_fresh));
     while !calls.is_fresh
-        && let Some(mut interpreter) = pool.take(&environment)
+        && let Some(mut interpreter) = pool.take(environment)
     {
         if interpreter.is_usable(wake) {
             return Ok(interpreter);
@@ -116,7 +117,7 @@ fn warm_interpreter(
     if let Some(error) = pool.refusal(context.clock.now(), task.spec.job) {
         return Err(error);
     }
-    let started = Interpreter::start(context, &environment, cancel, wake);
+    let started = Interpreter::start(context, environment, cancel, wake);
     if let Err(error) = &started {
         pool.refuse(context.clock.now(), task.spec.job, error);
     }

@@ -70,7 +70,6 @@ impl CommandRuntime {
         stage: &mut Stage<'_>,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
-        self.context.check_user()?;
         let wake = self.wake.register_with(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;
@@ -210,6 +209,7 @@ impl Runtime for CommandRuntime {
                 return Ending::of(TaskState::Lost, 0, disk_space::cause_of(&error));
             }
         };
+        let admitted = self.context.admit(task.spec, cancel).map(|it| folder.secrets = it);
         let listed = self.context.running.begin(RunningTask {
             job: task.spec.job,
             task: task.index,
@@ -218,6 +218,7 @@ impl Runtime for CommandRuntime {
             stdout: folder.stdout(),
             stderr: folder.stderr(),
             progress: progress(&folder),
+            secrets: folder.secrets.clone(),
         });
         let prepared = self.context.inputs.prepare(task.spec, cancel);
         listed.is_at(RunningStage::Executed);
@@ -231,7 +232,9 @@ impl Runtime for CommandRuntime {
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
                 Err(InputError::Trouble("the job's description came late".to_owned()).into())
             }
-            Ok(prepared) => self.run(task, &mut folder, prepared, &mut stage, cancel),
+            Ok(prepared) => {
+                admitted.and_then(|()| self.run(task, &mut folder, prepared, &mut stage, cancel))
+            }
             Err(missing) => Err(missing.clone().into()),
         };
         let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);

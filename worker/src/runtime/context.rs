@@ -10,9 +10,13 @@ use node::clock::Clock;
 use proto::ids::{Incarnation, JobId, NodeId};
 
 use super::calls::Pool;
+use super::cancel::Cancel;
 use super::error::RunError;
+use super::secrets::SecretCache;
 use crate::inputs::Inputs;
+use crate::logic::job::JobSpec;
 use crate::running::Running;
+use crate::secrets::Secrets;
 use crate::spawn::{Spawner, TaskUser};
 
 /// The services that the runtimes of all slots share.
@@ -42,6 +46,7 @@ pub struct RuntimeContext {
     pub runs_as_owners: bool,
     /// The worker's environment variables that tasks get in addition to the usual ones.
     pub inherited: Vec<(OsString, OsString)>,
+    secrets: SecretCache,
     /// The reason why the current owner's tasks cannot run here.
     user_fault: Option<String>,
     /// The low bits of the last job that could not start here.
@@ -70,6 +75,7 @@ impl RuntimeContext {
             account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
             runs_as_owners: false,
             inherited: Vec::new(),
+            secrets: SecretCache::default(),
             user_fault: None,
             last_unfit: Arc::default(),
             spawner,
@@ -89,9 +95,10 @@ impl RuntimeContext {
         RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }
     }
 
-    /// Fails if the system user of the task's owner cannot be used here.
-    pub(super) fn check_user(&self) -> Result<(), RunError> {
-        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))
+    /// Returns the secrets of a job. Fails if this worker cannot run it as the right user.
+    pub(super) fn admit(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Secrets, RunError> {
+        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))?;
+        self.secrets.of(spec, self.spawner.is_personal(), (&self.client, self.clock.now()), cancel)
     }
 
     /// Logs why a task cannot start here, unless the last such task was of the same job.

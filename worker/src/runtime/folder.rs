@@ -13,9 +13,10 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use super::baseline::{FolderBaseline, FolderChange};
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
-use super::streams::Stream;
+use super::streams::{Stream, mask};
 use super::task::Task;
 use crate::logic::CrashedTask;
+use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
 use crate::spawn::{Spawner, TaskUser};
 
@@ -32,6 +33,8 @@ pub(super) struct TaskFolder {
     pub(super) is_personal: bool,
     /// The path of the temporary folder, and a short form of it.
     temporary: (PathBuf, PathBuf),
+    /// The secrets of the task.
+    pub(super) secrets: Secrets,
     /// Standard output and standard error.
     streams: [Stream; 2],
     /// The state of the folder when it was created.
@@ -84,6 +87,7 @@ impl TaskFolder {
             user,
             is_personal: false,
             temporary,
+            secrets: Secrets::default(),
             streams: Default::default(),
             untouched,
         })
@@ -94,7 +98,7 @@ impl TaskFolder {
         let path = path_of(tasks, task);
         match renameat_with(CWD, &self.path, CWD, &path, RenameFlags::NOREPLACE) {
             Ok(()) => {
-                self.path = path;
+                (self.path, self.secrets) = (path, Secrets::default());
                 Ok(self)
             }
             Err(error) => {
@@ -186,11 +190,17 @@ impl TaskFolder {
         self.streams[1].thin(&stderr)
     }
 
-    /// Truncates long streams after the task has ended. Returns for each stream whether bytes were
-    /// dropped.
+    /// Truncates long streams after the task has ended, and hides its secrets in them. Returns for
+    /// each stream whether bytes were dropped.
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let (stdout, stderr) = (self.stdout(), self.stderr());
-        Ok([self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?])
+        let are_cut = [self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?];
+        mask(&stderr, &self.secrets)?;
+        if mask(&stdout, &self.secrets)? {
+            // Standard output may be the task's result.
+            self.explain("standard output contained a secret, which is replaced by asterisks")?;
+        }
+        Ok(are_cut)
     }
 
     /// Prepares for the next call of an interpreter, which begins with empty streams.

@@ -140,6 +140,7 @@ impl Invocation<'_> {
         let line = self.places.line.clone().filter(fits);
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
         let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
+        let jobs = jobs.chain(self.folder.secrets.variables());
         own.chain(jobs).chain(devices).chain(remudas).chain(line).collect()
     }
 }

@@ -27,6 +27,7 @@ mod per_task_inputs;
 mod programs;
 mod removal;
 mod runtimes;
+mod secrets;
 mod stage;
 mod streams;
 mod supervision;

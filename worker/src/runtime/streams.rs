@@ -9,6 +9,8 @@ use std::path::Path;
 use proto::limits::STREAM_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::secrets::Secrets;
+
 /// The size of the head and of the tail.
 pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
 
@@ -52,6 +54,16 @@ impl Stream {
         }
         Ok(self.is_joined)
     }
+}
+
+/// Hides secrets in a stream that is joined. Returns true if it had any.
+pub(super) fn mask(path: &Path, secrets: &Secrets) -> io::Result<bool> {
+    if secrets.margin() == 0 {
+        return Ok(false);
+    }
+    let Some((file, length)) = open_if_longer(path, 0)? else { return Ok(false) };
+    // A process that was left behind may still write.
+    secrets.mask_file(&file, length.min(2 * STREAM_BYTES))
 }
 
 /// Moves the tail of a file to right after its head and `between`.

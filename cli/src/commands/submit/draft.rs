@@ -125,7 +125,8 @@ fn program(
 fn set_fields(flags: &Submit, command: &mut Command) -> Result<(), Failure> {
     command.limits(&limits(&flags.limits)?).hold(flags.hold).replicas(flags.replicas.unwrap_or(0));
     command.keep_links(flags.keep_links).keep_scratch(flags.keep_scratch);
-    command.writable_inputs(flags.writable_inputs);
+    command.writable_inputs(flags.writable_inputs).access(flags.access);
+    flags.secrets.iter().for_each(|name| _ = command.secret(name));
     flags.name.as_ref().map(|name| command.name(name));
     flags.job.map(|job| command.id(job.to_uuid()));
     flags.reuse.then(|| command.reuse());

@@ -173,9 +173,9 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
         inputs::read(it, false).map_or_else(|_| it.clone(), |(name, _)| name.into())
     };
     merge!(top, base: name job array stdin script replicas priority max_fails max_crashes;
-        wait dry_run reuse upload keep_links writable_inputs keep_scratch hold;
+        wait dry_run reuse upload keep_links writable_inputs keep_scratch hold access;
         environment by variable, inputs by input, outputs by String::clone, registers by u64::clone,
-        after by String::clone, after_any by String::clone);
+        after by String::clone, after_any by String::clone, secrets by String::clone);
     top.listing.json |= base.listing.json;
     top.listing.cluster_args.cluster =
         top.listing.cluster_args.cluster.or(base.listing.cluster_args.cluster);

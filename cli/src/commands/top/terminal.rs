@@ -9,8 +9,6 @@ use crossterm::terminal::{
     LeaveAlternateScreen,
 };
 use crossterm::{execute, queue};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct Size {
@@ -26,8 +24,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     pub(super) fn take() -> io::Result<Terminal> {
-        terminal::enable_raw_mode()?;
-        std::thread::spawn(end_with_terminal);
+        crate::keyboard::enter_raw_mode(0)?;
         let terminal = Terminal::default();
         execute!(stdout(), EnterAlternateScreen, DisableLineWrap, Hide)?;
         Ok(terminal)
@@ -46,13 +43,6 @@ impl Terminal {
         self.shown = (size, lines);
         stdout().write_all(&bytes).and_then(|()| stdout().flush())
     }
-}
-
-/// Ends the process when its terminal is gone. crossterm would read from it for ever, at full speed.
-fn end_with_terminal() {
-    // A hang-up is reported without being asked for.
-    while poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None) == Err(Errno::INTR) {}
-    std::process::exit(0);
 }
 
 impl Drop for Terminal {

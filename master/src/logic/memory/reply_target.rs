@@ -2,7 +2,8 @@
 
 use consensus::Term;
 use node::logic::network::{Peer, Sender};
-use proto::ids::{Epoch, Incarnation, NodeId, RequestId, StoreId};
+use proto::access::PublicKey;
+use proto::ids::{Epoch, Incarnation, JobId, NodeId, RequestId, StoreId};
 use proto::record::Record;
 use proto::time::Instant;
 
@@ -59,6 +60,8 @@ pub(crate) enum ExpectedReply {
     Activation,
     /// The answer to this query, from a state that includes all previously acknowledged changes.
     Answer(Vec<u8>),
+    /// The secrets of a job, or without one the names of the asker's own. An open cluster has no keys.
+    Secrets(Option<JobId>, Option<PublicKey>),
     /// The admission of a new master.
     Place,
     /// The removal of a master.

@@ -184,6 +184,7 @@ pub(crate) fn revoke(record: &Record<'_>) -> Result<Change, RecordError> {
         }
         access.revoke(is_meant, at);
         if access.people.remove(&name).is_some() {
+            cluster.secrets.0.remove(&name);
             access.shares_index = entry.index;
             cluster.feed_index = entry.index;
         }

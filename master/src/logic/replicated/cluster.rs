@@ -45,6 +45,7 @@ use super::read_jobs::ReadJobs;
 use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
 use super::ring::Rings;
+use super::secrets::Secrets;
 use super::sessions::{Admission, Sessions};
 use super::submissions::{Submission, digest};
 
@@ -136,6 +137,9 @@ pub struct Cluster {
     /// The ends of the tokens in the access list.
     #[serde(skip)]
     pub(crate) tokens: Tokens,
+    /// The secrets of all people.
+    #[serde(skip)]
+    pub(crate) secrets: Secrets,
     /// The jobs that the current entry has ended. Empty between entries.
     #[serde(skip)]
     pub(crate) just_ended: Vec<JobId>,
@@ -491,6 +495,9 @@ impl Cluster {
             );
         }
         let options = submission.options();
+        if let Err(refusal) = self.check_secrets(owner, &submission, &options) {
+            return refusal;
+        }
         if let Some(refusal) = self.refuse_unknown_jobs(&options) {
             return refusal;
         }

@@ -11,6 +11,7 @@ use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::messages::recovery::MemberRemove;
+use proto::messages::secret::SecretSet;
 use proto::record::{Message, Record, RecordError};
 use proto::status::{KeyRole, Role};
 
@@ -18,7 +19,7 @@ use super::cluster::{Change, Cluster};
 use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
-use super::{access_changes, arrivals, tokens};
+use super::{access_changes, arrivals, secret_changes, tokens};
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -41,6 +42,7 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         JobRank::TYPE => (2, access_changes::job_rank(record)?),
         NodeDrain::TYPE => (3, arrivals::drain(record)?),
         AccessToken::TYPE => (3, tokens::add(record)?),
+        SecretSet::TYPE => (3, secret_changes::set(record)?),
         // Raft removes the member. The entry is only for the audit trail.
         MemberRemove::TYPE => (3, Box::new(|_, entry| Output::done(entry.index))),
         message_type => return Err(RecordError::UnknownType { message_type }),

@@ -8,8 +8,10 @@ use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToke
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerSet};
 use proto::messages::recovery::MemberRemove;
+use proto::messages::secret::SecretSet;
 use proto::name::{self, Pointer};
 use proto::record::{Message, Record};
+use proto::secret::TASK_KEY;
 use proto::status::{ErrorCode, EventKind, KeyRole, Role};
 
 use super::access::Actor;
@@ -278,6 +280,16 @@ impl Cluster {
                     }
                 }
                 (_, [name]) => Event::new(EventKind::KeyRevoked, text(name), "all keys"),
+            },
+            SecretSet::TYPE => match record.open::<SecretSet, 2>().ok()? {
+                (set, _) if set.public_key != [0; 32] => {
+                    let name = &actor?.name;
+                    self.secret(name, TASK_KEY).is_none().then_some(())?;
+                    let key = keyed(KeyRole::Deputy.to_wire(), set.public_key);
+                    Event::new(EventKind::KeyAdded, name, format!("{key}, for tasks"))
+                }
+                (_, [name, b""]) => Event::new(EventKind::SecretChanged, text(name), "removed"),
+                (_, [name, _]) => Event::new(EventKind::SecretChanged, text(name), "set"),
             },
             ClusterSecure::TYPE => {
                 Event::new(EventKind::KeyAdded, "", "the keys of the nodes of an open cluster")

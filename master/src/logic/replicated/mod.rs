@@ -37,6 +37,8 @@ pub mod registration;
 pub(crate) mod restore;
 pub mod retention;
 pub mod ring;
+pub(crate) mod secret_changes;
+pub(crate) mod secrets;
 pub mod segments;
 pub mod sessions;
 pub(crate) mod state;

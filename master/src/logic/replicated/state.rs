@@ -69,6 +69,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.profiles, &mut bytes, &mut end);
         write_piece(&snapshot.history, &mut bytes, &mut end);
         write_piece(&snapshot.tokens, &mut bytes, &mut end);
+        write_piece(&snapshot.secrets, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -88,6 +89,7 @@ impl StateMachine for Cluster {
         cluster.profiles = read_piece(&mut bytes)?;
         cluster.history = read_piece(&mut bytes)?;
         cluster.tokens = read_piece(&mut bytes)?;
+        cluster.secrets = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use proto::description::{
     FullDescription, Input, InputSource, JobDescription, Options, Program, Runtime,
 };
-use proto::ids::FileId;
+use proto::ids::{FileId, JobId};
 use proto::messages::job::JobSubmit;
 use proto::name::Pointer;
 use proto::record::{Records, encode};
@@ -136,13 +136,18 @@ impl<'a> Submission<'a> {
     #[must_use]
     pub fn format(&self) -> u32 {
         let is_calls = matches!(self.full.description.runtime, Runtime::Calls(_));
-        if is_calls || !self.full.settings.is_empty() { 2 } else { 0 }
+        self.full.settings.format().max(if is_calls { 2 } else { 0 })
     }
 
     /// Returns the job's options.
     #[must_use]
     pub fn options(&self) -> Options {
         self.full.options()
+    }
+
+    /// Returns the original job, if this one is a retry.
+    pub(crate) fn retried(&self) -> Option<JobId> {
+        self.full.description.retry.as_ref().map(|it| it.job).filter(|it| !it.is_nil())
     }
 
     /// Sets the owner, if one is given, and the system user. The client's values do not count.

@@ -16,4 +16,5 @@ mod root_requests;
 pub(crate) mod roots;
 mod roster_upkeep;
 mod routing;
+mod secret_requests;
 mod vetting;

@@ -241,6 +241,9 @@ impl Master {
     pub(crate) fn on_read_ready(&mut self, who: ReplyTarget, effects: &mut Vec<Effect>) {
         let ReplyTarget::Peer(WaitingPeer { peer, request, wanted }) = who else { return };
         let wanted = match wanted {
+            ExpectedReply::Secrets(job, key) => {
+                return self.send_secrets(peer, request, job, key, effects);
+            }
             ExpectedReply::Answer(record) => {
                 return self.ask(LogIndex(0), PendingQuery { peer, request, record }, effects);
             }

@@ -17,6 +17,7 @@ use proto::messages::node::{
 };
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
+use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
 use proto::messages::session::ErrorReply;
 use proto::messages::sweep::{RootQuery, SweepMark};
 use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
@@ -115,6 +116,9 @@ impl Master {
             BackupQuery::TYPE => self.on_backup_query(sender, record, effects)?,
             MemberQuery::TYPE => {
                 self.read(now, ReplyTarget::peer(sender, record, ExpectedReply::Members), effects);
+            }
+            SecretSet::TYPE | SecretList::TYPE | SecretQuery::TYPE => {
+                self.on_secret_request(sender, record, effects)?;
             }
             MemberJoined::TYPE => self.members.joined(),
             ErrorReply::TYPE => self.on_refusal(now, &Refusal::from_record(record)?, effects),

@@ -42,6 +42,8 @@ class Agent:
         self.progress = os.environ["REMUDA_PROGRESS"]
         # Set this to have the worker collect the folder of outputs after the call.
         self.has_outputs = False
+        # The secret texts, the longest first. Workers of release 0.2.0 lack this.
+        self.hidden: list[bytes] = []
         # Counts calls; it is odd while the worker answers requests.
         self._serial = 0
         self._loans = 0
@@ -161,6 +163,8 @@ class Agent:
                     self._serial += 1
                     self._loans = 0
                     self._send(b"P")
+            elif kind == b"H":
+                self.hidden = sorted(filter(None, body.split(b"\0")), key=len, reverse=True)
             else:
                 self._run_batch(runner, body)
 

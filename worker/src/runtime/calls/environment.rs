@@ -10,6 +10,7 @@ use proto::name::Pointer;
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::programs::is_executable;
 use crate::runtime::task::Task;
+use crate::secrets::Secrets;
 
 /// The variables that limit the threads of numerical libraries, which otherwise start one per core.
 const THREAD_VARIABLES: [&str; 8] = [
@@ -34,13 +35,14 @@ pub(super) struct Environment {
     client_interpreter: String,
     pub(super) code: Vec<Pointer>,
     variables: Vec<(String, String)>,
+    pub(super) secrets: Secrets,
     devices: DeviceVariables,
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
 }
 
 impl Environment {
-    pub(super) fn of(task: &Task<'_>, calls: &Calls) -> Environment {
+    pub(super) fn of(task: &Task<'_>, calls: &Calls, secrets: Secrets) -> Environment {
         let description = &task.spec.description;
         Environment {
             owner: description.owner.clone(),
@@ -50,6 +52,7 @@ impl Environment {
             client_interpreter: calls.client_interpreter.clone(),
             code: calls.code.clone(),
             variables: description.environment.clone(),
+            secrets,
             devices: task.devices.to_vec(),
             cpu_milli: description.cpu_milli,
             memory_bytes: description.memory_bytes,
@@ -64,6 +67,7 @@ impl Environment {
         }
         let own = self.variables.iter().chain(&self.devices);
         all.extend(own.map(|(name, value)| (name.into(), value.into())));
+        all.extend(self.secrets.variables());
     }
 
     /// Returns the programs to try, in order. `own_folder` is the folder of the worker's

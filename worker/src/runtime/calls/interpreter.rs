@@ -72,7 +72,8 @@ impl Interpreter {
         let RuntimeContext { spawner, inputs, interpreters, .. } = context;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
-        let made = TaskFolder::make_at(spawner, path)?;
+        let mut made = TaskFolder::make_at(spawner, path)?;
+        made.secrets = environment.secrets.clone();
         let mut variables = shared_environment(&made, context);
         environment.add_variables(&mut variables);
         let mut command = command_in(&made, program.to_owned(), variables);
@@ -105,7 +106,7 @@ impl Interpreter {
             socket,
             incoming: Vec::new(),
             handled: 0,
-            outgoing: Vec::new(),
+            outgoing: wire::hidden(environment.secrets.hidden()),
             is_open: true,
             is_used: false,
             process: None,
@@ -154,6 +155,7 @@ impl Interpreter {
         let file = fs::File::open(self.folder().stderr());
         // An unreadable file counts as empty.
         let _ = file.and_then(|file| file.take(16 << 10).read_to_end(&mut printed));
+        self.environment.secrets.mask(&mut printed);
         let printed = String::from_utf8_lossy(&printed);
         let last = printed.lines().rfind(|line| !line.trim().is_empty());
         last.unwrap_or("it does not answer as a Python interpreter").to_owned()

@@ -359,6 +359,7 @@ impl<'a> Run<'a> {
             stdout: folder.stdout(),
             stderr: folder.stderr(),
             progress: progress(folder),
+            secrets: folder.secrets.clone(),
         });
         listed.is_at(RunningStage::Executed);
         let file = self.context.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));

@@ -111,6 +111,11 @@ pub(super) fn job(job: JobId, program: &[u8]) -> Vec<u8> {
     message(b'J', &[job.to_string().as_bytes(), program])
 }
 
+/// Encodes `H`: the texts to hide in exceptions and warnings.
+pub(super) fn hidden<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    message(b'H', &[&texts.collect::<Vec<_>>().join(&0)])
+}
+
 /// The arguments of consecutive calls.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batch {

@@ -1,0 +1,111 @@
+//! The secrets of one job, and the hiding of their values in what its tasks print.
+//!
+//! A mask has the length of the value, so the offsets of live output stay valid.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use memchr::memmem;
+use proto::secret::MASKED_BYTES;
+
+const MASK: u8 = b'*';
+
+/// The shortest line of a value that is hidden by itself. Shorter ones are mostly syntax.
+const LINE_BYTES: usize = 12;
+
+/// Names and values. Clones share them.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Secrets(Option<Arc<[(String, Vec<u8>)]>>);
+
+impl fmt::Debug for Secrets {
+    /// Leaves the values out.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.all().iter().map(|it| &it.0)).finish()
+    }
+}
+
+impl Secrets {
+    pub(crate) fn new(values: Vec<(String, Vec<u8>)>) -> Secrets {
+        Secrets((!values.is_empty()).then(|| values.into()))
+    }
+
+    fn all(&self) -> &[(String, Vec<u8>)] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn variables(&self) -> impl Iterator<Item = (OsString, OsString)> {
+        self.all().iter().map(|(name, value)| (name.into(), OsString::from_vec(value.clone())))
+    }
+
+    /// Returns the texts to hide. A program may print a value with other line ends or indentation.
+    pub(crate) fn hidden(&self) -> impl Iterator<Item = &[u8]> {
+        self.all().iter().flat_map(|(_, value)| {
+            let whole = value.trim_ascii();
+            let lines = whole.split(|it| *it == b'\n').map(<[u8]>::trim_ascii);
+            let lines = lines.filter(move |it| (LINE_BYTES..whole.len()).contains(&it.len()));
+            lines.chain(Some(whole).filter(|it| it.len() >= MASKED_BYTES))
+        })
+    }
+
+    /// Returns how many bytes before and after a part of a stream [`Secrets::mask`] must see.
+    pub(crate) fn margin(&self) -> usize {
+        self.hidden().map(<[u8]>::len).max().unwrap_or(0)
+    }
+
+    /// Hides the values. Returns true if there were any.
+    pub(crate) fn mask(&self, bytes: &mut [u8]) -> bool {
+        // Values may overlap, so all are found before one is hidden.
+        let mut is_hidden = Vec::new();
+        for text in self.hidden() {
+            for at in memmem::find_iter(bytes, text) {
+                is_hidden.resize(bytes.len(), false);
+                is_hidden[at..at + text.len()].fill(true);
+            }
+        }
+        bytes.iter_mut().zip(&is_hidden).filter(|it| *it.1).for_each(|(byte, _)| *byte = MASK);
+        !is_hidden.is_empty()
+    }
+
+    /// Returns the length of the longest end of a growing stream that may become a value.
+    pub(crate) fn undecided(&self, bytes: &[u8]) -> usize {
+        let begun = |text: &[u8]| (1..text.len()).rfind(|it| bytes.ends_with(&text[..*it]));
+        self.hidden().filter_map(begun).max().unwrap_or(0)
+    }
+
+    /// Hides the values in a stream that has ended and is cut to its limit. Returns true if there
+    /// were any.
+    pub(crate) fn mask_file(&self, file: &File, length: u64) -> io::Result<bool> {
+        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        file.read_exact_at(&mut bytes, 0)?;
+        let has_values = self.mask(&mut bytes);
+        if has_values {
+            file.write_all_at(&bytes, 0)?;
+        }
+        Ok(has_values)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn masked(values: &[&str], text: &str) -> String {
+        let secrets = Secrets::new(values.iter().map(|it| ("A".into(), (*it).into())).collect());
+        let mut bytes = text.as_bytes().to_vec();
+        assert_eq!(secrets.mask(&mut bytes), bytes != text.as_bytes());
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn whole_values_and_their_long_lines_are_hidden() {
+        assert_eq!(masked(&["a.*b\n"], "axxb a.*b."), "axxb ****.");
+        assert_eq!(masked(&["abcd", "abcdef", "efgh"], "-abcdefgh-"), "-********-");
+        assert_eq!(masked(&["1"], "1 2 1"), "1 2 1");
+        let json = "{\r\n  \"key\": \"hunter2\"\r\n}";
+        assert_eq!(masked(&[json], "{ \"key\": \"hunter2\" }"), "{ **************** }");
+    }
+}
