@@ -16,6 +16,10 @@ const SILENCE: Duration = Duration::from_secs(7 * 86_400);
 /// The same for a worker whose data folder is temporary. It cannot be started again.
 const TEMPORARY_SILENCE: Duration = Duration::from_secs(240);
 
+/// The most unresponsive workers in the roster, which clients get in one reply. That is two whole
+/// clusters of the largest size.
+const SILENT_WORKERS: usize = 20_000;
+
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Master {
@@ -30,7 +34,8 @@ impl Master {
         let watched = unresponsive().map(|it| (it.node, since(it.node))).collect();
         let is_temporary = |node| self.cluster().profiles.is_temporary(node);
         let limit = |node| if is_temporary(node) { TEMPORARY_SILENCE } else { SILENCE };
-        let workers = unresponsive().filter(|it| now.since(since(it.node)) >= limit(it.node));
+        let silent = unresponsive().map(|it| (now.since(since(it.node)), limit(it.node), it));
+        let workers = overdue(silent.collect());
         // A master that lost only its log joins again as a new member, with its old key.
         let is_back = |address: &str| {
             key_of(address)
@@ -48,5 +53,32 @@ impl Master {
             tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
             self.invoke(now, Command::NodesGone { nodes }, None, ReplyTarget::Discard, effects);
         }
+    }
+}
+
+/// Takes workers with their silence and its limit. Returns those that leave the roster.
+fn overdue<T>(mut silent: Vec<(Duration, Duration, T)>) -> impl Iterator<Item = T> {
+    let surplus = silent.len().saturating_sub(SILENT_WORKERS);
+    if surplus > 0 {
+        silent.select_nth_unstable_by_key(surplus, |it| std::cmp::Reverse(it.0));
+    }
+    silent.into_iter().enumerate().filter_map(move |(at, (silence, limit, worker))| {
+        (at < surplus || silence >= limit).then_some(worker)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_silent_workers_leave_a_full_roster() {
+        let gone = |count: u64| {
+            let limit = |worker| if worker == 300 { TEMPORARY_SILENCE } else { SILENCE };
+            let silent = (0..count).map(|it| (Duration::from_secs(it), limit(it), it));
+            overdue(silent.collect()).collect::<std::collections::BTreeSet<_>>()
+        };
+        assert_eq!(gone(20_000), [300].into());
+        assert_eq!(gone(20_002), [300, 20_000, 20_001].into());
     }
 }
