@@ -79,8 +79,11 @@ impl FuseSession {
     /// Returns false once the connection is no longer served or was unmounted.
     pub(crate) fn is_alive(&self) -> bool {
         let stands = || mounting::mounted_at(&self.at).is_some_and(|it| it.device == self.device);
-        let has_ended = self.ended.is_requested() || self.is_unmounted.load(Ordering::SeqCst);
-        !has_ended && stands()
+        !self.is_closed() && stands()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.ended.is_requested() || self.is_unmounted.load(Ordering::SeqCst)
     }
 
     /// Unmounts the connection; later calls do nothing. Processes inside keep their access.

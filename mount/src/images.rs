@@ -243,6 +243,12 @@ impl Images {
         self.serving.is_alive()
     }
 
+    /// Returns true if the kernel has closed the connection. This needs no system call.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.serving.is_closed()
+    }
+
     /// Returns the number of mounted trees.
     #[must_use]
     pub fn tree_count(&self) -> usize {

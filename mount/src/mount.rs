@@ -21,6 +21,7 @@ use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
 use crate::remote_store::RemoteStore;
+use crate::sharing::Sharing;
 use crate::thread_pool::ThreadPool;
 use crate::view::View;
 
@@ -74,8 +75,7 @@ pub struct Mount {
     /// Tells the kernel to forget folders of jobs. That blocks until all lookups in `jobs` are
     /// answered, so the threads that answer them must not do it.
     invalidations: ThreadPool,
-    /// Reads blocks for other workers. The threads that fetch may all wait for those workers.
-    sharing: ThreadPool,
+    sharing: Arc<Sharing>,
     serving: FuseSession,
     /// The cache folder.
     cache: PathBuf,
@@ -115,7 +115,8 @@ impl Mount {
         let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
         let view = Arc::new(View::new(Arc::new(files), owner));
         let invalidations = workers("mount-forget", 1)?;
-        let sharing = workers("mount-share", 1)?;
+        let blocks = Arc::clone(view.files().blocks());
+        let sharing = Arc::new(Sharing { blocks, thread: workers("mount-share", 1)? });
         let connection = Connection::new(Arc::clone(&view));
         let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB)?;
         let cache = config.cache.to_owned();
@@ -205,19 +206,16 @@ impl Mount {
         self.at().join("jobs").join(job.to_string()).join(INPUTS)
     }
 
-    /// Passes a block of content to `then` on another thread, if the cache has it or is fetching it.
-    pub fn share(
-        &self,
-        block: proto::ids::BlockId,
-        then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static,
-    ) {
-        let (blocks, later) = (Arc::clone(self.view.files().blocks()), then.clone());
-        if !self
-            .sharing
-            .submit(move |_| blocks.share(crate::logic::disk::BlockName::content(block), later))
-        {
-            then(None);
-        }
+    /// Returns the access of other workers to the cache. It ends with this mount.
+    #[must_use]
+    pub fn sharing(&self) -> std::sync::Weak<Sharing> {
+        Arc::downgrade(&self.sharing)
+    }
+
+    /// Returns true if the kernel has closed the connection. This needs no system call.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.serving.is_closed()
     }
 
     /// Returns false once the mount is no longer served or was unmounted.

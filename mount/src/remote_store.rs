@@ -25,6 +25,9 @@ const PAGE: u32 = 1_000;
 /// The time to wait for one block before checking the others of its batch.
 const TURN: Duration = Duration::from_millis(20);
 
+/// The same for the last block. Short turns of many waiting threads would load the machine.
+const LAST_TURN: Duration = Duration::from_secs(10);
+
 /// An error in fetching from the cluster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RemoteError {
@@ -62,7 +65,7 @@ impl RemoteStore for Client {
         let begin = |name: &BlockName| (*name, self.begin_read_block(name.block, name.kind()));
         let mut begun: VecDeque<_> = names.iter().map(begin).collect();
         while let Some((name, mut block)) = begun.pop_front() {
-            let fetched = match block.wait_for(TURN) {
+            let fetched = match block.wait_for(if begun.is_empty() { LAST_TURN } else { TURN }) {
                 Ok(Some(fetched)) => fetched,
                 Ok(None) => {
                     begun.push_back((name, block));

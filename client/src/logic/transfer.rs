@@ -569,7 +569,8 @@ impl Transfer {
             BlockReferral::TYPE => {
                 let (referral, [address]) = record.open::<BlockReferral, 1>()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(NodeRequest::Get(key)) if self.leave_holder(now, node, key) => {}
+                    Some(NodeRequest::Get(key))
+                        if self.leave_holder(now, node, key, "it names another") => {}
                     Some(NodeRequest::Get(key)) => {
                         self.take_referral(now, (node, key), &referral, address)
                     }
@@ -627,7 +628,7 @@ impl Transfer {
         };
         match (refusal.code, asked) {
             (_, NodeRequest::Get(key)) if self.nodes.is_holder(node) => {
-                self.leave_holder(now, node, key);
+                self.leave_holder(now, node, key, &refusal.text);
             }
             (_, NodeRequest::Register(key)) => {
                 self.registers.refused(now, &mut self.view, (node, key), &refusal);

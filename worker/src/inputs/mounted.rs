@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use client::Client;
 use mount::{
     ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers, ResolvedInput,
-    THREADS, Watchdog,
+    Sharing, THREADS, Watchdog,
 };
 use proto::ids::{BlockId, JobId};
 
@@ -56,6 +56,8 @@ pub(super) struct Mounted {
     /// True if inputs are mounted as images.
     has_images: bool,
     state: Mutex<State>,
+    /// Apart from `state`, which stays locked while the table of mounts is read.
+    sharing: Mutex<Weak<Sharing>>,
     _watchdog: Watchdog,
 }
 
@@ -104,8 +106,16 @@ impl Mounted {
         let state = Mutex::new(State { images: None, mount: None, jobs, has_ended: false });
         let has_images = way != MountWay::Plain;
         let _watchdog = watchdog;
-        let mut mounted =
-            Mounted { data, cache_bytes, client, readers, has_images, state, _watchdog };
+        let mut mounted = Mounted {
+            data,
+            cache_bytes,
+            client,
+            readers,
+            has_images,
+            state,
+            sharing: Mutex::default(),
+            _watchdog,
+        };
         let mount = mounted.mount().map_err(io::Error::other)?;
         if has_images {
             match mounted.images(&mount) {
@@ -130,14 +140,15 @@ impl Mounted {
         Ok(mounted)
     }
 
-    /// See [`Mount::share`]. The event loop calls this, so it does not wait for a remount.
+    /// See [`Sharing::share`]. The event loop calls this, so it does not wait for a remount.
     pub(super) fn share(
         &self,
         block: BlockId,
         then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static,
     ) {
-        match self.state.try_lock().as_ref().ok().and_then(|state| state.mount.as_ref()) {
-            Some(mount) => mount.share(block, then),
+        let sharing = self.sharing.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        match sharing {
+            Some(sharing) => sharing.share(block, then),
             None => then(None),
         }
     }
@@ -150,7 +161,10 @@ impl Mounted {
     fn mount(&self) -> Result<Mount, MountError> {
         let (at, cache) = (self.data.join(MOUNT), self.data.join("cache"));
         let (at, cache, cache_bytes) = (&*at, &*cache, self.cache_bytes);
-        Mount::start(MountConfig { at, cache, cache_bytes, threads: THREADS }, self.client.clone())
+        let config = MountConfig { at, cache, cache_bytes, threads: THREADS };
+        let mount = Mount::start(config, self.client.clone())?;
+        *self.sharing.lock().unwrap_or_else(PoisonError::into_inner) = mount.sharing();
+        Ok(mount)
     }
 
     fn images(&self, mount: &Mount) -> Result<Arc<Images>, mount::ImagesError> {
@@ -197,6 +211,10 @@ impl Mounted {
         let shown = MountedJob { number, inputs, failed_before, is_image, is_away: false };
         state.jobs.insert(job, shown);
         Ok(path)
+    }
+
+    pub(super) fn plain_path(&self, job: JobId) -> Option<PathBuf> {
+        self.state().mount.as_ref().map(|mount| mount.path_of_inputs(job))
     }
 
     /// Returns true if the job is still mounted under `number`. Otherwise it must be mounted again,
@@ -252,6 +270,12 @@ impl Mounted {
             }
         }
         self.remount_images(&mut state);
+    }
+
+    pub(super) fn has_closed_connection(&self) -> bool {
+        let state = self.state();
+        state.mount.as_ref().is_some_and(Mount::is_closed)
+            || state.images.as_ref().is_some_and(|it| it.is_closed())
     }
 
     /// Remounts the images if their connection broke. Needs a working plain mount.

@@ -377,7 +377,7 @@ impl Transfer {
 
     pub(super) fn get_again(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let is_asked = |it: &Fetch| it.places.contains(&(node, Tried::Asked));
-        if !self.leave_holder(now, node, key)
+        if !self.leave_holder(now, node, key, "the request was lost")
             && self.gets.fetches.get(&key).is_some_and(is_asked)
             && !self.gives_up_get(now, key, "its requests keep getting lost")
         {
@@ -429,7 +429,7 @@ impl Transfer {
     }
 
     fn tried(&mut self, now: Instant, node: NodeId, key: FetchKey, how: Tried, why: &str) {
-        if self.leave_holder(now, node, key) {
+        if self.leave_holder(now, node, key, why) {
             return;
         }
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
@@ -516,7 +516,9 @@ impl Transfer {
                 self.holder_reached();
                 self.take_verified(key, kind, content);
             }
-            Err(_) if self.nodes.is_holder(node) => _ = self.leave_holder(now, node, key),
+            Err(_) if self.nodes.is_holder(node) => {
+                _ = self.leave_holder(now, node, key, "it sent wrong bytes")
+            }
             Ok(kind) => self.take_verified(key, kind, content),
             Err(wrong) => {
                 self.request_verification(node, block);

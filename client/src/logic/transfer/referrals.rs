@@ -61,13 +61,19 @@ impl Transfer {
 
     /// Turns a fetch back to the storage nodes if it waits for `node` as a holder. Returns true in that
     /// case. A late reply of the holder still counts.
-    pub(super) fn leave_holder(&mut self, now: Instant, node: NodeId, key: FetchKey) -> bool {
+    pub(super) fn leave_holder(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        key: FetchKey,
+        why: &str,
+    ) -> bool {
         let fetch = self.gets.fetches.get_mut(&key);
         let Some(fetch) = fetch.filter(|it| it.referral == Referral::Followed(node)) else {
             return false;
         };
         fetch.referral = Referral::Left(node);
-        tracing::debug!(holder = %node, block = %fetch.block, "a holder is left");
+        tracing::debug!(holder = %node, block = %fetch.block, why, "a holder is left");
         if let Some(sharing) = &mut self.sharing
             && !self.nodes.get(node).is_some_and(|it| it.has_answered())
         {
