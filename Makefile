@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -72,7 +72,7 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-closed test-web test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
+FURTHER := test-workflows test-closed test-web test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -100,6 +100,10 @@ test-web: setup-tests ## check the dashboard with schemathesis, axe and nginx; n
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 600 .venv/bin/pip install --quiet --disable-pip-version-check 'schemathesis>=4,<5' axe-playwright-python
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 1200 tests/web_checks.py $(TESTS)
+
+test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, rclone, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
 
 pictures: setup-tests ## photograph each page of the dashboard into target/pictures, and renew the README's picture
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

@@ -118,6 +118,16 @@ impl Failure {
     }
 }
 
+impl From<transfer::Error> for Failure {
+    fn from(error: transfer::Error) -> Failure {
+        match error {
+            transfer::Error::Invalid(text) => Failure::usage(text),
+            transfer::Error::Failed(text) => Failure::failed(text),
+            transfer::Error::Cluster(error) => error.into(),
+        }
+    }
+}
+
 impl From<remuda::Error> for Failure {
     fn from(error: remuda::Error) -> Failure {
         let exit = match error.kind() {

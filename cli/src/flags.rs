@@ -257,10 +257,16 @@ pub(crate) struct OutputArgs {
 /// `remuda put`.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
-    /// The file or folder; or job:JOB[/TASK[/PATH]] to keep the results of a job and its retries
+    /// The file, folder, s3:// or https:// URL; or job:JOB[/TASK[/PATH]] to keep the results of a job and its retries
     pub(crate) path: PathBuf,
     /// Name for it in the cluster
     pub(crate) name: Option<String>,
+    /// Store a container image: docker://NAME, an archive, a .sif or a root folder
+    #[arg(long)]
+    pub(crate) image: bool,
+    /// Build the conda environment of this file, and store it
+    #[arg(long, conflicts_with = "image")]
+    pub(crate) conda: bool,
     /// Keep modification times; folders that differ only in times are then stored separately
     #[arg(long)]
     pub(crate) times: bool,
@@ -281,8 +287,11 @@ pub(crate) struct Get {
     /// Data to fetch: name:NAME[/PATH], file:UUID[/PATH], job:JOB (outputs of all tasks, one folder
     /// per task) or job:JOB/TASK[/PATH] (tasks count from 0)
     pub(crate) source: OsString,
-    /// Destination: a new file or folder, or an existing folder [default: current folder]
+    /// Destination: a new file or folder, an existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
     pub(crate) to: Option<PathBuf>,
+    /// Write to S3 although objects exist there; those with other keys stay
+    #[arg(long)]
+    pub(crate) overwrite: bool,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }
@@ -374,6 +383,10 @@ pub(crate) enum Figure {
     Workers,
     /// Copies that storage serves of an input that 200 workers read
     Hot,
+    /// First task and tasks per second in a container image; needs curl, docker-registry, skopeo and umoci
+    Images,
+    /// Imports from S3, and their memory; needs curl, minio, rclone and 60 GiB
+    Transfer,
     /// Calls per second, latency and memory of the Python package
     Python,
     /// How much faster a Python script that scores answers gets by 2 to 5 workers

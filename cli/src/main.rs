@@ -26,6 +26,7 @@ fn main() -> ExitCode {
     match first.as_ref().and_then(|first| first.to_str()) {
         Some(worker::spawn::ENTRY) => return worker::spawn::helper_main(),
         Some(::mount::WATCHDOG) => return ::mount::watchdog_main(),
+        Some(proto::description::TRANSFER_ENTRY) => return transfer::task_main(),
         _ => {}
     }
     allocator::keep_block_buffers();

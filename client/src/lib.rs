@@ -81,6 +81,7 @@ mod sections;
 mod segment_map;
 mod service;
 mod source;
+mod splice;
 mod summaries;
 mod tree;
 mod upload;

@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 use proto::description::{JobDescription, NamedFile};
 use proto::ids::{BlockId, FileId};
 use proto::limits;
-use proto::manifest::Manifest;
 use proto::segment::{ENTRY_BYTES, OutputEntry, SegmentError, SegmentSection};
-use proto::status::{BlockKind, OutputKind, RootKind};
+use proto::status::{OutputKind, RootKind};
 use proto::tree::{Folder, Node};
 use proto::wire::items_of;
 
@@ -110,8 +109,7 @@ impl<'a> ReferencedBlocks<'a> {
         (self.visit)(head);
         self.byte_count = self.byte_count.saturating_add(length);
         if length > limits::BLOCK_BYTES as u64 {
-            let manifest = self.client.read_block(head, BlockKind::Manifest)?;
-            let manifest = Manifest::open(file, &manifest)?;
+            let manifest = self.client.manifest(file)?;
             manifest.blocks().iter().for_each(|block| (self.visit)(block.block_id()));
         }
         Ok(())

@@ -253,7 +253,7 @@ impl Client {
 
     /// Stores the listing of a folder whose files are on storage. This turns a folder inside a tree
     /// into a tree of its own.
-    pub(crate) fn put_folder(&self, folder: &Folder) -> Result<Pointer, ClientError> {
+    pub fn put_folder(&self, folder: &Folder) -> Result<Pointer, ClientError> {
         let encoded = folder.encode()?;
         let mut begun = Vec::with_capacity(encoded.folders.len());
         for inner in encoded.folders {

@@ -24,8 +24,10 @@ pub use self::calls::{Calls, PYTHON, RESULT_OUTPUT};
 pub use self::files::NamedFile;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
-    After, DEFAULT_GRACE, DEFAULT_UMASK, IN_START_FOLDER, Options, ResultsInput, STDIN_INPUT,
-    Settings, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, IMAGE_INPUT,
+    IMAGE_VARIABLES_FILE, IN_START_FOLDER, MACHINE_CREDENTIALS_VARIABLE, Options, ResultsInput,
+    STDIN_INPUT, Settings, Start, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE,
+    WORKDIR_INPUT,
 };
 pub use self::settings::FullDescription;
 pub use self::validation::{Invalid, is_resource_name};

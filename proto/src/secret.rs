@@ -23,11 +23,21 @@ pub const PER_JOB: usize = 32;
 
 const NAME_BYTES: usize = 128;
 
-/// Checks the name of a secret.
+/// Checks the name of a secret: a variable, or the start of the URLs that it opens.
 ///
 /// # Errors
 /// A sentence for the user. It does not repeat the name, which may be a value in the wrong place.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
+    if let Some((scheme, rest)) = name.split_once("://") {
+        let is_url = ["s3", "https", "http", "docker"].contains(&scheme)
+            && name.len() <= NAME_BYTES
+            && rest.starts_with(|it| it != '/')
+            && rest.bytes().all(|it| it.is_ascii_graphic() || it == b' ')
+            && !rest.contains(['=', '@', '?']);
+        let rule = "a secret for transfers is named s3://BUCKET, https://HOST or docker://HOST, with \
+                    an optional path: at most 128 characters of ASCII, without = @ and ?";
+        return is_url.then_some(()).ok_or(rule);
+    }
     let is_allowed = |letter: u8| letter.is_ascii_alphanumeric() || letter == b'_';
     let begins_well = name.starts_with(|it: char| !it.is_ascii_digit());
     if name.len() > NAME_BYTES || !begins_well || !name.bytes().all(is_allowed) {

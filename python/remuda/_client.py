@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _notebook, _resume, _task
+from . import _commands, _notebook, _remote, _resume, _task
 from ._call import Call
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
@@ -145,9 +145,10 @@ class Client:
         env: environment variables; a list of names sends those of this process.
         secrets: names of secrets that tasks get as variables; see `set_secret`.
         access: tasks may use a closed cluster in your name, so calls can submit calls.
+        image: "docker://NAME", an archive, a .sif or "name:NAME". conda: an environment's file.
         in_place: tasks start in the current folder. workdir: each starts in a copy of this folder.
         python: the path of the interpreter on the workers.
-        packages: "mine", a list of requirements, or a requirements file; they travel with the job.
+        packages: "mine", a list of requirements, a requirements file or uv.lock; they travel along.
         modules: local modules to send although this process has not imported them.
         exclude: patterns of files and folders in local packages that do not travel.
         fresh: a new interpreter for each call. max_calls: a new one after this many calls.
@@ -308,11 +309,12 @@ class Client:
         """Runs a program `count` times, or once for each of `lines`, as `remuda submit` does.
 
         "{index}" and "{line}" in the arguments are replaced. "./program" is uploaded. Tasks find
-        `inputs` in $REMUDA_INPUTS; each is a path, a `File` or "name:NAME/path". `outputs` are
-        patterns of files to keep in addition to $REMUDA_OUTPUTS.
+        `inputs` in $REMUDA_INPUTS; each is a path, a URL, a `File` or "name:NAME/path". `outputs`
+        are patterns of files to keep in addition to $REMUDA_OUTPUTS.
         """
         options = nested(self._options)
         job = _commands.describe(args, count, lines, inputs or {}, outputs, name or "", options)
+        _commands.import_inputs(self._connection(), job)
         return self.job(self._connection().jobs.submit_command(job))._own()
 
     def scatter(self, value: object) -> Ref:
@@ -320,12 +322,15 @@ class Client:
         return Ref(self._connection(), value)
 
     def upload(self, path: StrPath, name: str | None = None) -> File:
-        """Stores a file or folder. With a `name` it stays, as "name:NAME" and "remuda://NAME".
+        """Stores a file, folder or URL. With a `name` it stays, as "name:NAME" and "remuda://NAME".
 
         A link that leads out of a folder brings its target. Sockets and pipes are left out.
         """
-        connection, path = self._connection(), os.path.abspath(path)
-        if os.path.isdir(path):
+        connection, path = self._connection(), os.fspath(path)
+        if _remote.is_url(path):
+            stored = _remote.stored(connection, path, self._options.replicas)
+            file, named = File(connection, stored), stored.pointer
+        elif os.path.isdir(path := os.path.abspath(path)):
             stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
             file, named = File(connection, stored), stored.pointer
         else:
@@ -342,7 +347,17 @@ class Client:
         return file
 
     def download(self, source: File | TaskOutput | str, path: StrPath) -> None:
-        """Fetches a `File`, all files of a `TaskOutput`, "name:NAME/path" or "job:JOB/TASK/path"."""
+        """Fetches a `File`, all files of a `TaskOutput`, "name:NAME/path" or "job:JOB/TASK/path".
+
+        The two addresses can also go to "s3://BUCKET/PREFIX/".
+        """
+        if _remote.is_url(path):
+            if not isinstance(source, str):
+                raise TypeError(
+                    'for S3, give the source as "name:NAME/path" or "job:JOB/TASK/path"'
+                )
+            self._connection().run("get", source, os.fspath(path), hear=_remote.warn)
+            return
         path = os.path.abspath(path)
         if isinstance(source, TaskOutput):
             os.makedirs(path, exist_ok=True)

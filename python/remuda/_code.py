@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Iterable
 
-from . import _constant, _layout, _local_state, _modules, _packages, _source, _task
+from . import _constant, _layout, _local_state, _modules, _packages, _remote, _source, _task
 from ._connection import Connection
 from ._errors import NotPicklable, warn
 from ._options import Options
@@ -42,6 +42,8 @@ class Code:
     state: bytes = b""
     stored: tuple[Stored, ...] = ()
     workdir: Stored | None = None
+    # The image and the conda environment, by the names of their inputs.
+    software: dict[str, Stored] = dataclasses.field(default_factory=dict)
 
 
 def _tree(connection: Connection, files: dict[str, str]) -> Stored:
@@ -92,7 +94,8 @@ class Finder:
         return len(sys.modules), tuple(map(id, specs))
 
     def _scan(self, connection: Connection) -> Code:
-        options, code = self._options, Code()
+        options = self._options
+        code = Code(software=_remote.software(connection, options))
         for name, path in _modules.local_modules().items():
             if _modules.is_users(name) and (source := _source.of(name, path)):
                 code.sources[name] = source
@@ -174,5 +177,13 @@ class Finder:
 
 
 def find(connection: Connection, options: Options, wanted: set[str], *, rescan: bool) -> Code:
-    key = ("code", options.modules, options.packages, options.exclude, options.workdir)
+    key = (
+        "code",
+        options.modules,
+        options.packages,
+        options.exclude,
+        options.workdir,
+        options.image,
+        options.conda,
+    )
     return cached(connection, key, lambda: Finder(options)).find(connection, wanted, rescan)

@@ -7,6 +7,8 @@ import operator
 import os
 from collections.abc import Iterable, Mapping, Sequence
 
+from . import _remote
+from ._connection import Connection
 from ._options import Options, StrPath
 from ._stored import File
 
@@ -56,6 +58,21 @@ def describe(
         [(key, *_source(value)) for key, value in inputs.items()],
         [outputs] if isinstance(outputs, str) else list(outputs),
     )
+
+
+def import_inputs(connection: Connection, job: CommandJob) -> None:
+    """Replaces the job's URLs by stored files, and adds its software."""
+    for at, (name, _, source, _) in enumerate(job.inputs):
+        if _remote.is_url(source):
+            job.inputs[at] = (
+                name,
+                "file",
+                _remote.put(connection, source, job.options.replicas),
+                "",
+            )
+    for name, tree in _remote.software(connection, job.options).items():
+        tree.renew(connection)
+        job.inputs.append((name, "file", tree.pointer[0], ""))
 
 
 def _text_of(lines: Iterable[StrPath]) -> bytes:

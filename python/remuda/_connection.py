@@ -8,7 +8,7 @@ import subprocess
 import sysconfig
 import threading
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Any, Callable, Protocol
 
 from . import _native
 from ._dashboard import Dashboard
@@ -50,9 +50,14 @@ class Connection:
         self.lock = threading.Lock()
 
     def run(
-        self, command: str, *arguments: str, flags: Sequence[str] = (), timeout: float | None = None
+        self,
+        command: str,
+        *arguments: str,
+        flags: Sequence[str] = (),
+        timeout: float | None = None,
+        hear: Callable[[str], object] = len,
     ) -> str:
-        """Runs a command of the `remuda` program on this cluster, and returns its output."""
+        """Runs `remuda` on this cluster, and returns its output. `hear` gets its standard error."""
         done = subprocess.run(
             [find_program(), command, *flags, "--cluster", self.address, "--", *arguments],
             stdin=subprocess.DEVNULL,
@@ -64,6 +69,7 @@ class Connection:
         )
         if done.returncode:
             raise ClusterError(done.stderr.strip().removeprefix("error: "))
+        hear(done.stderr)
         return done.stdout
 
 

@@ -290,6 +290,8 @@ class Fingerprint:
             walk.add_part("initargs", options.initializer.arguments)
         for name, value in options.env:
             walk.add_part(f"the variable {name} of env", value)
+        for name, tree in code.software.items():
+            walk.add_part(f"the content of the option {name[1:]}", tree.pointer)
         for name in options.secrets:
             walk.add_part(f"the secret {name}", True)
         for name, path in _layout.of_named(options.modules).items():

@@ -34,6 +34,8 @@ class OptionArguments(TypedDict, total=False):
     env: Mapping[str, str | None] | Iterable[str]
     secrets: Iterable[str]
     access: bool
+    image: StrPath | None
+    conda: StrPath | None
     python: StrPath | None
     packages: StrPath | Iterable[str] | None
     modules: Iterable[str | types.ModuleType]
@@ -73,6 +75,9 @@ class Options:
     env: tuple[tuple[str, str], ...] = ()
     secrets: tuple[str, ...] = ()
     access: bool = False
+    # An address, or an absolute path.
+    image: str | None = None
+    conda: str | None = None
     python: str = ""
     # "mine", the path of a requirements file, or requirements.
     packages: str | tuple[str, ...] | None = None
@@ -173,6 +178,16 @@ def _secrets(value: Any) -> tuple[str, ...]:
     return tuple(sorted(set(names)))
 
 
+def _software(value: Any) -> str | None:
+    if value is None or (
+        isinstance(value, str) and value.startswith(("docker://", "name:", "file:"))
+    ):
+        return value
+    if not os.path.exists(value):
+        raise ValueError('give a file, "name:NAME", or for an image "docker://NAME"')
+    return str(os.path.abspath(value))
+
+
 def _initializer(value: Any) -> Initializer | None:
     if value is not None and not callable(value):
         raise TypeError("give a function")
@@ -197,7 +212,9 @@ def _packages(value: Any) -> str | tuple[str, ...] | None:
     if not isinstance(value, (str, os.PathLike)):
         return tuple(map(str, value))
     if not os.path.isfile(value):
-        raise ValueError('give "mine", a list such as ["numpy==2.1"], or a requirements file')
+        raise ValueError(
+            'give "mine", a list such as ["numpy==2.1"], a requirements file or uv.lock'
+        )
     return os.path.abspath(value)
 
 
@@ -215,6 +232,8 @@ _READERS: dict[str, Any] = {
     "env": _env,
     "secrets": _secrets,
     "access": bool,
+    "image": _software,
+    "conda": _software,
     "python": lambda value: "" if value is None else os.fspath(value),
     "packages": _packages,
     "modules": _modules,

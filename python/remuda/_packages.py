@@ -79,20 +79,43 @@ def _install(packages: str | tuple[str, ...]) -> str:
     key = repr((arguments, content, sys.version_info[:2], platform()))
 
     def fill(target: str) -> None:
+        if isinstance(packages, str) and os.path.basename(packages) == "uv.lock":
+            return _install_locked(packages, target)
         name, command = _installer()
-        done = subprocess.run(
-            [*command, "--quiet", "--target", target, *arguments],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            check=False,
-        )
-        if done.returncode:
-            reason = done.stderr.strip()
-            raise ClusterError(f"{name} cannot install packages={packages!r}:\n{reason}")
+        _run(name, [*command, "--quiet", "--target", target, *arguments], packages)
 
     return make_once(cache_folder("packages", key), fill)
+
+
+def _install_locked(lock: str, target: str) -> None:
+    """Installs the files that uv has locked. The project's own code travels as local modules."""
+    if (uv := _uv()) is None:
+        raise ClusterError('packages="uv.lock" needs uv: install it, or use packages="mine"')
+    # Unlike requirements, this form keeps the index of each package.
+    exported = os.path.join(os.path.dirname(target), "pylock.toml")
+    shared = ["--quiet", "--directory", os.path.dirname(lock), "--python", sys.executable]
+    export = ["--frozen", "--no-emit-local", "--format", "pylock.toml", "--output-file", exported]
+    _run("uv", [uv, "export", *shared, *export], lock)
+    _run("uv", [uv, "pip", "install", *shared, "--target", target, "-r", exported], lock)
+
+
+def _run(name: str, command: list[str], packages: object) -> None:
+    done = subprocess.run(
+        command,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+    if done.returncode:
+        raise ClusterError(f"{name} cannot install packages={packages!r}:\n{done.stderr.strip()}")
+
+
+def _uv() -> str | None:
+    # `uv run` names itself in this variable.
+    folders = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
+    return shutil.which(os.environ.get("UV", "uv"), path=folders)
 
 
 def _installer() -> tuple[str, list[str]]:
@@ -100,9 +123,7 @@ def _installer() -> tuple[str, list[str]]:
     install = ["install", "--disable-pip-version-check", "--no-input"]
     if importlib.util.find_spec("pip"):
         return "pip", [sys.executable, "-m", "pip", *install]
-    # `uv run` names itself in this variable.
-    folders = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
-    if uv := shutil.which(os.environ.get("UV", "uv"), path=folders):
+    if uv := _uv():
         return "uv", [uv, "pip", "install", "--python", sys.executable]
     standard = glob.escape(sysconfig.get_path("stdlib"))
     for wheel in glob.glob(os.path.join(standard, "ensurepip", "_bundled", "pip-*.whl")):

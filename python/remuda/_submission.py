@@ -59,6 +59,7 @@ class CallsJob:
     name: str
     count: int
     options: Options
+    software: dict[str, Pointer]
     program: bytes
     code: list[Pointer]
     files: list[Pointer]
@@ -137,6 +138,7 @@ class Calls:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
         needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
+        software = {name: it.pointer for name, it in self.code.software.items()}
         header = {
             "setup": self.setup,
             "function": self.function,
@@ -146,6 +148,7 @@ class Calls:
             "form": self.form,
             "needs": needs,
             "code": [it.pointer for it in trees],
+            "software": software,
             "in_place": options.in_place,
             "workdir": self.code.workdir and self.code.workdir.pointer,
             "platform": _task.platform(),
@@ -155,7 +158,7 @@ class Calls:
             "resume": resume,
         }
         items = self.items.files
-        stored = [*trees, *self.files, *(items or ())]
+        stored = [*trees, *self.code.software.values(), *self.files, *(items or ())]
         stale = [it for it in stored if it.address != connection.address]
         while True:
             for it in stale:
@@ -169,6 +172,7 @@ class Calls:
                 code=[it.pointer for it in trees],
                 files=self._named_files(),
                 items=items and (items[0].pointer, items[1].pointer),
+                software=software,
                 retry=retry,
                 after=self.after,
                 round=min((it.round for it in stored if it.round is not None), default=0),
@@ -204,6 +208,9 @@ def nested(options: Options) -> Options:
         )
     # Deeper calls run first, so that few calls wait at a time.
     priority = min(max(options.priority, parent["priority"] + 1), 2**31 - 1)
+    if not (options.image or options.conda):
+        software = parent["software"].items()
+        options = options.changed({name[1:]: f"file:{tree[0]}" for name, tree in software})
     return dataclasses.replace(options, owner=parent["owner"], priority=priority)
 
 

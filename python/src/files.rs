@@ -136,6 +136,15 @@ impl Files {
         self.store(py, move |client| client.keep(&stored.into()).map(|()| stored))
     }
 
+    /// Returns the pointer to the file or tree with this UUID.
+    fn pointer(&self, py: Python<'_>, uuid: String) -> PyResult<PointerTuple> {
+        let file = id(&uuid)?;
+        self.0.run(py, move |client| {
+            let is_tree = matches!(client.resolve_file(file, b"")?, client::Resolved::Folder(_));
+            Ok((uuid, client.file_length(file)?, is_tree))
+        })
+    }
+
     fn read(&self, py: Python<'_>, file: &str, start: u64, end: u64) -> PyResult<Vec<u8>> {
         let file = id(file)?;
         self.0.run(py, move |client| client.get_range(file, start..end))

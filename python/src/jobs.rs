@@ -9,7 +9,8 @@ use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
 use client::{Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks, Work};
 use proto::description::{
-    After, Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime, Start, WORKDIR_INPUT,
+    After, Array, Calls, Input, InputSource, JobDescription, Lines, PYTHON, Retry, Runtime, Start,
+    WORKDIR_INPUT,
 };
 use proto::ids::{JobId, LogIndex};
 use proto::secret;
@@ -55,6 +56,8 @@ struct Options {
     duplicate_after: u32,
     secrets: Vec<String>,
     access: bool,
+    image: Option<OsString>,
+    conda: Option<OsString>,
     max_fails: Option<u64>,
     priority: i32,
     env: Vec<(String, String)>,
@@ -70,6 +73,7 @@ impl Options {
         options.duplicate_after = self.duplicate_after;
         options.secrets = self.secrets.iter().cloned().collect();
         options.has_access = self.access;
+        (options.has_image, options.has_conda) = (self.image.is_some(), self.conda.is_some());
     }
 
     fn description(self, name: String, runtime: Runtime) -> JobDescription {
@@ -104,6 +108,8 @@ struct CallsJob {
     program: Vec<u8>,
     code: Vec<PointerTuple>,
     files: Vec<PointerTuple>,
+    /// The image and the conda environment, by the names of their inputs.
+    software: BTreeMap<String, PointerTuple>,
     items: Option<(PointerTuple, PointerTuple)>,
     retry: Option<(String, Runs)>,
     /// The jobs whose results the calls read.
@@ -168,6 +174,11 @@ impl Jobs {
             options.after.push(After { job: id(other)?, is_any_end: true });
         }
         let mut description = job.options.description(job.name, Runtime::Calls(calls));
+        for (name, (tree, length, _)) in job.software {
+            description
+                .inputs
+                .push(Input::whole(name, InputSource::Tree { tree: id(&tree)?, length }));
+        }
         if let Some(((text, text_length, _), (offsets, ..))) = job.items {
             description.lines =
                 Some(Lines { text: id(&text)?, text_length, offsets: id(&offsets)? });

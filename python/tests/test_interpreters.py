@@ -197,6 +197,17 @@ def test_requirements_are_installed_at_the_client(client, tmp_path, monkeypatch)
         client.options(packages=["absent"]).submit(abs, 1)
 
 
+def test_the_packages_of_uv_lock_come_from_their_locked_source(client, tmp_path, monkeypatch):
+    make_wheel(tmp_path)
+    monkeypatch.setenv("UV_OFFLINE", "1")
+    project = '[project]\nname = "own"\nversion = "1"\ndependencies = ["tiny"]\n'
+    (tmp_path / "pyproject.toml").write_text(project)
+    lock = [sys.executable, "-m", "uv", "lock", "--no-index", "--find-links", "."]
+    subprocess.run(lock, cwd=tmp_path, check=True, timeout=60)
+    locked = client.options(packages=tmp_path / "uv.lock")
+    assert locked.submit(lambda: __import__("tiny").VALUE).result() == 5
+
+
 def test_an_interpreter_that_has_grown_is_replaced_before_its_limit(client, tmp_path):
     def work(n):
         return calls.note(tmp_path, n), calls.leak(20)

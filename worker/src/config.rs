@@ -68,6 +68,11 @@ pub struct WorkerConfig {
     pub idle_timeout: String,
     /// True if the worker runs no tasks of users. It only merges results and finds unused files.
     pub upkeep_only: bool,
+    /// True if transfers without a secret use this machine's rights in S3: its variables, or the role
+    /// that a cloud's metadata address gives.
+    pub machine_credentials: bool,
+    /// The seconds for which a server may be silent in a transfer; 0 means 30.
+    pub transfer_timeout_s: u32,
     /// Table `[worker.resources]`: the devices, amounts and labels that tasks can request.
     #[serde(deserialize_with = "resources")]
     pub resources: BTreeMap<String, Resource>,

@@ -71,6 +71,9 @@ const SWEEP: StdDuration = StdDuration::from_secs(5);
 /// The default limit for inputs, in percent of the space that is free at startup.
 const FREE_PERCENT: u64 = 80;
 
+/// The name under which [`Inputs::show`] provides a file or tree.
+const SHOWN: &str = "stored";
+
 /// Statistics about inputs, for telemetry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InputsStatus {
@@ -232,7 +235,7 @@ impl Inputs {
         };
         // Track it as a synthetic job with this single input.
         let job = JobId(file.0 ^ u128::from(length) << 1 ^ u128::from(is_tree));
-        let inputs = vec![Input::whole("stored", source)];
+        let inputs = vec![Input::whole(SHOWN, source)];
         let description =
             JobDescription { inputs, ..JobDescription::new(Runtime::Noop(Default::default())) };
         let spec = JobSpec {
@@ -245,13 +248,18 @@ impl Inputs {
             options: Default::default(),
         };
         let prepared = self.owner.0.prepare(&spec, cancel)?;
-        let path = prepared.view().map(|view| view.inputs.join("stored")).unwrap_or_default();
+        let path = prepared.view().map(|view| view.inputs.join(SHOWN)).unwrap_or_default();
         Ok((prepared, path))
     }
 
     /// Remounts a broken mount. The breakage counts as a failure for every job.
     pub(crate) fn remount_if_broken(&self) {
         self.owner.0.mounted.iter().for_each(Mounted::remount_if_broken);
+    }
+
+    /// Finds one kind of breakage, at far less cost than [`Inputs::remount_if_broken`].
+    pub(crate) fn has_closed_connection(&self) -> bool {
+        self.owner.0.mounted.as_ref().is_some_and(Mounted::has_closed_connection)
     }
 
     pub(crate) fn is_mounted(&self) -> bool {
@@ -286,6 +294,18 @@ impl Prepared {
     pub(crate) fn failure_count(&self) -> u64 {
         let Some(used) = &self.used else { return 0 };
         used.shared.mounted.as_ref().map_or(0, |mounted| mounted.failure_count(used.job))
+    }
+
+    /// Returns a number that changes if the data is removed and prepared again.
+    pub(crate) fn number(&self) -> u64 {
+        self.used.as_ref().map_or(0, |it| it.number)
+    }
+
+    /// Returns a path for the data of [`Inputs::show`] that needs no new mount, if it is mounted. A
+    /// process in an image sees only the mounts that are older than itself.
+    pub(crate) fn path_in_plain_mount(&self) -> Option<PathBuf> {
+        let used = self.used.as_ref()?;
+        Some(used.shared.mounted.as_ref()?.plain_path(used.job)?.join(SHOWN))
     }
 
     /// Returns the value of `{line}` for a task, or `None` if the job has no lines.
@@ -324,8 +344,8 @@ fn needs_anything(spec: &JobSpec) -> bool {
         description.runtime,
         Runtime::Command { program: Program::Path(_), .. } | Runtime::Noop(_)
     );
-    let are_inputs_here = description.inputs.is_empty()
-        && spec.input_files.is_empty()
+    let are_inputs_here = spec.data_inputs().next().is_none()
+        && view::unnamed(spec).is_empty()
         && spec.options.results.is_empty();
     !(is_program_here && are_inputs_here && description.lines.is_none())
 }

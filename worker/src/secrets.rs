@@ -2,6 +2,7 @@
 //!
 //! A mask has the length of the value, so the offsets of live output stay valid.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
@@ -14,41 +15,36 @@ use proto::secret::MASKED_BYTES;
 
 const MASK: u8 = b'*';
 
-/// The shortest line of a value that is hidden by itself. Shorter ones are mostly syntax.
-const LINE_BYTES: usize = 12;
+/// The shortest part of a value that is hidden by itself. Shorter ones are mostly syntax.
+const PART_BYTES: usize = 12;
 
 /// Names and values. Clones share them.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Secrets(Option<Arc<[(String, Vec<u8>)]>>);
+pub(crate) struct Secrets {
+    values: Arc<[(String, Vec<u8>)]>,
+    hidden: Arc<[Vec<u8>]>,
+}
 
 impl fmt::Debug for Secrets {
     /// Leaves the values out.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.all().iter().map(|it| &it.0)).finish()
+        f.debug_list().entries(self.values.iter().map(|it| &it.0)).finish()
     }
 }
 
 impl Secrets {
     pub(crate) fn new(values: Vec<(String, Vec<u8>)>) -> Secrets {
-        Secrets((!values.is_empty()).then(|| values.into()))
-    }
-
-    fn all(&self) -> &[(String, Vec<u8>)] {
-        self.0.as_deref().unwrap_or_default()
+        let hidden = values.iter().flat_map(|it| forms_of(it.1.trim_ascii())).collect();
+        Secrets { values: values.into(), hidden }
     }
 
     pub(crate) fn variables(&self) -> impl Iterator<Item = (OsString, OsString)> {
-        self.all().iter().map(|(name, value)| (name.into(), OsString::from_vec(value.clone())))
+        self.values.iter().map(|(name, value)| (name.into(), OsString::from_vec(value.clone())))
     }
 
-    /// Returns the texts to hide. A program may print a value with other line ends or indentation.
+    /// Returns the texts to hide.
     pub(crate) fn hidden(&self) -> impl Iterator<Item = &[u8]> {
-        self.all().iter().flat_map(|(_, value)| {
-            let whole = value.trim_ascii();
-            let lines = whole.split(|it| *it == b'\n').map(<[u8]>::trim_ascii);
-            let lines = lines.filter(move |it| (LINE_BYTES..whole.len()).contains(&it.len()));
-            lines.chain(Some(whole).filter(|it| it.len() >= MASKED_BYTES))
-        })
+        self.hidden.iter().map(Vec::as_slice)
     }
 
     /// Returns how many bytes before and after a part of a stream [`Secrets::mask`] must see.
@@ -89,6 +85,15 @@ impl Secrets {
     }
 }
 
+/// Returns a value, its form in the trace of a shell, and its long parts. A program may print it with
+/// other line ends, indentation or quotes.
+fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
+    let traced = value.split(|it| *it == b'\'').collect::<Vec<_>>().join(&br"'\''"[..]);
+    let parts = value.split(|it| *it == b'\n').chain(value.split(|it| b"\n\"".contains(it)));
+    let parts = parts.map(<[u8]>::trim_ascii).filter(|it| it.len() >= PART_BYTES);
+    parts.chain([value, &traced]).filter(|it| it.len() >= MASKED_BYTES).map(Vec::from).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,6 +110,8 @@ mod tests {
         assert_eq!(masked(&["a.*b\n"], "axxb a.*b."), "axxb ****.");
         assert_eq!(masked(&["abcd", "abcdef", "efgh"], "-abcdefgh-"), "-********-");
         assert_eq!(masked(&["1"], "1 2 1"), "1 2 1");
+        assert_eq!(masked(&["ab'c"], r"+ echo 'ab'\''c'"), "+ echo '*******'");
+        assert_eq!(masked(&[r#"{"a": "twelve bytes"}"#], "{a: twelve bytes}"), "{a: ************}");
         let json = "{\r\n  \"key\": \"hunter2\"\r\n}";
         assert_eq!(masked(&[json], "{ \"key\": \"hunter2\" }"), "{ **************** }");
     }

@@ -152,6 +152,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
     context.runs_as_owners = worker.user == OWNER;
+    context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {
         let is_own = |name: &[u8]| name.starts_with(b"REMUDA_") || name.starts_with(b"_REMUDA_");
         context.inherited =

@@ -3,13 +3,18 @@
 //! [`Spawner`] is the worker's side and keeps one helper per running process. A helper is the
 //! worker's own program, started again with [`ENTRY`] to run [`helper_main`]. The two exchange the
 //! records of `wire.rs`. Helpers, and therefore tasks, may run as a separate [`TaskUser`].
+//! `root.rs` puts a helper into an image.
 //! `processes.rs` finds the processes that an earlier incarnation left running.
 //!
 //! See `docs/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
+pub(crate) mod host_files;
 mod launch;
 pub(crate) mod processes;
+pub(crate) mod programs;
+mod room;
+mod root;
 mod starter;
 mod user;
 mod wire;
@@ -40,6 +45,8 @@ use crate::runtime::TemporaryFolders;
 use node::process::ProcessHandle;
 use processes::PID_FILE;
 pub use processes::children;
+use room::Room;
+pub(crate) use root::Root;
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
 pub use user::TaskUser;
@@ -120,6 +127,7 @@ pub struct Spawner {
     timeout: Duration,
     /// The person that processes run as, in place of the user of [`HelperProgram`].
     person: Option<Person>,
+    root: Option<Root>,
 }
 
 /// A system user with all their groups.
@@ -224,12 +232,23 @@ impl Spawner {
         }
         let state = Mutex::default();
         let shared = Arc::new(Shared { program, folder, temporary, state });
-        Ok(Spawner { shared, cgroups: Cgroups::default(), timeout: KILL_TIMEOUT, person: None })
+        Ok(Spawner {
+            shared,
+            cgroups: Cgroups::default(),
+            timeout: KILL_TIMEOUT,
+            person: None,
+            root: None,
+        })
     }
 
     /// Returns a spawner that shares the helpers, and starts processes as this person.
     pub(crate) fn for_person(&self, person: Option<(TaskUser, Vec<u32>)>) -> Spawner {
         Spawner { person: person.map(Arc::new), ..self.clone() }
+    }
+
+    /// Returns a spawner that shares the helpers, and starts processes in this root.
+    pub(crate) fn in_root(&self, root: Root) -> Spawner {
+        Spawner { root: Some(root), ..self.clone() }
     }
 
     /// Returns true if processes run as a job's owner.
@@ -315,7 +334,7 @@ impl Spawner {
         stdin: Option<BorrowedFd<'_>>,
         report_start: ReportStart,
     ) -> io::Result<Running> {
-        let (id, mut idle) = self.shared.take(self.person.as_ref());
+        let (id, mut idle) = self.shared.take(self.person.as_ref(), self.root.as_ref());
         let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
         let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
         let report_start = report_start == ReportStart::Yes;
@@ -343,7 +362,11 @@ impl Spawner {
                 }
             }
         }
-        ask(self.shared.start(self.person.clone(), self.cgroups.pids_cgroups())?)
+        ask(self.shared.start(
+            self.person.clone(),
+            self.root.clone(),
+            self.cgroups.pids_cgroups(),
+        )?)
     }
 
     /// Closes the connections, as the exit of the worker would.
@@ -363,13 +386,19 @@ impl Spawner {
 }
 
 impl Shared {
-    /// Returns a new request number and an idle helper of this person, if there is one.
-    fn take(&self, person: Option<&Person>) -> (u64, Option<(u64, Arc<Helper>)>) {
+    /// Returns a new request number and an idle helper of this person and root, if there is one.
+    fn take(
+        &self,
+        person: Option<&Person>,
+        root: Option<&Root>,
+    ) -> (u64, Option<(u64, Arc<Helper>)>) {
         let mut state = lock(&self.state);
         state.last_number += 1;
         let id = state.last_number;
-        let is_theirs =
-            |it: &u64| state.helpers.get(it).is_some_and(|it| it.person.as_ref() == person);
+        let fits = |it: &Arc<Helper>| {
+            it.person.as_ref() == person && it.room.as_ref().map(|it| &it.0.root) == root
+        };
+        let is_theirs = |it: &u64| state.helpers.get(it).is_some_and(fits);
         if let Some(at) = state.idle.iter().rposition(is_theirs) {
             let number = state.idle.remove(at);
             return (id, state.helpers.get(&number).map(|helper| (number, helper.clone())));
@@ -385,6 +414,7 @@ impl Shared {
     fn start(
         &self,
         person: Option<Person>,
+        root: Option<Root>,
         pids_cgroups: &PidsCgroups,
     ) -> io::Result<(u64, Arc<Helper>)> {
         let number = {
@@ -393,7 +423,7 @@ impl Shared {
             state.last_number
         };
         let pid_file = self.folder.join(format!("{PID_FILE}-{number}"));
-        let helper = Arc::new(Helper::start(&self.program, person, pid_file, pids_cgroups)?);
+        let helper = Arc::new(Helper::start(self, person, root, pid_file, pids_cgroups)?);
         lock(&self.state).helpers.insert(number, helper.clone());
         Ok((number, helper))
     }
@@ -457,7 +487,8 @@ impl Running {
                         // A helper that repeated this forever would starve the slot.
                         Answer::Started { .. } if self.has_started => return Err(HelperDied),
                         Answer::Started { .. } => self.has_started = true,
-                        Answer::NotStarted { .. } => self.is_good = true,
+                        // The next helper may succeed in entering the root.
+                        Answer::NotStarted { .. } => self.is_good = self.helper.room.is_none(),
                         Answer::Ended { left_no_processes, .. } => self.is_good = left_no_processes,
                     }
                     return Ok(Some(answer));
@@ -544,6 +575,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.is_good &= !self.helper.pids.as_ref().is_some_and(PidsCgroup::is_spent);
+        self.is_good &= self.helper.room.as_ref().is_none_or(Room::is_clean);
         if self.is_good {
             self.helper.pids.iter().for_each(PidsCgroup::reopen);
         }
@@ -561,12 +593,14 @@ struct Helper {
     pid_file: PathBuf,
     /// Dropped after the helper has exited, which kills any processes that it left.
     pids: Option<PidsCgroup>,
+    room: Option<Room>,
 }
 
 impl Helper {
     fn start(
-        program: &HelperProgram,
+        Shared { program, temporary, .. }: &Shared,
         person: Option<Person>,
+        root: Option<Root>,
         pid_file: PathBuf,
         pids_cgroups: &PidsCgroups,
     ) -> io::Result<Helper> {
@@ -575,21 +609,15 @@ impl Helper {
         let mut command = std::process::Command::new(&program.program);
         // Tasks can read the environment of their helper.
         command.env_remove("REMUDA_NODE_JOIN");
-        if let Some(user) = program.user {
-            let person = person.clone().unwrap_or_else(|| Arc::new((user, user.groups())));
-            let become_user = move || {
-                let (TaskUser { uid, gid }, groups) = &*person;
-                // SAFETY: the pointer and the length are those of one vector.
-                let has_failed = unsafe {
-                    libc::setgroups(groups.len(), groups.as_ptr()) != 0
-                        || libc::setgid(*gid) != 0
-                        || libc::setuid(*uid) != 0
-                };
-                if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
-            };
-            // SAFETY: between fork and exec, the closure makes three system calls and allocates
-            // nothing.
-            unsafe { command.pre_exec(become_user) };
+        let user =
+            program.user.map(|it| person.as_deref().cloned().unwrap_or_else(|| (it, it.groups())));
+        let room = root.map(|root| Room::make(root, user.clone(), temporary)).transpose()?;
+        if let Some((user, groups)) = user {
+            // A helper that enters a root becomes the user afterwards.
+            if room.is_none() {
+                // SAFETY: between fork and exec, the closure makes only system calls.
+                unsafe { command.pre_exec(move || user.assume(&groups)) };
+            }
             if let Some(most) = pids_cgroups.together() {
                 // Without cgroups, processes can only be limited per user.
                 let bound = move || {
@@ -610,9 +638,15 @@ impl Helper {
             .spawn()?;
         let pid = Pid::from_child(&child);
         // From here on, any failure drops and stops the helper.
-        let mut helper = Helper { child, stream, person, pid_file, pids: None };
+        let mut helper = Helper { child, stream, person, pid_file, pids: None, room };
         fs::write(&helper.pid_file, processes::pid_file(pid, first))?;
         helper.pids = pids_cgroups.admit(pid);
+        if let Some(room) = &helper.room {
+            let request = encode(&Request::Enter(Box::new(room.0.clone())));
+            (&helper.stream).write_all(
+                &request.map_err(|_| io::Error::other("a path for an image is not UTF-8"))?,
+            )?;
+        }
         Ok(helper)
     }
 }
@@ -653,6 +687,7 @@ mod tests {
             person: None,
             pid_file: "/absent".into(),
             pids: None,
+            room: None,
         });
         let program = HelperProgram::this_one(None);
         let folder = PathBuf::new();

@@ -26,11 +26,23 @@ impl Cluster {
         let (job, client) = (self.job(job)?.summary()?, self.client().with_replicas(replica_count));
         let (pointer, round) = client.put_results(&client.lineage(job.job)?, &outputs.path)?;
         client.set_name(name, pointer, round)?;
-        let is_partial = job.state.is_final() && job.done_count < job.task_count;
-        let partial = "only the tasks that are done are in it, also those of retries";
-        let notes = unfinished(&job).into_iter().chain(is_partial.then(|| partial.to_owned()));
-        Ok(Stored { file: pointer.file.to_uuid(), notes: notes.collect() })
+        Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job) })
     }
+
+    /// Finds a stored file or folder, or makes one of the outputs of a job. Also returns remarks.
+    #[doc(hidden)]
+    pub fn resolve_any(&self, source: &Source) -> Result<(client::Resolved, Vec<String>)> {
+        let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
+        let (job, client) = (self.job(job)?.summary()?, self.client());
+        let (pointer, _) = client.put_results(&client.lineage(job.job)?, &source.path)?;
+        Ok((client.resolve(pointer, b"")?, incomplete(&job)))
+    }
+}
+
+fn incomplete(job: &JobSummary) -> Vec<String> {
+    let is_partial = job.state.is_final() && job.done_count < job.task_count;
+    let partial = "only the tasks that are done are in it, also those of retries";
+    unfinished(job).into_iter().chain(is_partial.then(|| partial.to_owned())).collect()
 }
 
 impl Job {

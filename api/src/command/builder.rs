@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use client::LinesFrom;
-use proto::description::{After, Noop};
+use proto::description::{After, Noop, TRANSFER_ENTRY};
 use proto::ids::JobId;
 use uuid::Uuid;
 
 use super::input::Input;
 use crate::error::Error;
 use crate::limits::Limits;
+use crate::source::Source;
 
 /// The description of a job, in the manner of [`std::process::Command`].
 ///
@@ -47,6 +48,9 @@ pub struct Command {
     pub(super) variables: Vec<(String, OsString)>,
     pub(super) secrets: Vec<String>,
     pub(super) has_access: bool,
+    pub(super) image: Option<Input>,
+    pub(super) conda: Option<Input>,
+    pub(super) is_transfer: bool,
     pub(super) tasks: Tasks,
     pub(super) step: Option<u64>,
     pub(super) chosen: Option<Vec<Range<u64>>>,
@@ -162,6 +166,27 @@ impl Command {
     pub fn access(&mut self, has_access: bool) -> &mut Command {
         self.has_access = has_access;
         self
+    }
+
+    /// Runs tasks in a stored container image. `remuda put --image` stores one.
+    pub fn image(&mut self, image: Source) -> &mut Command {
+        self.image = Some(image.into());
+        self
+    }
+
+    /// Runs tasks in a stored conda environment. `remuda put --conda` stores one.
+    pub fn conda(&mut self, environment: Source) -> &mut Command {
+        self.conda = Some(environment.into());
+        self
+    }
+
+    /// Creates a job for package `transfer`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transfer(secret: Option<&str>) -> Command {
+        let mut command = Command { is_transfer: true, ..Command::new("remuda") };
+        secret.into_iter().fold(command.arg(TRANSFER_ENTRY).args(secret), Command::secret);
+        command
     }
 
     /// Uploads the program also if it is a bare name or an absolute path.

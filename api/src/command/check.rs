@@ -6,8 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use client::{CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, Work};
 use node::text::tidy_path;
 use proto::description::{
-    self, After, Array, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, JobDescription, Options,
-    Retry, STDIN_INPUT, UMASK_VARIABLE, WORKDIR_INPUT,
+    self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
+    IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 
@@ -111,6 +111,7 @@ impl Command {
         };
         self.limits.apply(job, options);
         options.secrets = self.secrets.iter().cloned().collect();
+        options.is_transfer = self.is_transfer;
         options.has_access = self.has_access;
         job.name.clone_from(&self.name);
         job.registers.clone_from(&self.registers);
@@ -185,9 +186,17 @@ impl Command {
         options.has_stdin = self.stdin.is_some();
         options.after.clone_from(&self.after);
         let inputs = self.inputs.iter().map(|(name, input)| (name.as_str(), input));
-        for (name, input) in inputs.chain(self.stdin.iter().map(|input| (STDIN_INPUT, input))) {
+        (options.has_image, options.has_conda) = (self.image.is_some(), self.conda.is_some());
+        let own =
+            [(STDIN_INPUT, &self.stdin), (IMAGE_INPUT, &self.image), (CONDA_INPUT, &self.conda)];
+        let own = own.into_iter().filter_map(|(name, input)| Some((name, input.as_ref()?)));
+        for (name, input) in inputs.chain(own) {
             match input.draft(name, self.has_table())? {
                 Drafted::Files(input) => draft.inputs.push(input),
+                Drafted::Results(_) if options.is_software(name) => {
+                    return Err(Error::invalid("the outputs of a job need a name to be an image")
+                        .with_hint("remuda put job:JOB/TASK/PATH NAME"));
+                }
                 Drafted::Results(input) => {
                     let needed = After { job: input.job, is_any_end: false };
                     options

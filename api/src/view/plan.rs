@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use client::{CheckedDraft, DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
 use proto::description::{
-    ALL_CPUS, DEFAULT_GRACE, IN_START_FOLDER, STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, STDIN_INPUT, Start,
+    UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -97,6 +98,10 @@ pub struct Plan {
     pub secrets: Vec<String>,
     /// True if tasks get a key of the owner.
     pub access: bool,
+    /// The container image.
+    pub image: Option<String>,
+    /// The conda environment.
+    pub conda: Option<String>,
     /// The most files to upload. Data that the cluster already has is not sent again.
     pub upload_files: u64,
     /// The total size of these files.
@@ -204,6 +209,8 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
         duplicate_after: options.duplicate_after,
         secrets: options.secrets.iter().cloned().collect(),
+        image: own(IMAGE_INPUT).filter(|_| options.has_image),
+        conda: own(CONDA_INPUT).filter(|_| options.has_conda),
         access: options.has_access,
         time_request: options.time_request.map(|it| it.to_std()),
         upload_files: whole.files,
@@ -241,6 +248,7 @@ fn inputs(draft: &CheckedDraft, survey: &Survey) -> Vec<PlannedInput> {
     });
     files
         .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
+        .filter(|it| !draft.options().is_software(&it.name))
         .chain(results)
         .collect()
 }

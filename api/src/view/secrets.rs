@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Secret {
-    /// The variable under which tasks get it.
+    /// The variable under which tasks get it, or the start of the URLs that it opens.
     pub name: String,
     /// The time since it was set.
     #[serde(rename = "age_s", serialize_with = "whole_seconds")]

@@ -113,7 +113,10 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
         Figure::Hot => "each task compares the same input of 64 MiB with its original",
         Figure::Locality => "each task reads one input with cat",
         Figure::Recover => "the tasks of the load log their start and sleep for 10 ms",
-        Figure::Files | Figure::Registers | Figure::Idle | Figure::All => return None,
+        Figure::Images => "the first task runs `sh -c :`, and the others /bin/true",
+        Figure::Transfer | Figure::Files | Figure::Registers | Figure::Idle | Figure::All => {
+            return None;
+        }
     })
 }
 
@@ -128,7 +131,11 @@ fn run_on_new_cluster(
     let dead =
         if figure == Figure::Recover { RestartPolicy::StayDead } else { RestartPolicy::Restart };
     // Measure files through sockets, as between machines.
-    let machines: &[&str] = if figure == Figure::Files { &["--machines", "apart"] } else { &[] };
+    let machines: &[&str] = if matches!(figure, Figure::Files | Figure::Images) {
+        &["--machines", "apart"]
+    } else {
+        &[]
+    };
     let cluster = runner.start_with(shape, dead, machines)?;
     let sync = print_sync(&cluster, printer)?;
     match figure {
@@ -139,6 +146,8 @@ fn run_on_new_cluster(
         Figure::Files => files::run(&cluster, printer)?,
         Figure::Registers => registers::run(&cluster, sync, printer)?,
         Figure::Gateway => super::gateway::run(&cluster, flags, printer)?,
+        Figure::Images => super::images::run(&cluster, printer)?,
+        Figure::Transfer => super::transfer::run(&cluster, printer)?,
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Speedup

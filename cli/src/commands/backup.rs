@@ -15,6 +15,7 @@ use proto::messages::recovery::BackupQuery;
 use proto::name::PAUSED_KEY;
 use proto::status::ErrorCode;
 use proto::time::Duration;
+use transfer::backup::Vault;
 
 use super::connect::{OrFail, connect};
 use crate::failure::{Context, Failure};
@@ -45,8 +46,47 @@ fn fetch(client: &Client) -> Result<Backup, ClientError> {
     }
 }
 
+/// The files of a backup in S3, in a private temporary folder.
+struct LocalCopy(Vault, tempfile::TempDir);
+
+impl LocalCopy {
+    const FILES: [&str; 2] = [STATE_FILE, keys::NODE_FILE];
+
+    /// Returns `None` if the place is a folder.
+    fn fetch(place: &Path, key: Option<&Path>) -> Result<Option<LocalCopy>, Failure> {
+        let vault = match (place.to_str().filter(|it| it.contains("://")), key) {
+            (None, None) => return Ok(None),
+            (None, Some(_)) => return Err(Failure::usage("--key is only for a backup in S3")),
+            (Some(url), Some(key)) => Vault::open(url, key)?,
+            (Some(_), None) => {
+                return Err(Failure::usage(
+                    "a backup holds all secrets, so in S3 it needs --key FILE",
+                )
+                .hint("make a key once, and keep it elsewhere: openssl rand -base64 32 >FILE"));
+            }
+        };
+        let failed = || "copy the backup to a temporary folder".into();
+        let folder = tempfile::tempdir().context(failed)?;
+        for (name, bytes) in vault.read()?.iter().filter(|it| Self::FILES.contains(&&**it.0)) {
+            keys::write_private(&folder.path().join(name), bytes).context(failed)?;
+        }
+        Ok(Some(LocalCopy(vault, folder)))
+    }
+
+    fn send(&self) -> Result<(), Failure> {
+        let paths = Self::FILES.into_iter().map(|name| (name, self.1.path().join(name)));
+        let files =
+            paths.filter(|it| it.1.exists()).map(|it| Ok((it.0.into(), std::fs::read(it.1)?)));
+        Ok(self
+            .0
+            .write(&files.collect::<std::io::Result<_>>().context(|| "read the backup".into())?)?)
+    }
+}
+
 /// Runs `remuda cluster backup`.
-pub(super) fn save(folder: &Path, cluster: &ClusterArgs) -> Result<(), Failure> {
+pub(super) fn save(place: &Path, key: Option<&Path>, cluster: &ClusterArgs) -> Result<(), Failure> {
+    let copy = LocalCopy::fetch(place, key)?;
+    let folder = copy.as_ref().map_or(place, |it| it.1.path());
     let (client, path) = (connect(cluster)?, folder.join(STATE_FILE));
     let failed = || format!("write the backup to {}", folder.display());
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).context(failed)?;
@@ -58,7 +98,7 @@ pub(super) fn save(folder: &Path, cluster: &ClusterArgs) -> Result<(), Failure> 
     let earlier = std::fs::read(&path).ok().map(|it| Backup::decode(&it).map(|it| it.cluster));
     let has_lone_key = earlier.is_none() && folder.join(keys::NODE_FILE).exists();
     if has_lone_key || earlier.is_some_and(|it| it != Ok(backup.cluster)) {
-        return Err(Failure::usage(format!("{} holds other data", folder.display()))
+        return Err(Failure::usage(format!("{} holds other data", place.display()))
             .hint("choose an empty folder"));
     }
     let bytes = backup.encode();
@@ -80,14 +120,22 @@ pub(super) fn save(folder: &Path, cluster: &ClusterArgs) -> Result<(), Failure> 
             );
         }
     }
+    copy.iter().try_for_each(LocalCopy::send)?;
     let size = format_bytes(bytes.len() as u64);
-    output::print(&format!("{}: {size}, as of log index {}\n", folder.display(), backup.index))
+    output::print(&format!("{}: {size}, as of log index {}\n", place.display(), backup.index))
 }
 
 /// Runs `remuda cluster restore`.
-pub(super) fn restore(folder: &Path, config: &master::Config) -> Result<(), Failure> {
+pub(super) fn restore(
+    place: &Path,
+    key: Option<&Path>,
+    config: &master::Config,
+) -> Result<(), Failure> {
+    let copy = LocalCopy::fetch(place, key)?;
+    let folder = copy.as_ref().map_or(place, |it| it.1.path());
     let path = folder.join(STATE_FILE);
-    let unusable = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let unusable =
+        |why: String| Failure::usage(format!("{}: {why}", place.join(STATE_FILE).display()));
     let bytes = std::fs::read(&path).map_err(|error| unusable(error.to_string()))?;
     let backup = Backup::decode(&bytes).map_err(|why| unusable(why.into()))?;
     let old = Credentials::read(&folder.join(keys::NODE_FILE)).context(|| "read the key".into())?;

@@ -31,10 +31,14 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
         Cluster::Secure { yes, cluster_args } => secure::run(*yes, cluster_args),
         Cluster::Masters(cluster_args) => masters::list(cluster_args),
         Cluster::Remove { master, cluster_args } => masters::remove(master, cluster_args),
-        Cluster::Backup { folder, cluster_args } => backup::save(folder, cluster_args),
-        Cluster::Restore { folder, config } => {
-            backup::restore(folder, &super::serve::load(config.as_deref(), &[])?.settings)
+        Cluster::Backup { folder, key, cluster_args } => {
+            backup::save(folder, key.as_deref(), cluster_args)
         }
+        Cluster::Restore { folder, key, config } => backup::restore(
+            folder,
+            key.as_deref(),
+            &super::serve::load(config.as_deref(), &[])?.settings,
+        ),
         Cluster::ResumeDeletion(cluster_args) => backup::resume_deletion(cluster_args),
     }
 }

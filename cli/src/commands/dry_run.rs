@@ -49,6 +49,8 @@ fn text(shown: &Plan) -> String {
     lines.extend(shown.after.iter().map(|job| ("after", job.clone())));
     lines.extend(shown.after_any.iter().map(|job| ("after", format!("{job}, however it ends"))));
     lines.extend(shown.at_most.iter().map(|(name, most)| ("at most", format!("{most} {name}"))));
+    lines.extend(shown.image.clone().map(|it| ("image", it)));
+    lines.extend(shown.conda.clone().map(|it| ("conda", it)));
     lines.extend(shown.secrets.iter().map(|name| ("secret", name.clone())));
     lines.extend(shown.access.then(|| ("access", "tasks act in your name".to_owned())));
     if shown.held {

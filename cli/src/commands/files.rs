@@ -6,19 +6,26 @@ use std::path::{Path, PathBuf};
 
 use node::stop::Stop;
 use remuda::{Source, Upload};
+use transfer::{ImageSource, Import, Location, S3Location, Transfers};
 
 use super::connect::cluster;
 use super::jobs::kept_text;
 use crate::failure::{Context, Failure};
 use crate::flags::{Cat, Get, Put};
 use crate::output;
-use crate::output::progress::TransferBar;
+use crate::output::progress::{RemoteBar, TransferBar};
 
 /// Returns true if `text` has the prefix of a source, as opposed to a plain name or local path.
 pub(super) fn is_source(text: &OsStr) -> bool {
     ["name:", "file:", "job:"]
         .iter()
         .any(|kind| text.as_encoded_bytes().starts_with(kind.as_bytes()))
+}
+
+/// Returns `text` if it is the URL of data outside the cluster.
+pub(super) fn url_of(text: &OsStr) -> Result<Option<&str>, Failure> {
+    let url = transfer::is_url(text.as_encoded_bytes()).then(|| text.to_str());
+    url.map(|it| it.ok_or_else(|| Failure::usage(format!("{text:?} is not UTF-8")))).transpose()
 }
 
 /// Returns the job whose outputs a source names.
@@ -33,12 +40,25 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
     name.map(proto::name::key).transpose().map_err(|error| Failure::usage(error.to_string()))?;
-    let stored = if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
+    let import = match url_of(path.as_os_str())? {
+        _ if flags.image => Some(Import::Image(ImageSource::parse(path)?)),
+        _ if flags.conda => Some(Import::Conda(path.clone())),
+        url => url.map(Location::parse).transpose()?.map(Import::Data),
+    };
+    let (file, notes) = if let Some(import) = import {
+        let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
+        (
+            Transfers::new(&cluster, replicas, &mut bar).import(&import, name)?.file.to_uuid(),
+            Vec::new(),
+        )
+    } else if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
         let outputs = Source::parse(path)?;
         let name = name.ok_or_else(|| {
             Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
         })?;
-        cluster(&flags.cluster_args)?.keep(&outputs, name, replicas)?
+        cluster(&flags.cluster_args)?
+            .keep(&outputs, name, replicas)
+            .map(|it| (it.file, it.notes))?
     } else {
         // A wrong path is reported even if no cluster is found.
         path.metadata()
@@ -47,10 +67,12 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         upload.replicas(replicas).keep_times(flags.times).keep_links(flags.keep_links);
         name.map(|name| upload.name(name));
         let mut bar = TransferBar::default();
-        cluster(&flags.cluster_args)?.upload(&upload, |so_far| bar.show(so_far))?
+        cluster(&flags.cluster_args)?
+            .upload(&upload, |so_far| bar.show(so_far))
+            .map(|it| (it.file, it.notes))?
     };
-    output::print(&format!("{}\n", stored.source()))?;
-    output::notes(stored.notes);
+    output::print(&format!("{}\n", Source::file(file)))?;
+    output::notes(notes);
     if name.is_none() {
         output::note(
             "no name or job uses it yet; it may be deleted after an hour, unless you \
@@ -63,6 +85,13 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
 /// Runs `remuda get`.
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
+    if let Some(url) = url_of(flags.to.as_deref().map(Path::as_os_str).unwrap_or_default())? {
+        let (to, cluster) = (S3Location::parse(url)?, cluster(&flags.cluster_args)?);
+        let mut bar = RemoteBar::default();
+        return Ok(Transfers::new(&cluster, 0, &mut bar).export(&source, &to, flags.overwrite)?);
+    } else if flags.overwrite {
+        return Err(Failure::usage("--overwrite is only for a destination in S3"));
+    }
     let to = match &flags.to {
         Some(to) if to.is_dir() => to.join(source.file_name()),
         Some(to) => to.clone(),

@@ -18,7 +18,7 @@ use crate::output::{self, json};
 /// Runs `remuda secret`.
 pub(super) fn run(flags: &Secret) -> Result<(), Failure> {
     match flags {
-        Secret::Set(flags) => set(flags),
+        Secret::Set { named, from_environment } => set(named, *from_environment),
         Secret::List(flags) => list(flags),
         Secret::Rm(flags) if !flags.misplaced.is_empty() => {
             Err(Failure::usage("remove one secret at a time"))
@@ -28,14 +28,25 @@ pub(super) fn run(flags: &Secret) -> Result<(), Failure> {
     }
 }
 
-fn set(SecretName { name, misplaced, cluster_args }: &SecretName) -> Result<(), Failure> {
-    if !misplaced.is_empty() || name.contains('=') {
+fn set(
+    SecretName { name, misplaced, cluster_args }: &SecretName,
+    from_environment: bool,
+) -> Result<(), Failure> {
+    if !misplaced.is_empty() || name.contains('=') && !name.contains("://") {
         return Err(Failure::usage("other users of this machine can see a value in the arguments")
             .hint("type it when asked, or: remuda secret set NAME <FILE"));
     }
     check_name(name).map_err(Failure::usage)?;
     let cluster = cluster(cluster_args)?;
-    let value = if io::stdin().is_terminal() { typed(name)? } else { piped()? };
+    let value = match from_environment {
+        true if name.starts_with("s3://") => transfer::credentials::of_environment()?.into(),
+        true => std::env::var_os(name)
+            .ok_or_else(|| Failure::usage(format!("there is no variable {name}")))?
+            .into_encoded_bytes(),
+        false if io::stdin().is_terminal() => typed(name)?,
+        false => piped()?,
+    };
+    transfer::credentials::check(name, &value)?;
     cluster.set_secret(name, &value)?;
     if value.trim_ascii().len() < MASKED_BYTES {
         output::note("this value is too short to be hidden in the output of tasks");

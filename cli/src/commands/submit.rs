@@ -46,10 +46,14 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
     if given.dry_run {
         return Ok(());
     }
+    let imported = finder.import()?;
     let (cluster, mut submitted): (_, Vec<Job>) = (finder.cluster()?, Vec::new());
     for Planned { flags, mut command, notes, _stdin } in jobs {
         let earlier = |at: usize| JobId(submitted[at].id().as_u128());
-        command.draft().rename_jobs(|job| needed::position(job).map_or(job, earlier));
+        command.draft().rename_jobs(|job| needed::position(job.0).map_or(job, earlier));
+        command.draft().rename_files(|file| {
+            Some(*needed::position(file.0).and_then(|at| imported.get(at)).unwrap_or(&file))
+        });
         let (is_waiting, known) =
             (!command.draft().options().after.is_empty(), command.notes().len());
         let mut bar = TransferBar::default();
@@ -71,7 +75,8 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
 /// Finds the errors that would otherwise appear only during the upload, and prints a dry run.
 fn rehearse(jobs: &mut [Planned], given: &Submit, finder: &mut Finder<'_>) -> Result<(), Failure> {
     for (at, job) in jobs.iter_mut().enumerate() {
-        let (mut plan, draft) = (job.command.plan()?, job.command.draft());
+        let (mut plan, draft) = (job.command.plan()?, &mut job.command.draft().clone());
+        draft.rename_files(|file| needed::position(file.0).is_none().then_some(file));
         if draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {
             finder.cluster()?.client().look_up_inputs(draft).or_fail()?;
         }
@@ -80,6 +85,7 @@ fn rehearse(jobs: &mut [Planned], given: &Submit, finder: &mut Finder<'_>) -> Re
             output::print(if at > 0 && !given.listing.json { "\n" } else { "" })?;
             let sources = plan.inputs.iter_mut().map(|it| &mut it.source);
             sources
+                .chain([&mut plan.stdin, &mut plan.image, &mut plan.conda].into_iter().flatten())
                 .chain(&mut plan.after)
                 .chain(&mut plan.after_any)
                 .for_each(|it| finder.label(it));

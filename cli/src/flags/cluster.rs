@@ -62,8 +62,11 @@ pub(crate) enum Cluster {
     /// The files stay on the storage nodes. With --cluster DATA_FOLDER of a master, the backup also
     /// holds that master's key, so that nodes and people find the restored cluster by themselves.
     Backup {
-        /// Folder to write to; an earlier backup in it is replaced
+        /// Folder or s3://BUCKET/PREFIX to write to; an earlier backup in it is replaced
         folder: PathBuf,
+        /// File with the key that encrypts a backup in S3
+        #[arg(long, value_name = "FILE")]
+        key: Option<PathBuf>,
         #[command(flatten)]
         cluster_args: ClusterArgs,
     },
@@ -71,8 +74,11 @@ pub(crate) enum Cluster {
     ///
     /// Delete the folders of all old masters first. Deletion of files starts paused.
     Restore {
-        /// Folder of the backup
+        /// Folder or s3://BUCKET/PREFIX of the backup
         folder: PathBuf,
+        /// File with the key of a backup in S3
+        #[arg(long, value_name = "FILE")]
+        key: Option<PathBuf>,
         /// Configuration file of the new master
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,

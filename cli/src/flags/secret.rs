@@ -8,7 +8,13 @@ use super::{ClusterArgs, OutputArgs};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Secret {
     /// Set a secret to what you type, or to standard input without its last line end
-    Set(SecretName),
+    Set {
+        #[command(flatten)]
+        named: SecretName,
+        /// Take the variable of that name; for s3://, the keys, the endpoint and the region from the AWS_ variables
+        #[arg(long)]
+        from_environment: bool,
+    },
     /// List the names of your secrets; no command shows a value
     List(OutputArgs),
     /// Remove a secret
@@ -19,7 +25,7 @@ pub(crate) enum Secret {
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretName {
-    /// The variable under which tasks get it
+    /// The variable under which tasks get it; or s3://BUCKET, https://HOST or docker://HOST
     pub(crate) name: String,
     /// A value in the wrong place. The parser's own error would print it.
     #[arg(hide = true)]

@@ -79,6 +79,12 @@ pub(crate) struct Submit {
     /// Let tasks use a closed cluster in your name, for example to submit jobs
     #[arg(long, help_heading = TASKS)]
     pub(crate) access: bool,
+    /// Run tasks in a container image: docker://NAME, an archive, a .sif, a folder or name:NAME
+    #[arg(long, help_heading = TASKS)]
+    pub(crate) image: Option<PathBuf>,
+    /// Run tasks in a conda environment: its file, or name:NAME
+    #[arg(long, value_name = "FILE", help_heading = TASKS)]
+    pub(crate) conda: Option<PathBuf>,
 
     /// Start each task in its own copy of this folder; the command is what you would type there
     #[arg(long, value_name = "DIR", help_heading = FILES)]

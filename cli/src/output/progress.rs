@@ -88,6 +88,30 @@ impl TransferBar {
     }
 }
 
+/// The bar of a transfer that workers carry out.
+#[derive(Debug, Default)]
+pub(crate) struct RemoteBar(Option<Progress>);
+
+impl transfer::Watcher for RemoteBar {
+    fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64) {
+        self.0.take_if(|it| it.bar.length() != Some(total_bytes));
+        let template = if total_bytes == 0 { "{spinner}" } else { BYTES };
+        let new =
+            || Progress::new(ProgressBar::new(total_bytes), &format!("{template} {{wide_msg}}"));
+        let progress = self.0.get_or_insert_with(new);
+        if progress.is_visible() {
+            progress.bar.set_message(job.to_owned());
+            // A task that stores its outputs no longer reports.
+            progress.bar.set_position(bytes().max(progress.bar.position()));
+        }
+    }
+
+    fn note(&mut self, text: &str) {
+        self.0 = None;
+        super::notes::note(text);
+    }
+}
+
 impl Drop for Progress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();

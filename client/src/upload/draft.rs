@@ -169,6 +169,14 @@ impl CheckedDraft {
         options.results.iter_mut().for_each(|it| it.job = new(it.job));
     }
 
+    /// Replaces the UUID of each stored input. `None` removes the input.
+    pub fn rename_files(&mut self, new: impl Fn(FileId) -> Option<FileId>) {
+        self.draft.inputs.retain_mut(|input| match &mut input.from {
+            InputFrom::File { file, .. } => new(*file).map(|it| *file = it).is_some(),
+            _ => true,
+        });
+    }
+
     /// Leaves the number of replicas of the outputs to the cluster. Returns true if it was set.
     pub fn remove_replicas(&mut self) -> bool {
         std::mem::take(&mut self.draft.settings.replica_count) > 0

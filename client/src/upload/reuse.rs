@@ -86,6 +86,7 @@ impl Client {
         (options.byte_variables, options.after, options.results) =
             (given.byte_variables, given.after, given.results);
         (options.secrets, options.has_access) = (given.secrets, given.has_access);
+        (options.has_image, options.has_conda) = (given.has_image, given.has_conda);
         let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
         Ok([&submission.task_count.to_le_bytes()[..], &encoded, &submission.program].concat())
     }

@@ -57,6 +57,10 @@ struct NewJob {
     secrets: Vec<String>,
     /// Lets tasks use the cluster in your name.
     access: bool,
+    /// A container image that `remuda put --image` has stored, such as `name:py312`.
+    image: Option<String>,
+    /// A conda environment that `remuda put --conda` has stored.
+    conda: Option<String>,
     cpus: Option<f64>,
     /// Such as `4G`.
     mem: Option<String>,
@@ -140,6 +144,8 @@ fn submit(call: &Call, new: NewJob, id: Option<Uuid>) -> Result<Accepted> {
         command.input(name, stored(source)?);
     }
     new.stdin.as_deref().map(stored).transpose()?.map(|it| command.stdin(it));
+    new.image.as_deref().map(stored).transpose()?.map(|it| command.image(it));
+    new.conda.as_deref().map(stored).transpose()?.map(|it| command.conda(it));
     new.env.into_iter().fold(&mut command, |command, (name, value)| command.env(name, value));
     new.outputs.into_iter().fold(&mut command, Command::output);
     new.secrets.into_iter().fold(&mut command, Command::secret).access(new.access);

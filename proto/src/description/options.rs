@@ -18,6 +18,30 @@ pub const WORKDIR_INPUT: &str = ".workdir";
 /// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";
 
+/// The name of the input that `--image` creates.
+pub const IMAGE_INPUT: &str = ".image";
+
+/// The file of an image that has its variables as `NAME=VALUE`, with NUL between them.
+pub const IMAGE_VARIABLES_FILE: &str = ".remuda-env";
+
+/// The name of the input that `--conda` creates.
+pub const CONDA_INPUT: &str = ".conda";
+
+/// The path at which tasks see that input.
+pub const CONDA_PREFIX: &str = "/remuda/env";
+
+/// The script of a conda environment that activates it, and then runs its arguments.
+pub const CONDA_STARTER: &str = ".remuda-exec";
+
+/// The first argument that makes the worker's program run the task of a transfer.
+pub const TRANSFER_ENTRY: &str = "--transfer";
+
+/// The variable that gives such a task the worker's `machine_credentials`.
+pub const MACHINE_CREDENTIALS_VARIABLE: &str = "_REMUDA_MACHINE_CREDENTIALS";
+
+/// The variable that gives such a task the worker's `transfer_timeout_s`.
+pub const TRANSFER_TIMEOUT_VARIABLE: &str = "_REMUDA_TRANSFER_TIMEOUT";
+
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 
@@ -102,12 +126,24 @@ options! {
     14 secrets: BTreeSet<String>,
     /// True if tasks get a key that acts as the owner.
     15 has_access: bool,
+    /// True if tasks have [`IMAGE_INPUT`] as their root folder.
+    16 has_image: bool,
+    /// True if tasks have [`CONDA_INPUT`] as their conda environment.
+    17 has_conda: bool,
+    /// True if tasks run the worker's own program, to move data. Their outputs are one tree.
+    18 is_transfer: bool,
 }
 
 /// The last setting of data format 2.
 const LAST_OF_FORMAT_2: u16 = 12;
 
 impl Options {
+    /// Returns true if the input with this name is the image or the conda environment.
+    #[must_use]
+    pub fn is_software(&self, input: &str) -> bool {
+        self.has_image && input == IMAGE_INPUT || self.has_conda && input == CONDA_INPUT
+    }
+
     /// Returns the names of all secrets that the tasks get.
     pub fn secret_names(&self) -> impl Iterator<Item = &str> {
         self.secrets.iter().map(String::as_str).chain(self.has_access.then_some(TASK_KEY))

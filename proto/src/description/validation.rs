@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::description::{
-    Calls, FullDescription, Input, InputSource, JobDescription, Lines, Options, Program, Runtime,
-    Start,
+    CONDA_INPUT, Calls, FullDescription, IMAGE_INPUT, Input, InputSource, JobDescription, Lines,
+    Options, Program, Runtime, Start,
 };
 use crate::ids::{FileId, TaskIndex};
 use crate::time::Duration;
@@ -120,8 +120,17 @@ impl Options {
             "a job has at most {} secrets",
             secret::PER_JOB
         );
+        let is_calls = matches!(description.runtime, Runtime::Calls(_));
+        demand!(
+            !is_calls || description.inputs.iter().all(|it| self.is_software(&it.name)),
+            "calls take files as arguments, and have no inputs"
+        );
         for name in &self.secrets {
             secret::check_name(name).map_err(|rule| Invalid(rule.to_owned(), None))?;
+            demand!(
+                self.is_transfer || !name.contains("://"),
+                "the secret {name} is for transfers, which find it themselves: leave it out"
+            );
             let variables = description.environment.iter().map(|it| &it.0);
             let mut variables = variables.chain(self.byte_variables.iter().map(|it| &it.0));
             demand!(
@@ -341,7 +350,8 @@ impl JobDescription {
             limits::INPUTS_PER_JOB
         );
         demand!(
-            self.inputs.is_empty() && self.outputs.is_empty(),
+            self.inputs.iter().all(|it| [IMAGE_INPUT, CONDA_INPUT].contains(&&*it.name))
+                && self.outputs.is_empty(),
             "calls take files as arguments, and have neither inputs nor output patterns"
         );
         Ok(())

@@ -59,7 +59,11 @@ fn several_people_have_their_own_secrets_and_choose_their_workers() {
         ));
     };
     refusal("secret trust-workers");
-    site.says("remuda retry --failed $(cat job)", 1, "would give your secrets to a program of anna");
+    site.says(
+        "remuda retry --failed $(cat job)",
+        1,
+        "would give your secrets to a program of anna",
+    );
     site.says("as anna remuda secret trust-workers", 1, "only an admin");
     site.ok("remuda secret trust-workers");
     refusal("as one user");

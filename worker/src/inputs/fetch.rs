@@ -85,7 +85,7 @@ impl Fetch<'_> {
         spec: &JobSpec,
         show: &dyn Fn(NamedInputs) -> Result<PathBuf, String>,
     ) -> Result<(PathBuf, Trees), InputError> {
-        let inputs = &spec.description.inputs;
+        let inputs = &Vec::from_iter(spec.data_inputs());
         let has_own = inputs.iter().any(|input| !input.entry.is_empty());
         let within = |folder: &str, name: String| match has_own {
             true => format!("{folder}/{name}"),
@@ -149,7 +149,7 @@ impl Fetch<'_> {
             let whose = format!("the input file {file}");
             self.file(file, None, &inputs.join(file.to_string()), READABLE, &whose)?;
         }
-        let common = || spec.description.inputs.iter().filter(|input| input.entry.is_empty());
+        let common = || spec.data_inputs().filter(|input| input.entry.is_empty());
         for input in common() {
             self.input(&inputs, &input.name, &input.source)?;
         }

@@ -32,7 +32,7 @@ pub(crate) struct JobInputs {
 impl JobInputs {
     /// Returns the names of the inputs in the folder `inputs`.
     pub(crate) fn common_names(&self) -> Vec<String> {
-        let named = self.spec.description.inputs.iter().filter(|input| input.entry.is_empty());
+        let named = self.spec.data_inputs().filter(|input| input.entry.is_empty());
         let unnamed = unnamed(&self.spec).into_iter().map(|file| file.to_string());
         named.map(|input| input.name.clone()).chain(unnamed).collect()
     }

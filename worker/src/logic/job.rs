@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::description::{FullDescription, JobDescription, NotADescription, Options};
+use proto::description::{FullDescription, Input, JobDescription, NotADescription, Options};
 use proto::ids::{FileId, JobId};
 use proto::messages::task::WorkerRequest;
 use proto::status::ProgramKind;
@@ -49,6 +49,11 @@ impl std::fmt::Display for InvalidJob {
 impl std::error::Error for InvalidJob {}
 
 impl JobSpec {
+    /// Returns the inputs that tasks see in `$REMUDA_INPUTS`.
+    pub(crate) fn data_inputs(&self) -> impl Iterator<Item = &Input> {
+        self.description.inputs.iter().filter(|it| !self.options.is_software(&it.name))
+    }
+
     /// Decodes the job of a dispatch.
     ///
     /// # Errors

@@ -32,6 +32,7 @@ use super::cancel::Cancel;
 use super::command::FAILURE_PAUSE;
 use super::context::RuntimeContext;
 use super::error::RunError;
+use super::software::Wish;
 use super::stage::folder_in_place;
 use super::task::{Ending, RemainingTasks, Task};
 use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
@@ -49,7 +50,8 @@ pub(super) fn execute(
 ) -> TaskEnd {
     let mut run = Run::new(context, slot, epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
-        let environment = Environment::of(task, calls, context.admit(task.spec, cancel)?);
+        let environment =
+            Environment::of(task, calls, context.admit(task.spec, cancel)?, Wish::of(task.spec)?);
         if let Start::InPlace(path) = &task.spec.options.start {
             // The job's own code enters the folder.
             folder_in_place(path, context.spawner.user())?;

@@ -6,6 +6,7 @@
 //! command line and environment, `supervision.rs` for the limits, and `outputs.rs` for the outputs.
 
 use std::io;
+use std::path::Path;
 
 use node::clock::{Clock, time_of_day};
 use proto::description::Runtime as RuntimeKind;
@@ -20,6 +21,7 @@ use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::outputs;
 use super::per_task_inputs::PerTaskInputs;
+use super::software::Wish;
 use super::stage::Stage;
 use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
@@ -81,41 +83,53 @@ impl CommandRuntime {
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
-        let command =
-            Invocation { task, places, folder, view, inputs, start, context }.command()?;
+        let software = Wish::of(task.spec)?.map(|it| context.provide(&it, cancel)).transpose()?;
+        let software = software.as_ref();
+        let mut command =
+            Invocation { task, places, folder, view, inputs, start, context, software }
+                .command()?;
+        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
+        let enclosed = software
+            .map(|it| it.enclose(&mut command, &context.spawner, mount.unwrap_or(Path::new(""))));
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
         let report_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
-        let running = context.spawner.spawn(command, entrance, report_start)?;
-        let ended = Supervision::new(context, task, cancel, running, cgroup.as_ref())
-            .wait(folder, &wake)?;
+        let running =
+            enclosed.as_ref().unwrap_or(&context.spawner).spawn(command, entrance, report_start)?;
+        let ended =
+            Supervision::new(context, task, cancel, running, cgroup.as_ref()).wait(folder, &wake);
         drop(cgroup);
+        let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
+        let has_failed_reads = || {
+            // A helper keeps its image even if that is unmounted, so the quick check is enough.
+            let is_in_doubt = |_| !is_done || context.inputs.has_closed_connection();
+            if view.is_some() || software.is_some_and(is_in_doubt) {
+                context.inputs.remount_if_broken();
+            }
+            prepared.failure_count() != failures || software.is_some_and(|it| it.has_failed_reads())
+        };
+        let ended = match ended {
+            Err(RunError::Task(_, text) | RunError::Unfit(text)) if has_failed_reads() => {
+                return Err(InputError::Trouble(text).into());
+            }
+            ended => ended?,
+        };
         if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
-        let ended = self.blame_inputs(task, prepared, failures, ended);
+        let ended = Self::blame_inputs(task, ended, has_failed_reads);
         Ok(self.blame_disk(task, folder, ended))
     }
 
     /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
     /// The task either failed because of that or worked on incomplete data.
-    fn blame_inputs(
-        &self,
-        task: &Task<'_>,
-        prepared: &Prepared,
-        failures: u64,
-        ended: Ended,
-    ) -> Ended {
+    fn blame_inputs(task: &Task<'_>, ended: Ended, has_failed_reads: impl Fn() -> bool) -> Ended {
         let (state, cause) = (ended.ending.state, ended.ending.cause);
         let is_its_own = state != TaskState::Lost && matches!(cause, Cause::None | Cause::Signal);
-        if !is_its_own || prepared.view().is_none() {
-            return ended;
-        }
-        self.context.inputs.remount_if_broken();
-        if prepared.failure_count() == failures {
+        if !is_its_own || !has_failed_reads() {
             return ended;
         }
         tracing::warn!(job = %task.spec.job, task = %task.index,

@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::Client;
 use node::clock::Clock;
+use proto::description::{MACHINE_CREDENTIALS_VARIABLE, TRANSFER_TIMEOUT_VARIABLE};
 use proto::ids::{Incarnation, JobId, NodeId};
 
 use super::calls::Pool;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::secrets::SecretCache;
+use super::software::{Software, Wish};
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
@@ -46,6 +48,8 @@ pub struct RuntimeContext {
     pub runs_as_owners: bool,
     /// The worker's environment variables that tasks get in addition to the usual ones.
     pub inherited: Vec<(OsString, OsString)>,
+    /// The further variables for the tasks of transfers.
+    pub(super) for_transfers: Vec<(OsString, OsString)>,
     secrets: SecretCache,
     /// The reason why the current owner's tasks cannot run here.
     user_fault: Option<String>,
@@ -75,6 +79,7 @@ impl RuntimeContext {
             account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
             runs_as_owners: false,
             inherited: Vec::new(),
+            for_transfers: Vec::new(),
             secrets: SecretCache::default(),
             user_fault: None,
             last_unfit: Arc::default(),
@@ -85,6 +90,21 @@ impl RuntimeContext {
             cluster,
             worker,
         }
+    }
+
+    /// Gives transfers this machine's proxies and certificates, and the worker's settings.
+    pub(crate) fn allow_transfers(&mut self, has_machine_credentials: bool, timeout_s: u32) {
+        let is_passed = |name: &str| {
+            name.to_uppercase().ends_with("_PROXY")
+                || name.starts_with("SSL_CERT_")
+                || has_machine_credentials && name.starts_with("AWS_")
+        };
+        let settings = [
+            (MACHINE_CREDENTIALS_VARIABLE.into(), has_machine_credentials.to_string().into()),
+            (TRANSFER_TIMEOUT_VARIABLE.into(), timeout_s.to_string().into()),
+        ];
+        let passed = std::env::vars_os().filter(|it| it.0.to_str().is_some_and(is_passed));
+        self.for_transfers = passed.chain(settings).collect();
     }
 
     /// Returns the context for the tasks of a system user, or of the default user if it is empty.
@@ -99,6 +119,10 @@ impl RuntimeContext {
     pub(super) fn admit(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Secrets, RunError> {
         self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))?;
         self.secrets.of(spec, self.spawner.is_personal(), (&self.client, self.clock.now()), cancel)
+    }
+
+    pub(super) fn provide(&self, wish: &Wish, cancel: &Cancel) -> Result<Software, RunError> {
+        wish.provide(&self.inputs, &self.spawner, &self.cluster, cancel)
     }
 
     /// Logs why a task cannot start here, unless the last such task was of the same job.

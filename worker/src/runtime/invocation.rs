@@ -18,12 +18,13 @@ use proto::status::Cause;
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
-use super::programs::look_up;
+use super::software::Software;
 use super::task::Task;
 use crate::inputs::JobInputs;
 use crate::inputs::placeholders::PlaceholderValues;
 use crate::spawn::Command;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
+use crate::spawn::programs::look_up;
 
 /// The environment variables that tasks inherit from the worker. Programs from environment modules
 /// need the fifth, and a batch system assigns GPUs through the rest.
@@ -55,6 +56,7 @@ pub(super) struct Invocation<'a> {
     /// The task's working folder.
     pub(super) start: PathBuf,
     pub(super) context: &'a RuntimeContext,
+    pub(super) software: Option<&'a Software>,
 }
 
 impl Invocation<'_> {
@@ -69,12 +71,21 @@ impl Invocation<'_> {
         let umask = umask.and_then(|it| u32::from_str_radix(it.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());
         let (program, name) = match (program, fetched) {
+            // The spawn helper runs the worker's build, even if its file has been replaced.
+            _ if self.task.spec.options.is_transfer => {
+                ("/proc/self/exe".into(), b"remuda".to_vec())
+            }
             (Program::Path(path), _) if let Some(inside) = path.strip_prefix(IN_START_FOLDER) => {
                 let path = self.start.join(OsStr::from_bytes(inside));
                 (path.clone(), into_bytes(path))
             }
+            // Only the spawn helper sees the folders of this PATH.
+            (Program::Path(path), _) if self.software.is_some() => {
+                (OsStr::from_bytes(path).into(), path.clone())
+            }
             (Program::Path(path), _) => {
-                (look_up(path, environment.get(OsStr::new("PATH")))?, path.clone())
+                let found = look_up(path, environment.get(OsStr::new("PATH")).map(|it| &**it));
+                (found.ok_or_else(|| not_installed(OsStr::from_bytes(path)))?, path.clone())
             }
             (Program::Inline | Program::File(_), Some(path)) => {
                 (path.clone(), into_bytes(path.clone()))
@@ -116,7 +127,7 @@ impl Invocation<'_> {
 
     /// Returns the environment. Remuda's variables override the job's, which override the worker's.
     fn environment(&self) -> BTreeMap<OsString, OsString> {
-        let own = shared_environment(self.folder, self.context).into_iter();
+        let own = shared_environment(self.folder, self.context, self.software).into_iter();
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
         let bytes = self.task.spec.options.byte_variables.iter();
@@ -141,8 +152,23 @@ impl Invocation<'_> {
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
         let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
         let jobs = jobs.chain(self.folder.secrets.variables());
-        own.chain(jobs).chain(devices).chain(remudas).chain(line).collect()
+        let of_transfer =
+            self.context.for_transfers.iter().filter(|_| self.task.spec.options.is_transfer);
+        own.chain(jobs)
+            .chain(of_transfer.cloned())
+            .chain(devices)
+            .chain(remudas)
+            .chain(line)
+            .collect()
     }
+}
+
+fn not_installed(name: &OsStr) -> RunError {
+    RunError::Unfit(format!(
+        "there is no program {name:?} in the PATH of this worker; a program of your own is uploaded \
+         with the job where it is given with a slash: ./{}",
+        name.display()
+    ))
 }
 
 /// Returns the variables of every process that runs tasks. A job may override those that are not
@@ -150,6 +176,7 @@ impl Invocation<'_> {
 pub(super) fn shared_environment(
     folder: &TaskFolder,
     context: &RuntimeContext,
+    software: Option<&Software>,
 ) -> BTreeMap<OsString, OsString> {
     let mut variables: BTreeMap<&str, OsString> = context.account.iter().cloned().collect();
     variables.extend([("PATH", "/usr/local/bin:/usr/bin:/bin".into()), ("LANG", "C.UTF-8".into())]);
@@ -172,8 +199,12 @@ pub(super) fn shared_environment(
     ];
     let cluster = Some(&context.cluster).filter(|it| !it.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
-    let own = variables.into_iter().chain(places).chain(cluster);
-    context.inherited.iter().cloned().chain(own.map(|(name, value)| (name.into(), value))).collect()
+    let named = |(name, value): (&str, OsString)| (name.into(), value);
+    let mut all =
+        context.inherited.iter().cloned().chain(variables.into_iter().map(named)).collect();
+    software.inspect(|it| it.set_variables(&mut all, folder.scratch()));
+    all.extend(places.into_iter().chain(cluster).map(named));
+    all
 }
 
 /// Returns a command that runs `program` without arguments in a task's folder.

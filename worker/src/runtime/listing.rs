@@ -44,6 +44,8 @@ pub(super) struct Sources<'a> {
     pub(super) written_inputs: Option<PathBuf>,
     /// The inputs that links may lead to.
     pub(super) inputs: Vec<PathBuf>,
+    /// True if even few and small outputs are stored as a tree.
+    pub(super) is_tree: bool,
 }
 
 /// An output that has not been read yet.

@@ -162,7 +162,7 @@ impl<'a> Gathering<'a> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
         let listed = std::mem::take(&mut listing.listed);
         let names: usize = listed.iter().map(packed_bytes).sum();
-        let is_tree = listed.len() > OUTPUTS_PER_TASK || names > self.space;
+        let is_tree = sources.is_tree || listed.len() > OUTPUTS_PER_TASK || names > self.space;
         self.space -= if is_tree { 0 } else { names };
         // Short streams get their room first: they are read far more often than files.
         let reserved = self.space.min(2 * PACKED_OUTPUT_BYTES);

@@ -30,6 +30,11 @@ impl<'a> Stage<'a> {
         Stage { sources: Sources { patterns, ..Sources::default() }, layer: None }
     }
 
+    /// Returns true if the task may have a mount of its own.
+    pub(super) fn has_layer(&self) -> bool {
+        self.layer.is_some()
+    }
+
     /// Creates the folders and returns `$REMUDA_INPUTS`.
     pub(super) fn set(
         &mut self,
@@ -43,6 +48,7 @@ impl<'a> Stage<'a> {
             io::ErrorKind::Interrupted => RunError::Cancelled,
             _ => error.into(),
         };
+        self.sources.is_tree = spec.options.is_transfer;
         let mut inputs = folder.inputs();
         match view {
             Some(view) if spec.description.writable_inputs => {

@@ -44,8 +44,12 @@ impl TemporaryFolders {
         &self.path
     }
 
+    pub(crate) fn link(&self) -> Option<&Path> {
+        self.link.as_deref()
+    }
+
     /// Returns an unused path and its short form.
-    pub(super) fn next(&self) -> (PathBuf, PathBuf) {
+    pub(crate) fn next(&self) -> (PathBuf, PathBuf) {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed).to_string();
         (self.path.join(&number), self.link.as_ref().unwrap_or(&self.path).join(number))
     }

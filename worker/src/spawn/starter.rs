@@ -28,6 +28,7 @@ use rustix::process::{
 
 use super::launch::launch;
 use super::processes;
+use super::programs::look_up;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
 
 /// The number of rounds of killing leftover processes, which may fork as fast as they are found.
@@ -74,6 +75,7 @@ pub fn helper_main() -> ExitCode {
         child: None,
         is_terminating: false,
         lingering: None,
+        entered: None,
     };
     let ended = helper.run();
     if let Some(child) = helper.child.take() {
@@ -214,6 +216,8 @@ struct Helper {
     is_terminating: bool,
     /// A leader that exited on SIGTERM while its descendants are still in their grace period.
     lingering: Option<(Child, Usage)>,
+    /// The result of entering another root.
+    entered: Option<io::Result<()>>,
 }
 
 impl Helper {
@@ -243,8 +247,9 @@ impl Helper {
                         let mut next = || self.descriptors.pop_front().ok_or_else(damaged);
                         let entrance = has_cgroup.then(&mut next).transpose()?;
                         let stdin = has_stdin.then(next).transpose()?.map(File::from);
-                        self.spawn(id, &command, entrance.as_ref(), stdin.as_ref(), report_start)?;
+                        self.spawn(id, command, entrance.as_ref(), stdin.as_ref(), report_start)?;
                     }
+                    Request::Enter(entrance) => self.entered = Some(entrance.enter()),
                     Request::Terminate { id } => {
                         for child in self.child.iter().filter(|it| it.id == id) {
                             self.is_terminating = self.is_reaper;
@@ -346,7 +351,7 @@ impl Helper {
     fn spawn(
         &mut self,
         id: u64,
-        command: &Command,
+        mut command: Command,
         entrance: Option<&OwnedFd>,
         stdin: Option<&File>,
         report_start: bool,
@@ -361,7 +366,10 @@ impl Helper {
             set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
             self.is_closed = true;
         }
-        match start(id, command, stdin.unwrap_or(&self.nothing), entrance) {
+        if let Err((blame, reason)) = self.find_in_root(&mut command) {
+            return self.answer(&Answer::NotStarted { id, reason, blame });
+        }
+        match start(id, &command, stdin.unwrap_or(&self.nothing), entrance) {
             Ok(child) => {
                 let pid = child.pid.as_raw_nonzero().get().unsigned_abs();
                 self.child = Some(child);
@@ -371,8 +379,16 @@ impl Helper {
                 let blame = blame(&error);
                 let mut reason = error.to_string();
                 if error.kind() == io::ErrorKind::NotFound {
-                    reason += ": this worker has no such program, or not the interpreter that a \
-                               script begins with";
+                    reason += if self.entered.is_some() {
+                        ": the image or environment"
+                    } else {
+                        ": this worker"
+                    };
+                    reason +=
+                        " has no such program, or not the interpreter that a script begins with";
+                }
+                if self.entered.is_some() && error.raw_os_error() == Some(libc::ENOEXEC) {
+                    reason += ": the image or environment may be for another processor";
                 }
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     reason =
@@ -381,6 +397,33 @@ impl Helper {
                 self.answer(&Answer::NotStarted { id, reason, blame })
             }
         }
+    }
+
+    /// Looks the program up, if the helper has another root than the worker.
+    fn find_in_root(&self, command: &mut Command) -> Result<(), (Blame, String)> {
+        let Some(entered) = &self.entered else { return Ok(()) };
+        if let Err(error) = entered {
+            let needs =
+                "it must be root with CAP_SYS_ADMIN, or its machine must allow user namespaces";
+            return Err((
+                Blame::Worker,
+                format!("this worker cannot enter images ({error}): {needs}"),
+            ));
+        }
+        let path = command
+            .environment
+            .iter()
+            .find(|it| it.0 == b"PATH")
+            .map(|it| OsStr::from_bytes(&it.1));
+        let Some(found) = look_up(&command.program, path) else {
+            let name = OsStr::from_bytes(&command.program);
+            return Err((
+                Blame::Task,
+                format!("there is no program {name:?} in the PATH of the image or environment"),
+            ));
+        };
+        command.program = found.into_os_string().into_encoded_bytes();
+        Ok(())
     }
 
     fn answer(&mut self, answer: &Answer) -> io::Result<()> {

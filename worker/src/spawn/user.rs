@@ -23,7 +23,7 @@ const NOBODY: &str = "nobody";
 const PASS: u32 = 0o001;
 
 /// The user that tasks run as, if it differs from the worker's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TaskUser {
     pub uid: u32,
     /// The ID of the user's primary group.
@@ -61,6 +61,29 @@ impl TaskUser {
     /// Returns all groups of the user, as after a login.
     pub(super) fn groups(self) -> Vec<u32> {
         Account::numbered(self.uid).map_or_else(Vec::new, |account| account.groups())
+    }
+
+    /// Makes this process the user. It allocates nothing, so it may run between fork and exec.
+    pub(super) fn assume(self, groups: &[u32]) -> io::Result<()> {
+        self.assume_for_files(groups)?;
+        // SAFETY: the call takes no pointer.
+        if unsafe { libc::setuid(self.uid) } == 0 {
+            Ok(())
+        } else {
+            Err(io::Error::last_os_error())
+        }
+    }
+
+    /// Gives this process the user's rights to files. It keeps the right to mount.
+    pub(super) fn assume_for_files(self, groups: &[u32]) -> io::Result<()> {
+        // SAFETY: the pointer and the length are those of one slice.
+        unsafe {
+            if libc::setgroups(groups.len(), groups.as_ptr()) != 0 || libc::setgid(self.gid) != 0 {
+                return Err(io::Error::last_os_error());
+            }
+            libc::setfsuid(self.uid);
+        }
+        Ok(())
     }
 
     /// Lets this user traverse one of the worker's folders. Fails if a parent folder blocks the

@@ -39,6 +39,8 @@ pub(super) enum Request {
         /// True if the helper must report the start, in addition to the exit.
         report_start: bool,
     },
+    /// Enter a root. This is the first request, or none is.
+    Enter(Box<super::root::Entrance>),
     /// Send SIGTERM to a process group. The exit is then reported once all descendants have exited.
     Terminate {
         /// The ID of the `Spawn` request.
@@ -265,7 +267,7 @@ mod tests {
 
     #[test]
     fn damaged_records_are_refused() {
-        for bytes in [&[255; 4][..], &[1, 0, 0, 0, 9], &[3, 0, 0, 0, 1, 7, 7]] {
+        for bytes in [&[255; 4][..], &[1, 0, 0, 0, 9], &[3, 0, 0, 0, 2, 7, 7]] {
             let mut incoming = Incoming::default();
             incoming.push(bytes);
             assert!(incoming.next::<Request>().is_err(), "{bytes:?}");

@@ -9,13 +9,15 @@ use std::path::Path;
 use proto::description::{ALL_CPUS, Noop, STDIN_INPUT};
 use proto::ids::JobId;
 use proto::time::Duration;
-use remuda::{CheckedCommand, Command, Input, Limits};
+use remuda::{CheckedCommand, Command, Input, Limits, Source};
+use transfer::{ImageSource, Import};
 
 use super::array::Numbers;
 use super::inputs::Origin;
 use super::layers::{claim_input, read_all, standard_input};
 use super::needed::Finder;
 use super::{inputs, notes};
+use crate::commands::files::is_source;
 use crate::failure::{Context, Failure};
 use crate::flags::{self, Submit};
 
@@ -43,6 +45,7 @@ pub(super) fn plan(
     set_fields(&flags, &mut command)?;
     set_tasks(&flags, &mut command)?;
     let stdin = set_inputs(&flags, &mut command, finder)?;
+    set_software(&flags, &mut command, finder)?;
     let mut command = command.check()?;
     // The script was checked under its own name.
     let is_new = |note: &&String| flags.script.is_none() || !note.contains(" of SCRIPT");
@@ -223,8 +226,12 @@ fn set_inputs(
         let (name, origin) = inputs::read(text, flags.table.is_some())?;
         Ok(match origin {
             Origin::Known(input) => (name, input),
+            Origin::Remote(location, entry) => (
+                name,
+                finder.import_later(Import::Data(location), flags.replicas).join(entry).into(),
+            ),
             Origin::Job { job, path } => {
-                (name, remuda::Source::job(finder.find(&job)?.original).join(path).into())
+                (name, Source::job(finder.find(&job)?.original).join(path).into())
             }
         })
     };
@@ -239,6 +246,32 @@ fn set_inputs(
         .map_or(value.clone(), |it| format!("/proc/self/fd/{}", it.as_raw_fd()).into());
     command.stdin(read(&[OsStr::new(STDIN_INPUT), &value].join(OsStr::new("=")))?.1);
     Ok(held)
+}
+
+fn set_software(
+    flags: &Submit,
+    command: &mut Command,
+    finder: &mut Finder<'_>,
+) -> Result<(), Failure> {
+    if let Some(image) = &flags.image {
+        command.image(match is_source(image.as_os_str()) {
+            true => Source::parse(image)?,
+            false => finder.import_later(Import::Image(ImageSource::parse(image)?), flags.replicas),
+        });
+    }
+    if let Some(file) = &flags.conda {
+        command.conda(match is_source(file.as_os_str()) {
+            true => Source::parse(file)?,
+            false if file.is_file() => {
+                finder.import_later(Import::Conda(file.clone()), flags.replicas)
+            }
+            false => {
+                return Err(Failure::usage(format!("--conda {} is not a file", file.display()))
+                    .hint("describe the environment: conda env export >environment.yml"));
+            }
+        });
+    }
+    Ok(())
 }
 
 /// Copies standard input into an anonymous temporary file.

@@ -5,8 +5,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use node::text::tidy_path;
 use remuda::{Input, Source};
+use transfer::Location;
 
-use crate::commands::files::is_source;
+use crate::commands::files::{is_source, url_of};
 use crate::failure::Failure;
 
 /// The origin of one input.
@@ -14,6 +15,8 @@ use crate::failure::Failure;
 pub(super) enum Origin {
     /// A local or stored file or folder.
     Known(Input),
+    /// Data outside the cluster, and the path in it that differs from task to task.
+    Remote(Location, String),
     /// The outputs of a job that is still to be found.
     Job { job: String, path: String },
 }
@@ -22,6 +25,7 @@ pub(super) enum Origin {
 pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Origin), Failure> {
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
     let (name, value) = match (parts.next().unwrap_or_default(), parts.next()) {
+        _ if transfer::is_url(text.as_bytes()) => (None, text.as_bytes()),
         (name, Some(value)) => (Some(OsString::from_vec(tidy_path(name))), value),
         (value, None) => (None, value),
     };
@@ -34,7 +38,7 @@ pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Origin), Fa
     };
     if value.is_empty() {
         return Err(wrong("has nothing after the =").hint(
-            "write NAME=VALUE: VALUE is a path, name:N[/PATH], file:UUID[/PATH] or job:JOB",
+            "write NAME=VALUE: VALUE is a path, a URL, name:N[/PATH], file:UUID[/PATH] or job:JOB",
         ));
     }
     if let Some(rest) = value.strip_prefix(b"job:") {
@@ -48,6 +52,23 @@ pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Origin), Fa
         return Ok((named(last)?, Origin::Job { job: job.to_owned(), path: path.to_owned() }));
     }
     let value = OsStr::from_bytes(value);
+    if let Some(url) = url_of(value)? {
+        let opened = url.match_indices('{').map(|it| it.0);
+        let mut placeholders = opened.filter(|at| {
+            has_table || ["{index}", "{line}"].iter().any(|it| url[*at..].starts_with(it))
+        });
+        let shared =
+            placeholders.next().and_then(|at| url[..at].rfind('/')).map_or(url.len(), |at| at + 1);
+        let (url, entry) = url.split_at(shared);
+        if !entry.is_empty() && !url.starts_with("s3://") {
+            return Err(Failure::usage(
+                "the URL of a web server is one file, and cannot have a placeholder",
+            ));
+        }
+        let location = Location::parse(url)?;
+        let last = location.file_name().filter(|_| entry.is_empty());
+        return Ok((named(last.map(OsString::from))?, Origin::Remote(location, entry.to_owned())));
+    }
     let input: Input = if is_source(value) { Source::parse(value)?.into() } else { value.into() };
     Ok((named(input.usual_name(has_table))?, Origin::Known(input)))
 }

@@ -172,7 +172,7 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
     let input = |it: &OsString| {
         inputs::read(it, false).map_or_else(|_| it.clone(), |(name, _)| name.into())
     };
-    merge!(top, base: name job array stdin script replicas priority max_fails max_crashes;
+    merge!(top, base: image conda name job array stdin script replicas priority max_fails max_crashes;
         wait dry_run reuse upload keep_links writable_inputs keep_scratch hold access;
         environment by variable, inputs by input, outputs by String::clone, registers by u64::clone,
         after by String::clone, after_any by String::clone, secrets by String::clone);

@@ -1,20 +1,23 @@
-//! Finds the jobs that `--after` and `job:` refer to. Contacts the cluster only if necessary.
+//! Finds the jobs that `--after` and `job:` refer to, and imports remote data and software. Contacts
+//! the cluster only if necessary.
 
-use proto::ids::JobId;
-use remuda::Uuid;
+use proto::ids::{FileId, JobId};
 use remuda::blocking::Cluster;
+use remuda::{Source, Uuid};
+use transfer::{Import, Transfers};
 
 use crate::commands::connect::cluster;
 use crate::failure::Failure;
 use crate::flags::ClusterArgs;
+use crate::output::progress::RemoteBar;
 
-/// The base of placeholder UUIDs. Until a job from a file is submitted, its UUID is this plus its
-/// position.
+/// The base of placeholder UUIDs. Until a job from a file is submitted, or an import is done, its UUID
+/// is this plus its position.
 const FIRST_PLACEHOLDER: u128 = u128::MAX << 32;
 
-/// Returns the position in the file that a placeholder stands for.
-pub(super) fn position(job: JobId) -> Option<usize> {
-    job.0.checked_sub(FIRST_PLACEHOLDER).map(|at| at as usize)
+/// Returns the position that a placeholder stands for.
+pub(super) fn position(uuid: u128) -> Option<usize> {
+    uuid.checked_sub(FIRST_PLACEHOLDER).map(|at| at as usize)
 }
 
 /// A job that a flag refers to.
@@ -35,11 +38,13 @@ pub(super) struct Finder<'a> {
     pub(super) names: Vec<String>,
     /// The number of the file's jobs that precede the current one.
     pub(super) above: usize,
+    /// The imports of all jobs, each with its number of replicas.
+    imports: Vec<(Import, u8)>,
 }
 
 impl<'a> Finder<'a> {
     pub(super) fn new(cluster_args: &'a ClusterArgs) -> Finder<'a> {
-        Finder { cluster_args, cluster: None, names: Vec::new(), above: 0 }
+        Finder { cluster_args, cluster: None, names: Vec::new(), above: 0, imports: Vec::new() }
     }
 
     pub(super) fn cluster(&mut self) -> Result<&Cluster, Failure> {
@@ -68,11 +73,38 @@ impl<'a> Finder<'a> {
         Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
     }
 
-    /// Replaces the placeholders in a text by the names of the file's jobs.
+    /// Returns a placeholder for the result of an import.
+    pub(super) fn import_later(&mut self, import: Import, replica_count: Option<u8>) -> Source {
+        let wanted = (import, replica_count.unwrap_or(0));
+        let at = self.imports.iter().position(|it| *it == wanted).unwrap_or(self.imports.len());
+        self.imports.extend((at == self.imports.len()).then_some(wanted));
+        Source::file(placeholder(at))
+    }
+
+    /// Carries out the imports. Returns their files by position.
+    pub(super) fn import(&mut self) -> Result<Vec<FileId>, Failure> {
+        let (imports, cluster) = (std::mem::take(&mut self.imports), self.cluster()?);
+        let run = |(import, replica_count)| {
+            Ok(Transfers::new(cluster, replica_count, &mut RemoteBar::default())
+                .import(&import, None)?
+                .file)
+        };
+        imports.into_iter().map(run).collect()
+    }
+
+    /// Replaces the placeholders in a text by imports, and by the names of the file's jobs.
     pub(super) fn label(&self, text: &mut String) {
+        for (at, (import, _)) in self.imports.iter().enumerate() {
+            *text = text.replace(
+                &format!("file:{}", placeholder(at)),
+                import.to_string().trim_end_matches('/'),
+            );
+        }
         let rest = text.strip_prefix("job:").unwrap_or(text);
         let job = rest.split('/').next().unwrap_or_default();
-        if let Some(name) = job.parse().ok().and_then(position).and_then(|at| self.names.get(at)) {
+        if let Some(name) =
+            job.parse().ok().and_then(|it: JobId| position(it.0)).and_then(|at| self.names.get(at))
+        {
             *text = text.replacen(job, name, 1);
         }
     }

@@ -29,8 +29,13 @@ struct Quota {
     surplus: OrdSet<Dated>,
 }
 
+/// Returns true if a user has named the job. The name of a transfer must not keep its data for ever.
+fn is_named(job: &Job) -> bool {
+    !job.name.is_empty() && !job.options().is_transfer
+}
+
 fn quota_of(job: &Job) -> (String, bool) {
-    (job.owner.clone(), !job.name.is_empty())
+    (job.owner.clone(), is_named(job))
 }
 
 fn after((since_us, job): Dated, span_us: u64) -> Dated {
@@ -43,7 +48,7 @@ impl Expiry {
         let quota = self.quotas.entry(quota_of(job)).or_default();
         let ended = (job.finished_us, id);
         quota.newest.insert(ended);
-        if job.name.is_empty() {
+        if !is_named(job) {
             self.due.insert(after(ended, RETENTION_US));
         }
         if quota.newest.len() > FINISHED_JOBS
@@ -71,7 +76,7 @@ impl Expiry {
             quota.surplus.remove(&spared);
             quota.newest.insert(spared);
             self.due.remove(&after(spared, YOUNGEST_US));
-            if job.name.is_empty() {
+            if !is_named(job) {
                 self.due.insert(after(spared, RETENTION_US));
             }
         } else if quota.newest.is_empty() {

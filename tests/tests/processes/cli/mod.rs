@@ -362,6 +362,7 @@ fn nodes(cluster: &Cluster) {
 
 /// The commands with JSON output: each one's section in `docs/json.md` and its arguments.
 const JSON: &[(&str, &[&str])] = &[
+    ("remuda secret list", &["secret", "list", "--json"]),
     ("remuda jobs", &["jobs", "--json"]),
     ("remuda events", &["events", "--json"]),
     ("remuda status", &["status", "first", "--json"]),
@@ -425,6 +426,7 @@ fn json_is_as_documented() {
     let first = ["submit", "--name", "first", "--array", "0-1", "--wait", "--", "sh", "-c", script];
     assert_eq!(cluster.run(&first).exit, 1);
     cluster.submit(&["--name", "prints", "--wait", "--", "echo", "it"]);
+    cluster.prints("echo value | remuda secret set NAME", "");
     // This job occupies both slots until it is cancelled.
     cluster.submit(&["--name", "sleeps", "--array", "0-5", "--", "sleep", "600"]);
     let is_running = || cluster.run(&["tasks", "sleeps", "--running", "--json"]).ok() != "[]\n";

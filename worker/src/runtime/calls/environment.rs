@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use proto::description::{ALL_CPUS, Calls};
+use proto::description::{ALL_CPUS, CONDA_PREFIX, Calls};
 use proto::name::Pointer;
 
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
-use crate::runtime::programs::is_executable;
+use crate::runtime::software::Wish;
 use crate::runtime::task::Task;
 use crate::secrets::Secrets;
+use crate::spawn::programs::is_executable;
 
 /// The variables that limit the threads of numerical libraries, which otherwise start one per core.
 const THREAD_VARIABLES: [&str; 8] = [
@@ -36,13 +37,19 @@ pub(super) struct Environment {
     pub(super) code: Vec<Pointer>,
     variables: Vec<(String, String)>,
     pub(super) secrets: Secrets,
+    pub(super) software: Option<Wish>,
     devices: DeviceVariables,
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
 }
 
 impl Environment {
-    pub(super) fn of(task: &Task<'_>, calls: &Calls, secrets: Secrets) -> Environment {
+    pub(super) fn of(
+        task: &Task<'_>,
+        calls: &Calls,
+        secrets: Secrets,
+        software: Option<Wish>,
+    ) -> Environment {
         let description = &task.spec.description;
         Environment {
             owner: description.owner.clone(),
@@ -53,6 +60,7 @@ impl Environment {
             code: calls.code.clone(),
             variables: description.environment.clone(),
             secrets,
+            software,
             devices: task.devices.to_vec(),
             cpu_milli: description.cpu_milli,
             memory_bytes: description.memory_bytes,
@@ -77,6 +85,14 @@ impl Environment {
         if self.interpreter.contains('/') {
             return vec![self.interpreter.clone().into()];
         }
+        if let Some(software) = &self.software {
+            return match self.interpreter.as_str() {
+                // Further along the PATH lies the worker's Python, without the environment's packages.
+                "" if software.has_conda() => vec![format!("{CONDA_PREFIX}/bin/python").into()],
+                "" => vec!["python3".into(), format!("python{}", self.version).into()],
+                name => vec![name.into()],
+            };
+        }
         let all: Vec<PathBuf> = match self.interpreter.as_str() {
             "" => std::iter::once(PathBuf::from(&self.client_interpreter))
                 .chain(in_folders(format!("python{}", self.version)))
@@ -96,6 +112,13 @@ impl Environment {
     /// per candidate.
     pub(super) fn refusal(&self, tried: &[String], own_folder: Option<&Path>) -> String {
         let version = &self.version;
+        if self.software.is_some() {
+            return format!(
+                "the job's image or conda environment starts no Python {version}, which the client's \
+                 pickles need.\n  {}",
+                tried.join("\n  ")
+            );
+        }
         let mut text = match self.interpreter.as_str() {
             "" => format!("this worker has no Python {version} that starts."),
             name => format!("python={name:?} does not start as Python {version} on this worker."),

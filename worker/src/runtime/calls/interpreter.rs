@@ -70,18 +70,20 @@ impl Interpreter {
         cancel: &Cancel,
     ) -> Result<Interpreter, RunError> {
         let RuntimeContext { spawner, inputs, interpreters, .. } = context;
+        let software =
+            environment.software.as_ref().map(|it| context.provide(it, cancel)).transpose()?;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
         let mut made = TaskFolder::make_at(spawner, path)?;
         made.secrets = environment.secrets.clone();
-        let mut variables = shared_environment(&made, context);
+        let mut variables = shared_environment(&made, context, software.as_ref());
         environment.add_variables(&mut variables);
         let mut command = command_in(&made, program.to_owned(), variables);
         let folder = Folder(Some(made));
         fs::write(&agent, AGENT)?;
         fs::set_permissions(&agent, Permissions::from_mode(0o644))?;
         let mut arguments: Vec<PathBuf> = vec![
-            agent,
+            agent.clone(),
             environment.version.clone().into(),
             environment.memory_bytes.to_string().into(),
         ];
@@ -97,6 +99,9 @@ impl Interpreter {
         socket.set_nonblocking(true)?;
         let cgroup = spawner.cgroup(environment.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
+        // Each interpreter gets a new helper, which sees the mounts of its code.
+        let enclosed = software.as_ref().map(|it| it.enclose(&mut command, spawner, &agent));
+        let spawner = enclosed.as_ref().unwrap_or(spawner);
         let running =
             spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
         Ok(Interpreter {
@@ -113,6 +118,7 @@ impl Interpreter {
             exit_code: None,
             sample_due: context.clock.now() + SAMPLE,
             code,
+            software,
             environment: environment.clone(),
             loaded: None,
             files: Vec::new(),
@@ -183,6 +189,7 @@ impl Interpreter {
         let of_job = self.loaded.iter().flat_map(|loaded| &loaded.files);
         let mut all = self.code.iter().chain(of_job).chain(&self.files);
         all.any(|shown| shown.prepared.failure_count() != shown.failure_count)
+            || self.software.as_ref().is_some_and(|it| it.has_failed_reads())
     }
 
     /// Sends as much of a message as the socket accepts; [`Interpreter::wait`] sends the rest.

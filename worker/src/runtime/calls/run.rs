@@ -372,6 +372,11 @@ impl<'a> Run<'a> {
     fn show(&mut self, interpreter: &mut Interpreter, pointer: Pointer) -> Result<(), RunError> {
         self.answer(interpreter, |run, interpreter| {
             let (prepared, path) = run.context.inputs.show(pointer, run.cancel)?;
+            let path = interpreter
+                .software
+                .as_ref()
+                .and_then(|_| prepared.path_in_plain_mount())
+                .unwrap_or(path);
             match interpreter.loaded.as_mut().filter(|_| run.is_preparing) {
                 Some(loaded) => loaded.files.push(prepared.into()),
                 None => interpreter.files.push(prepared.into()),

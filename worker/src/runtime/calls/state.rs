@@ -10,6 +10,7 @@ use super::environment::Environment;
 use crate::cgroup::Cgroup;
 use crate::inputs::{LineReader, Prepared};
 use crate::runtime::folder::TaskFolder;
+use crate::runtime::software::Software;
 use crate::spawn::Running;
 
 /// A stored file or tree that the interpreter may read.
@@ -66,6 +67,7 @@ pub(super) struct Interpreter {
     pub(super) exit_code: Option<i32>,
     pub(super) sample_due: Instant,
     pub(super) code: Vec<ProvidedFile>,
+    pub(super) software: Option<Software>,
     pub(super) environment: Environment,
     pub(super) loaded: Option<Loaded>,
     /// The files that the calls of the current batch requested.

@@ -1,0 +1,75 @@
+//! Joins and splits stored files at the ends of blocks. Only manifests are read and written.
+
+use std::sync::Arc;
+
+use proto::digest::Digest;
+use proto::ids::{BlockId, FileId};
+use proto::limits::BLOCK_BYTES;
+use proto::manifest::Manifest;
+use proto::status::BlockKind;
+
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::files::FilePlan;
+use crate::logic::transfer::SourceBlock;
+use crate::source::Memory;
+
+/// A file and its length.
+type StoredFile = (FileId, u64);
+
+impl Client {
+    /// Stores the concatenation of files. If there are several, each must have more than one block,
+    /// and all but the last must end with a full one.
+    pub fn join_files(&self, files: &[StoredFile]) -> Result<StoredFile, ClientError> {
+        if let [only] = files {
+            return Ok(*only);
+        }
+        let (mut length, mut digests) = (0u64, Vec::new());
+        for (file, _) in files {
+            if !length.is_multiple_of(BLOCK_BYTES as u64) {
+                return Err(ClientError::OtherAnswer);
+            }
+            let manifest = self.manifest(*file)?;
+            length += manifest.length();
+            digests.extend_from_slice(manifest.blocks());
+        }
+        self.put_manifest(length, &digests)
+    }
+
+    /// Stores the pieces of a file, of `block_count` blocks each.
+    pub fn split_file(
+        &self,
+        (file, length): StoredFile,
+        block_count: usize,
+    ) -> Result<Vec<StoredFile>, ClientError> {
+        let most = (block_count * BLOCK_BYTES) as u64;
+        if length <= most {
+            return Ok(vec![(file, length)]);
+        }
+        let manifest = self.manifest(file)?;
+        let pieces = manifest.blocks().chunks(block_count).zip(0..);
+        pieces
+            .map(|(it, at)| self.put_manifest(most.min(manifest.length() - at * most), it))
+            .collect()
+    }
+
+    pub(crate) fn manifest(&self, file: FileId) -> Result<Manifest, ClientError> {
+        Ok(Manifest::open(file, &self.read_block(BlockId(file.0), BlockKind::Manifest)?)?)
+    }
+
+    fn put_manifest(&self, length: u64, digests: &[Digest]) -> Result<StoredFile, ClientError> {
+        if let [only] = digests {
+            return Ok((only.file_id(), length));
+        }
+        let manifest = Manifest::new(length, digests.to_vec())?;
+        let (file, bytes) = (manifest.file_id(), manifest.encode());
+        let block = SourceBlock {
+            block: BlockId(file.0),
+            kind: BlockKind::Manifest,
+            length: bytes.len() as u64,
+        };
+        let plan = FilePlan { file, length, blocks: vec![block], manifest: Some(bytes) };
+        self.begin_put(plan, Box::new(Memory(Arc::from([])))).wait()??;
+        Ok((file, length))
+    }
+}

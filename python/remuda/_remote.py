@@ -1,0 +1,59 @@
+"""Imports images, conda environments and URLs, through the `remuda` program."""
+
+from __future__ import annotations
+
+import functools
+import os
+import warnings
+
+from ._connection import Connection
+from ._errors import RemudaWarning
+from ._options import Options
+from ._stored import Stored, cached
+
+
+def is_url(value: object) -> bool:
+    return isinstance(value, str) and value.startswith(("s3://", "https://", "http://"))
+
+
+def warn(said: str) -> None:
+    """Passes on the notes of the program, but not the one that a file has no name yet."""
+    for line in said.splitlines():
+        if "no name or job uses it" not in line:
+            warnings.warn(line.removeprefix("note: "), RemudaWarning, stacklevel=4)
+
+
+def put(connection: Connection, source: str, replicas: int, *flags: str) -> str:
+    """Returns the UUID of the imported file or tree."""
+    flags += (f"--replicas={replicas}",) if replicas else ()
+    return connection.run("put", source, flags=flags, hear=warn).strip().removeprefix("file:")
+
+
+def stored(connection: Connection, source: str, replicas: int, *flags: str) -> Stored:
+    """Imports something in a way that can be repeated."""
+    return Stored.by(
+        connection, lambda to: to.keep(to.pointer(put(connection, source, replicas, *flags)))
+    )
+
+
+def software(connection: Connection, options: Options) -> dict[str, Stored]:
+    """Returns the image and the conda environment, by the names of their inputs."""
+    found = {}
+    for kind, source in (("image", options.image), ("conda", options.conda)):
+        if source is None:
+            continue
+        if source.startswith("name:"):
+            source = "file:" + connection.files.name(source[5:])[0][0]
+        key = (kind, source, os.path.exists(source) and os.stat(source).st_ctime_ns)
+        make = functools.partial(_tree, connection, kind, source, options.replicas)
+        found["." + kind] = cached(connection, key, make)
+    return found
+
+
+def _tree(connection: Connection, kind: str, source: str, replicas: int) -> Stored:
+    if not source.startswith("file:"):
+        return stored(connection, source, replicas, "--" + kind)
+    tree = Stored.by(connection, lambda to: to.keep(to.pointer(source[5:])))
+    if not tree.pointer[2]:
+        raise ValueError(f"{kind} names no stored folder: store it with `remuda put --{kind}`")
+    return tree

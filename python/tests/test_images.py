@@ -1,0 +1,208 @@
+"""Images that are made by hand. See remote_checks.py for those of real tools."""
+
+import gzip
+import json
+import os
+import subprocess
+import tarfile
+
+import pytest
+from outside import (
+    CHANGES,
+    PROCESSOR,
+    Site,
+    configuration,
+    digest,
+    layer,
+    link,
+    programs,
+    without_routes,
+)
+
+NOBODY = "setpriv --reuid 65534 --regid 65534 --clear-groups"
+
+
+def save_tools(site):
+    more = layer({"etc/resolv.conf": link("../run/absent/resolv.conf"), "var/tmp": link("/tmp")})
+    site.save("tools.tar", programs(), more, variables=["PATH=/bin", "A=one two", "B=image"])
+
+
+@pytest.fixture(scope="module")
+def site():
+    with without_routes(), Site() as site:
+        # A stand-in for NVIDIA's driver.
+        site.run(r"""mkdir bin; echo driver >libcuda.so.1
+            printf '#!/bin/sh\necho "libcuda.so.1 (libc6,x86-64) => %s"' $PWD/libcuda.so.1 >bin/ldconfig
+            chmod +x bin/ldconfig""")
+        site.start_cluster(before="CUDA_VISIBLE_DEVICES=5 LD_LIBRARY_PATH=/host")
+        save_tools(site)
+        site.run("remuda put --image tools.tar tools")
+        yield site
+
+
+def inside(site, script, flags="", fails=False):
+    return site.task(f"--image name:tools {flags} -- sh -ec '{script}'", fails)
+
+
+def test_a_task_has_the_files_and_variables_of_its_image(site):
+    script = "echo $A $B; id -un; test ! -e /usr/bin; ls -A $REMUDA_INPUTS; : >$HOME/a >$TMPDIR/a"
+    assert inside(site, script, "--env B=job") == "one two job\nroot"
+    assert inside(site, "cat /etc/resolv.conf") == site.run("cat /etc/resolv.conf")
+    for path in ("/new", "/bin/sh", "/etc/new"):
+        assert "cannot create" in inside(site, f": >{path}", fails=True)
+    assert "tools" in inside(site, "remuda progress 50%; remuda ls")
+    gpu = "echo $CUDA_VISIBLE_DEVICES; cat $LD_LIBRARY_PATH/libcuda.so.1"
+    assert inside(site, gpu, "--resource gpu") == "5\ndriver"
+
+
+def test_no_task_finds_the_temporary_files_of_another(site):
+    assert (
+        inside(site, "test ! -e /tmp/mark; : >/var/tmp/mark; test -e /tmp/mark", "--array 1-6")
+        == ""
+    )
+
+
+def test_inputs_outputs_and_folders_work_as_without_an_image(site):
+    for word in ("first", "second"):
+        site.run(f"mkdir -p work; echo {word} >work/1")
+        assert inside(site, "cat $REMUDA_INPUTS/work/1", "--input work") == word
+    assert inside(site, "cat", "--array 1 --stdin work/{index}") == "second"
+    inside(site, "echo {index} >>1", "--workdir work --output 1 --array 1-4")
+    assert site.run("remuda cat job:last/3/1") == "second\n4"
+    inside(site, "cat work/1 >copy; : >/tmp/litter", "--in-place")
+    assert site.run("cat copy work/1") == "second\nsecond"
+
+
+def test_a_folder_that_has_taken_the_place_of_another_is_seen(site):
+    for word in ("old", "new"):
+        job = "remuda submit --wait --image name:tools --in-place -- cat word >&2"
+        site.run(f"mkdir place; cd place; echo {word} >word; {job}; mv ../place ../{word}")
+        assert site.run("remuda logs last") == word
+
+
+def test_limits_and_signals_work_as_without_an_image(site):
+    assert "saved" in inside(
+        site, 'trap "echo saved" TERM; sleep 99 & wait', "--time-limit 2s", True
+    )
+    inside(site, "tail /dev/zero", "--mem 50M", fails=True)
+    assert "memory" in site.stderr
+
+
+def test_a_missing_program_and_a_name_that_is_no_image_are_explained(site):
+    assert 'no program "env" in the PATH of the image' in site.task(
+        "--image name:tools -- env", True
+    )
+    assert "the image or environment has no such" in site.task(
+        "--image name:tools -- /bin/env", True
+    )
+    site.run("remuda put tools.tar plain")
+    assert "remuda put --image" in site.task("--image name:plain -- sh", fails=True)
+    assert "remuda put --conda" in site.task("--conda name:tools -- sh", fails=True)
+
+
+@pytest.mark.parametrize(
+    ("before", "settings", "printed"),
+    [
+        ("", {}, "nobody"),
+        ("", {"mount_way": "plain"}, "nobody"),
+        (NOBODY, {"inputs": "materialise"}, "nobody"),
+        ("setpriv --bounding-set -sys_admin", {}, "nobody"),
+        ("unshare -r ./confined", {"user": "root"}, "this worker cannot enter images"),
+    ],
+)
+def test_workers_with_fewer_rights(before, settings, printed):
+    with without_routes(), Site() as site:
+        (site.folder / "confined").write_text(
+            "#!/bin/sh\necho 0 >/proc/sys/user/max_user_namespaces\n"
+            'exec setpriv --bounding-set -sys_admin "$@"'
+        )
+        site.run("mkdir bin; cp $(which remuda) bin; chmod +x confined")
+        site.start_closed(before, **settings)
+        save_tools(site)
+        script = "test ! -e /usr/bin; : >/tmp/a; id -un"
+        assert printed in site.task(f"--image tools.tar -- sh -ec '{script}'", "cannot" in printed)
+
+
+def test_layers_change_those_below_them(site):
+    special = layer({"dev/null": {"type": tarfile.CHRTYPE}, "disk": {"type": tarfile.BLKTYPE}})
+    site.save("changes.tar", special, *CHANGES, special)
+    site.run("gzip changes.tar; remuda put --image changes.tar.gz changes")
+    assert 'left out: "disk"' in site.stderr
+    found = site.run("remuda get name:changes; cd changes; test -d d -a -d e; grep -r . | sort")
+    wanted = ["a/kept:7", "a/through:9", "a/twin:2", "b/in/new:8", "f:10", "g/new:2", "é x:11"]
+    assert found.splitlines() == wanted
+
+
+def test_bad_archives_are_refused(site):
+    huge = tarfile.TarInfo("huge")
+    huge.size = 1 << 40
+    for content, settings, words in [
+        (layer({"a/../../x": b""}), {}, "not a valid path"),
+        (layer({"a": link(str(site.folder)), "a/x": b""}), {}, "leads out"),
+        (layer({"a": link("../.."), "a/x": b""}), {}, "leads out"),
+        (layer({"a": link("../etc/passwd", tarfile.LNKTYPE)}), {}, "leads out"),
+        (layer({"a": link("a"), "a/x": b""}), {}, "circle"),
+        (layer({"a" * (2 << 20): b""}), {}, "more than 1 MiB"),
+        (huge.tobuf(), {}, "128 GiB"),
+        (layer({"a": b"1234"})[:514], {}, "middle of a file"),
+        (layer({}), {"digests": [digest(b"other")]}, "wrong digest"),
+        (layer({}), {"processor": "s390x"}, "is for linux/s390x"),
+    ]:
+        site.save("bad.tar", content, **settings)
+        site.refuses("--image bad.tar", words)
+    assert not os.path.exists(site.folder / "x")
+    site.run("head -c 9999 tools.tar >cut.tar")
+    site.refuses("--image cut.tar", "a whole archive")
+    site.refuses("--image certificate.pem", "neither a .sif")
+    site.refuses("--image python:3.12", "docker://NAME")
+
+
+def test_a_registry_with_tokens_and_redirects_serves_each_layer_once(site):
+    blobs, pulled = {}, []
+
+    def add(content, **fields):
+        content = content if isinstance(content, bytes) else json.dumps(content).encode()
+        blobs[digest(content)] = content
+        return {"digest": digest(content), "size": len(content), **fields}
+
+    def push(tag, content, packed, kind="application/vnd.oci.image.layer.v1.tar"):
+        manifest = {
+            "config": add(configuration([content])),
+            "layers": [add(packed, mediaType=kind)],
+        }
+        both = {"s390x": {}, PROCESSOR: manifest}.items()
+        index = [add(it, platform={"os": "linux", "architecture": name}) for name, it in both]
+        blobs[tag] = blobs[add({"manifests": index})["digest"]]
+
+    def store(request):
+        pulled.append(blobs[request.path[1:]])
+        request.reply(400 if request.headers["Authorization"] else 200, pulled[-1])
+
+    def registry(request):
+        given, name = request.headers["Authorization"], request.path.split("/")[-1]
+        if name.startswith("token?service=s&scope=repository"):
+            return request.reply(200 if given == "Basic YTpi" else 401, b'{"access_token": "t"}')
+        if given != "Bearer t":
+            return request.reply(401, WWW_Authenticate=f'Bearer realm="{url}/token",service="s"')
+        if "/blobs/" in request.path:
+            return request.reply(307, Location=f"{elsewhere}/{name}")
+        return request.reply(200, blobs[name]) if name in blobs else request.reply(404)
+
+    url, elsewhere, content = site.serve(registry), site.serve(store), layer({"a": b"pulled"})
+    frames = [
+        subprocess.check_output("zstd", input=it, timeout=9) for it in (content[:9], content[9:])
+    ]
+    packed, host = b"P*M\x18\1\0\0\0?".join([*frames, b""]), url.replace("https", "docker")
+    push("1", content, packed)
+    push("2", content, gzip.compress(content))
+    site.refuses(f"--image {host}/a:1", "the credentials are wrong")
+    site.run(f"echo a:b | remuda secret set {host}")
+    for name in ("a:1", "b:2", f"a:other@{digest(blobs['1'])}"):
+        assert site.run(f"remuda cat $(remuda put --image {host}/{name})/a") == "pulled"
+    assert [it for it in pulled if not it.startswith(b"{")] == [packed]
+    site.refuses(f"--image {host}/a:absent", "no such image or tag")
+    push("3", b"3", b"right")
+    blobs[digest(b"right")] = b"wrong"
+    site.refuses(f"--image {host}/a:3", "wrong digest")
+    push("4", b"4", b"4", kind="application/vnd.cncf.helm.chart.provenance.v1.prov")
+    site.refuses(f"--image {host}/a:4", "unknown media type")

@@ -1,0 +1,186 @@
+"""Imports from mock servers. See remote_checks.py for real ones."""
+
+import gzip
+import json
+import os
+import urllib.parse
+from xml.sax.saxutils import escape
+
+import pytest
+from outside import Site, digest, without_routes
+
+import remuda
+
+LARGE = os.urandom(21 << 20)
+
+
+@pytest.fixture(scope="module")
+def site():
+    with without_routes(), Site() as site:
+        site.start_closed(slots=2, transfer_timeout_s=2)
+        yield site
+
+
+def imported(site, url):
+    return "sha256:" + site.run(f"remuda cat $(remuda put '{url}') | sha256sum")[:64]
+
+
+def test_a_file_comes_in_ranges_and_only_again_if_it_has_changed(site):
+    asked, content = [], LARGE
+    url = site.serve(lambda it: (asked.append(it.headers["Range"]), it.send_file(content)))
+    assert imported(site, url) == digest(LARGE)
+    assert set(asked) == {"bytes=0-0", "bytes=0-16777215", "bytes=16777216-22020095"}
+    assert json.loads(site.run("remuda status last --json"))["kept_seconds"] <= 7 * 86400
+    asked.clear()
+    assert (imported(site, url), set(asked)) == (digest(LARGE), {"bytes=0-0"})
+    content = b""
+    assert imported(site, url) == digest(b"")
+
+
+def test_a_server_without_ranges_and_versions_is_read_each_time(site):
+    url = site.serve(lambda it: it.reply(403 if it.command == "HEAD" else 200, content))
+    for content in (LARGE, LARGE[::-1]):
+        assert imported(site, url) == digest(content)
+
+
+@pytest.mark.parametrize("has_ranges", [True, False])
+def test_a_download_goes_on_after_an_error_a_break_and_a_stall(site, has_ranges):
+    turns, content = iter(["list", "error", "break", "stall"]), LARGE[:9999]
+
+    def answer(request):
+        if (turn := next(turns, "")) == "error":
+            return request.reply(503)
+        if not has_ranges:
+            del request.headers["Range"]
+        request.send_file(content, 1000 if turn else None)
+        return turn == "stall" and request.rfile.read(1)
+
+    assert imported(site, site.serve(answer)) == digest(content)
+
+
+def test_inputs_are_named_by_their_path_and_keep_their_query(site):
+    url = site.serve(lambda it: it.send_file(it.path.encode()))
+    flags = f"--input '{url}/a%20b.fa?x={'1' * 300}' --input 'c={url}/?q=2' --stdin {url}/d"
+    printed = site.task(flags + """ -- sh -c 'cd $REMUDA_INPUTS; cat "a b.fa" c -'""")
+    assert printed == f"/a%20b.fa?x={'1' * 300}/?q=2/d"
+    assert f"{url}/d" in site.run(f"remuda submit --dry-run --cluster ipc://none {flags} -- true")
+    with remuda.Client(site.cluster) as client:
+        assert client.upload(f"{url}/e").read_bytes() == b"/e"
+        job = client.submit_command(["sh", "-c", "cat $REMUDA_INPUTS/f"], inputs={"f": f"{url}/f"})
+        assert [it.stdout for it in job] == [b"/f"]
+
+
+def test_credentials_do_not_follow_a_redirect_to_another_server(site):
+    other = site.serve(lambda it: it.send_file(str(it.headers["Authorization"]).encode()))
+
+    def answer(request):
+        if request.headers["Authorization"] != "Bearer planted":
+            return request.reply(401)
+        return request.reply(308, b"moved", Location={"/a/b": "../c", "/c": other}[request.path])
+
+    url = site.serve(answer, certificate=None)
+    site.refuses(f"{url}/a/b", "401 Unauthorized (without a secret")
+    site.run(f"echo Bearer planted | remuda secret set {url}")
+    assert imported(site, f"{url}/a/b") == digest(b"None")
+
+
+def test_an_encoded_file_is_stored_as_it_comes_with_a_note(site):
+    packed = gzip.compress(b"text")
+    url = site.serve(lambda it: it.reply(200, packed, Content_Encoding="gzip"))
+    assert imported(site, f"{url}/#sha256={digest(packed)[7:].upper()}") == digest(packed)
+    assert "sends it as gzip" in site.stderr
+
+
+def test_bad_servers_give_clear_errors(site):
+    site.certify("other.pem")
+    good = site.serve(lambda it: it.send_file(b"1"), certificate=None)
+    for url, words in [
+        (site.serve(lambda it: it.reply(404)), "404"),
+        (site.serve(lambda it: it.reply(202, b"wait")), "202"),
+        (site.serve(lambda it: it.reply(302, Location="/")), "more than 10 times"),
+        (site.serve(lambda it: it.reply(302, Location=good)), "not encrypted"),
+        (site.serve(lambda it: it.send_file(os.urandom(9))), "changed during"),
+        (site.serve(lambda it: it.reply(200, b"123", most=1)), "tried 6 times"),
+        (site.serve(lambda it: it.send_file(b"1"), "other.pem"), "TLS failed"),
+        (f"{good}/#sha256={'0' * 64}", "wrong digest"),
+        (f"{good}/#md5=0", "only sha256="),
+        (good.replace("//", "//ada:planted@"), "could read the password"),
+    ]:
+        site.refuses(url, words)
+
+
+def bucket(site, objects, read=lambda request, content: request.send_file(content)):
+    """Serves objects as s3://mock, in a region that the secret does not name."""
+
+    def answer(request):
+        url = urllib.parse.urlsplit(request.path)
+        query, key = dict(urllib.parse.parse_qsl(url.query)), urllib.parse.unquote(url.path)[6:]
+        if "/far-1/" not in request.headers["Authorization"]:
+            return request.reply(301, x_amz_bucket_region="far-1")
+        if key:
+            return read(request, objects[key]) if key in objects else request.reply(404)
+        keys = sorted(it for it in objects if it.startswith(query.get("prefix", "")))
+        end = int(query.get("continuation-token", 0)) + 1000
+        page = f"<NextContinuationToken>{end}</NextContinuationToken>" * (end < len(keys))
+        for it in keys[end - 1000 : end]:
+            page += f"<Contents><Key>{escape(it)}</Key><ETag>{digest(objects[it])}</ETag><Size>"
+            page += f"{len(objects[it])}</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
+            page += "</Contents>"
+        return request.reply(200, f"<ListBucketResult>{page}</ListBucketResult>".encode())
+
+    site.set_keys("mock", site.serve(answer, certificate=None))
+
+
+def test_markers_become_folders_and_each_task_gets_its_object(site):
+    markers = dict.fromkeys(["p/", "p/a/", "p/empty/", "p/zero"], b"")
+    bucket(site, {**markers, "p/a/1": b"one ", "p/a/2": b"two", "p extra/1": b"", "pq": b"3"})
+    listed = site.task("--input s3://mock/p -- sh -c 'cd $REMUDA_INPUTS; ls -p p'")
+    assert listed.split() == ["a/", "empty/", "zero"]
+    assert site.task("--array 1-2 --stdin s3://mock/p/a/{index} -- cat").split() == ["one", "two"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        (["a//b"], "not a valid path"),
+        (["a/../b"], "not a valid path"),
+        (["n" * 256], "not a valid path"),
+        (["/a"], "begins or ends with a slash"),
+        (["a", "a.txt", "a/b"], "both a file and a folder"),
+        ([], "no such object"),
+    ],
+)
+def test_keys_that_make_no_tree_are_refused(site, keys, words):
+    bucket(site, dict.fromkeys(keys, b"1"))
+    site.refuses("s3://mock", words)
+
+
+def test_a_changed_object_and_an_error_that_quotes_the_keys_leave_nothing(site):
+    bucket(site, {"a/b": b"1"}, lambda request, _: request.send_file(b"2"))
+    site.refuses("s3://mock/a/", "a/b: it changed")
+    error = b"<Error><Code>Denied</Code><Message>planted-id</Message><S>planted-secret</S></Error>"
+    bucket(site, {"a/b": b"1"}, lambda request, _: request.reply(403, error))
+    site.refuses("s3://mock/a/", "Denied: *** (with the secret s3://mock)")
+    found = site.run("grep -rls planted- own/log own/worker/{tasks,cache} .remuda || true").split()
+    assert {it.split("/")[1] for it in found} == {"master-1"}
+    site.run("AWS_ENDPOINT_URL=http://127.0.0.1:1 remuda put s3://other/a", fails=True)
+    assert "secret set s3://other" in site.stderr
+
+
+def test_a_failed_import_keeps_its_finished_tasks(until):
+    asked, is_broken = [], True
+
+    def read(request, content):
+        asked.append(content)
+        if is_broken and content == b"z":
+            until(lambda: json.loads(site.run("remuda status last --json"))["done"])
+            return request.reply(403)
+        return request.send_file(content)
+
+    with without_routes(), Site() as site:
+        site.start_cluster("--workers 1 --slots 1")
+        bucket(site, {**{f"m/{it}": b"%d" % it for it in range(1000)}, "m/z": b"z"}, read)
+        site.refuses("s3://mock/m/", "m/z: ")
+        asked, is_broken = [], False
+        assert site.run("remuda get $(remuda put s3://mock/m/) m; cat m/999 m/z") == "999z"
+        assert (asked, len(os.listdir(site.folder / "m"))) == ([b"z"], 1001)

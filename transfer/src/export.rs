@@ -1,0 +1,215 @@
+//! Writes stored files to S3: begins the multipart uploads, sends all parts, completes the uploads,
+//! and compares the bucket's listing with what was sent.
+
+use std::collections::BTreeMap;
+
+use client::Resolved;
+use proto::limits::BLOCK_BYTES;
+use proto::tree::{Folder, Node};
+use remuda::Source;
+use remuda::blocking::Job;
+
+use crate::error::{Error, Result, fail};
+use crate::jobs::{Remote, Step, StoredFile, Transfers, Work};
+use crate::location::{Location, S3Location, path_of};
+use crate::order::{Listing, OBJECTS, Order, PIECE_BYTES, Part, Upload, batches};
+use crate::outline::shown;
+use crate::s3::quoted;
+
+/// The most parts that S3 takes for one object.
+const PARTS: u64 = 10_000;
+
+struct Export<'a> {
+    remote: &'a Remote,
+    to: S3Location,
+    /// The files by their keys.
+    files: BTreeMap<String, StoredFile>,
+    /// The uploads that have begun, by their keys.
+    uploads: BTreeMap<String, Upload>,
+    jobs: Vec<Job>,
+}
+
+impl Transfers<'_> {
+    /// Writes a file as an object, or the content of a folder below a prefix.
+    pub fn export(&mut self, source: &Source, to: &S3Location, overwrites: bool) -> Result<()> {
+        let (to, files) = self.objects_of(source, to)?;
+        let remote = &self.remote(to.to_string())?;
+        let mut export = Export { remote, to, files, uploads: BTreeMap::new(), jobs: Vec::new() };
+        let result = export.begin(self, overwrites).and_then(|()| export.send(self));
+        let Export { to, uploads, jobs, .. } = export;
+        if matches!(&result, Err(Error::Cluster(it)) if it.kind() == remuda::ErrorKind::Unreachable)
+        {
+            return result;
+        }
+        if result.is_err() && !uploads.is_empty() {
+            let abort = Order::Abort(to.clone(), uploads.into_values().collect());
+            if self.ask::<Vec<()>>(remote, &abort).is_err() {
+                self.watcher.note(&format!("unfinished multipart uploads remain in {to}"));
+            }
+        }
+        // Only an interrupted export goes on. The next one must not take these results.
+        let forgotten = jobs.iter().try_for_each(|job| job.forget().map(drop));
+        result.map_err(|error| error.at(to)).and(forgotten.map_err(Error::from))
+    }
+
+    /// Returns the exact destination, and the files by their keys.
+    fn objects_of(
+        &mut self,
+        source: &Source,
+        to: &S3Location,
+    ) -> Result<(S3Location, BTreeMap<String, StoredFile>)> {
+        let (found, notes) = self.cluster.resolve_any(source)?;
+        notes.iter().for_each(|it| self.watcher.note(it));
+        let (mut files, mut skipped) = (BTreeMap::new(), Vec::new());
+        let to = match found {
+            Resolved::Link(_) => fail!("{source} is a symbolic link: name its target"),
+            Resolved::Folder(folder) => {
+                self.walk(&folder, to, &mut files, &mut skipped)?;
+                to.join("")
+            }
+            Resolved::File { file, .. } => {
+                let to = match to.is_prefix() {
+                    true => below(to, source.file_name().as_encoded_bytes())?,
+                    false => to.clone(),
+                };
+                files.insert(to.key.clone(), (file, self.client.file_length(file)?));
+                to
+            }
+        };
+        if !skipped.is_empty() {
+            let names = node::text::first_few(skipped);
+            self.watcher.note(&format!("S3 has no links and no empty folders; left out: {names}"));
+        }
+        if files.is_empty() {
+            fail!("{source} has no file");
+        }
+        Ok((to, files))
+    }
+
+    fn walk(
+        &self,
+        folder: &Folder,
+        at: &S3Location,
+        files: &mut BTreeMap<String, StoredFile>,
+        skipped: &mut Vec<String>,
+    ) -> Result<()> {
+        for entry in folder.entries() {
+            if files.len() + skipped.len() >= OBJECTS {
+                fail!("an export has at most {OBJECTS} files: export the folders one by one");
+            }
+            let inner = below(at, &entry.name)?;
+            match &entry.node {
+                &Node::File { file, length } => drop(files.insert(inner.key, (file, length))),
+                Node::Tree { tree, .. } => {
+                    self.walk(&self.client.read_tree(*tree)?, &inner, files, skipped)?
+                }
+                Node::Folder(it) if !it.entries().is_empty() => {
+                    self.walk(it, &inner, files, skipped)?
+                }
+                Node::Folder(_) | Node::Link { .. } => skipped.push(inner.key),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn below(folder: &S3Location, name: &[u8]) -> Result<S3Location> {
+    let Ok(inner) = str::from_utf8(name).map(|it| folder.join(it)) else {
+        fail!("the name {} is not UTF-8, which a key must be: rename it", shown(name));
+    };
+    path_of(&inner.key).map(|_| inner)
+}
+
+impl Export<'_> {
+    /// Runs a step whose tasks answer with texts, and returns those.
+    fn run(
+        &mut self,
+        transfers: &mut Transfers<'_>,
+        step: Step<'_>,
+        work: &[Work],
+    ) -> Result<Vec<String>> {
+        let mut started = transfers.start(step, |at| Ok(work[at].clone()))?;
+        self.jobs.extend(started.jobs.iter().cloned());
+        let mut texts = Vec::new();
+        for outputs in transfers.finish(&mut started)? {
+            texts.extend(outputs.answer::<Vec<String>>(&transfers.client)?);
+        }
+        Ok(texts)
+    }
+
+    fn begin(&mut self, transfers: &mut Transfers<'_>, overwrites: bool) -> Result<()> {
+        let large = self.files.iter().filter(|(_, (_, length))| *length > PIECE_BYTES);
+        let uploads: Vec<_> = large
+            .map(|(key, (file, _))| Upload {
+                key: key.clone(),
+                file: file.to_string(),
+                ..Upload::default()
+            })
+            .collect();
+        let key = Some(postcard::to_stdvec(&(&self.to, &self.files))?);
+        let order = Order::Begin { to: self.to.clone(), overwrites, uploads: uploads.clone() };
+        let step = Step { key, ..Step::single(self.remote, "prepare") };
+        let begun = uploads.into_iter().zip(self.run(transfers, step, &[(order, Vec::new())])?);
+        self.uploads = begun.map(|(it, id)| (it.key.clone(), Upload { id, ..it })).collect();
+        Ok(())
+    }
+
+    fn send(&mut self, transfers: &mut Transfers<'_>) -> Result<()> {
+        let mut parts = Vec::new();
+        for (key, &(file, length)) in &self.files {
+            let block_count = length.div_ceil(PARTS).max(PIECE_BYTES).div_ceil(BLOCK_BYTES as u64);
+            let pieces = transfers.client.split_file((file, length), block_count as usize)?;
+            let part = |at| Part {
+                key: key.clone(),
+                of: self.uploads.get(key).map(|it| (it.id.clone(), at)),
+            };
+            parts.extend((0..).map(part).zip(pieces));
+        }
+        let work_of = |batch: &[(Part, StoredFile)]| {
+            let (parts, files) = batch.iter().cloned().unzip();
+            (Order::Send(self.to.clone(), parts), files)
+        };
+        let work: Vec<Work> = batches(&parts, |it| it.1.1).into_iter().map(work_of).collect();
+        let step = Step {
+            key: self.jobs.last().map(|begun| begun.id().as_bytes().to_vec()),
+            task_count: work.len(),
+            total_bytes: self.files.values().map(|it| it.1).sum(),
+            ..Step::single(self.remote, "export")
+        };
+        let mut tags = BTreeMap::new();
+        for ((part, _), tag) in parts.into_iter().zip(self.run(transfers, step, &work)?) {
+            match self.uploads.get_mut(&part.key) {
+                Some(upload) => upload.part_tags.push(tag),
+                None => drop(tags.insert(part.key, tag)),
+            }
+        }
+        if !self.uploads.is_empty() {
+            let order = Order::Complete(self.to.clone(), self.uploads.values().cloned().collect());
+            tags.extend(
+                self.uploads.keys().cloned().zip(transfers.ask::<Vec<_>>(self.remote, &order)?),
+            );
+        }
+        self.verify(transfers, &tags)
+    }
+
+    /// Finds objects that were removed or replaced while the export was interrupted.
+    fn verify(
+        &mut self,
+        transfers: &mut Transfers<'_>,
+        tags: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let listing: Listing =
+            transfers.ask(self.remote, &Order::List(Location::S3(self.to.clone())))?;
+        for it in listing.objects {
+            let has_length = self.files.get(&it.key).map(|it| it.1) == it.length;
+            if has_length && (it.tag.is_none() || it.tag == tags.get(&it.key).map(|it| quoted(it)))
+            {
+                self.files.remove(&it.key);
+            }
+        }
+        if let Some(key) = self.files.keys().next() {
+            fail!("{key} was changed or removed during the export: run it again with --overwrite");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Turns a container image into a stored tree.
+//!
+//! `manifest.rs` finds the layers, in a `registry.rs` or an `archive.rs`. A task unpacks each with
+//! `layer.rs`, and the client applies them with `stack.rs`. `sif.rs` unpacks Apptainer's files.
+
+mod archive;
+mod compression;
+pub(crate) mod layer;
+pub(crate) mod manifest;
+pub(crate) mod registry;
+mod sif;
+mod stack;
+
+use std::path::{Path, PathBuf};
+
+use client::{FolderOptions, Links};
+use proto::description::IMAGE_VARIABLES_FILE;
+use proto::name::Pointer;
+
+use self::archive::Archive;
+use self::registry::Reference;
+use self::stack::Stack;
+use crate::error::{Error, Result, fail};
+use crate::jobs::{Remote, Step, Transfers, Work};
+use crate::order::{Image, Layer, Order};
+use crate::outline::Outline;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ImageSource {
+    /// `docker://NAME`.
+    Registry(String),
+    /// An archive, a `.sif` or a root folder.
+    Local(PathBuf),
+}
+
+impl ImageSource {
+    pub fn parse(given: &Path) -> Result<ImageSource> {
+        match given.to_str().filter(|it| it.starts_with("docker://")) {
+            Some(text) => Reference::parse(text).map(|_| ImageSource::Registry(text.into())),
+            None if given.is_file() || given.is_dir() => Ok(ImageSource::Local(given.into())),
+            None => Err(Error::Invalid(format!(
+                "there is no file {}: an image is docker://NAME, an archive, a .sif, a folder or name:NAME",
+                given.display()
+            ))),
+        }
+    }
+}
+
+impl Transfers<'_> {
+    pub(crate) fn import_image(&mut self, source: &ImageSource) -> Result<Pointer> {
+        let path = match source {
+            ImageSource::Local(path) => path,
+            ImageSource::Registry(text) => {
+                let remote = self.remote(Reference::parse(text)?.to_string())?;
+                let image = self.ask(&remote, &Order::Resolve(text.clone()))?;
+                let work =
+                    |it: &Layer| Ok((Order::Unpack(Some(text.clone()), it.clone()), Vec::new()));
+                return self.stack(&remote, &image, work);
+            }
+        };
+        if path.join("oci-layout").exists() {
+            fail!("this folder holds layers, not their files: pack its content with tar");
+        } else if path.is_dir() {
+            return self.put_software(path);
+        }
+        let remote = self.remote(path.display().to_string())?;
+        let processor: String = self.ask(&remote, &Order::NameProcessor)?;
+        if let Some(folder) = sif::unpack(path, &processor)? {
+            return self.put_software(&folder.path().join(sif::ROOT));
+        }
+        let (archive, client) = (Archive::open(path)?, self.cluster.client());
+        let work =
+            |it: &Layer| Ok((Order::Unpack(None, it.clone()), vec![archive.store(it, client)?]));
+        self.stack(&remote, &archive.image(&processor)?, work)
+    }
+
+    /// Stores a folder with its links, and with the times that Python's compiled files depend on.
+    pub(crate) fn put_software(&mut self, folder: &Path) -> Result<Pointer> {
+        let mut options = FolderOptions::default();
+        (options.keeps_times, options.links) = (true, Links::Keep);
+        let mut report = |it: client::TreeProgress| self.watcher.advance("store", &|| it.bytes, 0);
+        Ok(self.client.put_tree_with(folder, options, &mut report)?.0.pointer)
+    }
+
+    fn stack(
+        &mut self,
+        remote: &Remote,
+        image: &Image,
+        work: impl Fn(&Layer) -> Result<Work>,
+    ) -> Result<Pointer> {
+        let mut all = Vec::new();
+        for layer in &image.layers {
+            let key = Some(layer.content.to_string().into_bytes());
+            let step = Step { key, total_bytes: layer.length, ..Step::single(remote, "pull") };
+            all.push(self.start(step, |_| work(layer))?);
+        }
+        let mut stack = Stack::default();
+        for mut started in all {
+            let outputs = &self.finish(&mut started)?[0];
+            stack.apply(outputs.answer(&self.client)?, |at| outputs.file(at))?;
+        }
+        if !stack.dropped.is_empty() {
+            let names = node::text::first_few(stack.dropped);
+            self.watcher.note(&format!("devices and pipes of the image are left out: {names}"));
+        }
+        let variables = image.variables.join("\0");
+        let file = (self.client.put_bytes(variables.as_bytes())?, variables.len() as u64);
+        stack.root.entries.insert(IMAGE_VARIABLES_FILE.into(), Outline::file(file));
+        Ok(self.client.put_folder(&stack.root.into_folder()?)?)
+    }
+}

@@ -1,0 +1,156 @@
+//! Brings objects and web files into the cluster. Their content does not pass through the client.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+
+use proto::limits::{BLOCK_BYTES, FILE_BYTES};
+use proto::name::Pointer;
+
+use crate::error::{Result, fail};
+use crate::image::ImageSource;
+use crate::jobs::{Remote, Step, StoredFile, Transfers};
+use crate::location::Location;
+use crate::order::{Listing, OBJECTS, Object, Order, PIECE_BYTES, Piece, batches};
+use crate::outline::{Outline, parts};
+use crate::web::CHANGED;
+
+/// Something that becomes a stored file or tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Import {
+    Data(Location),
+    Image(ImageSource),
+    /// The file of a conda environment.
+    Conda(PathBuf),
+}
+
+impl fmt::Display for Import {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Import::Data(location) => location.fmt(f),
+            Import::Image(ImageSource::Registry(reference)) => reference.fmt(f),
+            Import::Image(ImageSource::Local(path)) | Import::Conda(path) => path.display().fmt(f),
+        }
+    }
+}
+
+impl Transfers<'_> {
+    /// Stores data or software, and gives it a name once all of it is durable.
+    pub fn import(&mut self, import: &Import, name: Option<&str>) -> Result<Pointer> {
+        let imported = match import {
+            Import::Data(location) => self.import_data(location),
+            Import::Image(source) => self.import_image(source),
+            Import::Conda(path) => self.import_conda(path),
+        };
+        let pointer = imported.map_err(|error| error.at(import))?;
+        // The jobs that hold the blocks may be forgotten at any time.
+        let round = self.client.sweep_round()?;
+        self.client.keep(&pointer.into())?;
+        name.map(|name| self.client.set_name(name, pointer, round)).transpose()?;
+        Ok(pointer)
+    }
+
+    fn import_data(&mut self, from: &Location) -> Result<Pointer> {
+        let remote = self.remote(from.to_string())?;
+        let mut listing: Listing = self.ask(&remote, &Order::List(from.clone()))?;
+        listing.note.iter().for_each(|it| self.watcher.note(&format!("{from}: {it}")));
+        check(&mut listing)?;
+        let files = self.fetch(&remote, from, &listing)?;
+        let Some(prefix) = &listing.prefix else {
+            let [Some((file, length))] = files[..] else { fail!("{CHANGED}") };
+            return Ok(Pointer { is_tree: false, file, length });
+        };
+        let mut root = Outline::default();
+        for (object, file) in listing.objects.iter().zip(files) {
+            let entry = root.folder(&parts(&object.key.as_bytes()[prefix.len()..])?)?;
+            *entry = file.map(Outline::file).unwrap_or_default();
+        }
+        Ok(self.client.put_folder(&root.into_folder()?)?)
+    }
+
+    /// Returns the file of each object, or `None` for the marker of an empty folder.
+    fn fetch(
+        &mut self,
+        remote: &Remote,
+        from: &Location,
+        listing: &Listing,
+    ) -> Result<Vec<Option<StoredFile>>> {
+        let has_digest = matches!(from, Location::Web { sha256: Some(_), .. });
+        let may_cut = listing.has_ranges && !has_digest;
+        let pieces: Vec<_> = listing.objects.iter().flat_map(|it| cut(it, may_cut)).collect();
+        let tasks = batches(&pieces, |it| it.length().unwrap_or(0));
+        let has_version = |it: &Object| has_digest || it.tag.is_some() || it.length == Some(0);
+        let key = postcard::to_stdvec(&(from, &tasks))?;
+        let step = Step {
+            remote,
+            verb: "import",
+            key: listing.objects.iter().all(has_version).then_some(key),
+            task_count: tasks.len(),
+            total_bytes: pieces.iter().filter_map(Piece::length).sum(),
+        };
+        let work = |at: usize| Ok((Order::Fetch(from.clone(), tasks[at].to_vec()), Vec::new()));
+        let mut started = self.start(step, work)?;
+        let outputs = self.finish(&mut started)?;
+        let mut stored =
+            tasks.iter().zip(&outputs).flat_map(|(task, it)| (0..task.len()).map(|at| it.file(at)));
+        let join = |of_object: &[Piece]| {
+            let files: Option<Vec<_>> = stored.by_ref().take(of_object.len()).collect();
+            Ok(files.map(|it| self.client.join_files(&it)).transpose()?)
+        };
+        pieces.chunk_by(|a, b| a.object.key == b.object.key).map(join).collect()
+    }
+}
+
+/// Refuses objects that make no tree, and drops the markers of folders that have content.
+fn check(Listing { objects, prefix, .. }: &mut Listing) -> Result<()> {
+    if objects.is_empty() {
+        fail!("there is no such object, and none below it");
+    } else if objects.len() > OBJECTS {
+        fail!("it has more than {OBJECTS} objects: import its folders one by one");
+    } else if let Some(it) = objects.iter().find(|it| it.length > Some(FILE_BYTES)) {
+        fail!("{} has more than the {FILE_BYTES} bytes of a stored file", it.key);
+    }
+    let Some(prefix) = prefix else { return Ok(()) };
+    let above =
+        objects.iter().flat_map(|it| it.key.match_indices('/').map(|(at, _)| &it.key[..at]));
+    let mut taken: BTreeSet<String> =
+        BTreeSet::from_iter(above).into_iter().map(Into::into).collect();
+    objects.retain(|it| it.length != Some(0) || !taken.contains(&it.key));
+    for Object { key, .. } in objects {
+        let Some(path) =
+            key.strip_prefix(&**prefix).filter(|it| !it.is_empty() && taken.insert(key.clone()))
+        else {
+            fail!("the key {key:?} is both a file and a folder: import each by itself");
+        };
+        parts(path.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Cuts a large object. Each piece has more than one block, so its manifest has its digests.
+fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
+    let length = object.length.filter(|_| may_cut && object.tag.is_some()).unwrap_or(0);
+    let count = length.saturating_sub(BLOCK_BYTES as u64).div_ceil(PIECE_BYTES).max(1);
+    let edge = move |at| if at == count { length } else { at * PIECE_BYTES };
+    (0..count).map(move |at| Piece {
+        object: object.clone(),
+        range: (count > 1).then(|| edge(at)..edge(at + 1)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_end_stays_with_the_piece_before_it() {
+        let lengths = |length| {
+            let object =
+                Object { length: Some(length), tag: Some("a".into()), ..Object::default() };
+            cut(&object, true).filter_map(|it| it.length()).collect::<Vec<_>>()
+        };
+        assert_eq!((lengths(0), lengths(20 << 20)), (vec![0], vec![20 << 20]));
+        assert_eq!(lengths((20 << 20) + 1), [16 << 20, (4 << 20) + 1]);
+        assert_eq!(lengths((32 << 20) + 1), [16 << 20, (16 << 20) + 1]);
+    }
+}

@@ -1,0 +1,299 @@
+//! Runs the orders of a transfer as jobs, and takes over the results of earlier equal ones.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::Client;
+use proto::digest::Digest;
+use proto::ids::{FileId, JobId};
+use proto::segment::OutputContent;
+use proto::status::{BlockKind, ErrorCode};
+use proto::tree::{Entry, Folder, Node};
+use remuda::blocking::{Cluster, Job};
+use remuda::view::JobStatus;
+use remuda::{Command, Limits, Source};
+use serde::de::DeserializeOwned;
+
+use crate::credentials::{self, ENDPOINT};
+use crate::error::{Error, Result, fail};
+use crate::order::{ANSWER, INPUT, ORDER, Order};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The number of looks after which the user hears that no worker has begun.
+const QUIET_LOOKS: u32 = 20;
+
+/// The most tasks at a time for a web server, which is not built for a whole cluster.
+const WEB_TASKS: u64 = 2;
+
+/// The receiver of a transfer's progress and remarks.
+pub trait Watcher {
+    /// Reports on a job. Calling `bytes` asks the workers.
+    fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64);
+    fn note(&mut self, text: &str);
+}
+
+/// The transfers of one command.
+pub struct Transfers<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) client: Client,
+    pub(crate) watcher: &'a mut dyn Watcher,
+    replica_count: u8,
+    /// The user, as the masters name the owner of a job. It is known after the first job.
+    owner: Option<String>,
+}
+
+/// A stored file and its length.
+pub(crate) type StoredFile = (FileId, u64);
+
+/// The order and the input files of one task.
+pub(crate) type Work = (Order, Vec<StoredFile>);
+
+/// The far side of a transfer.
+pub(crate) struct Remote {
+    /// The address, without a query or a tag.
+    url: String,
+    secret: Option<String>,
+}
+
+/// The tasks of one job.
+pub(crate) struct Step<'a> {
+    pub(crate) remote: &'a Remote,
+    /// The first word of the job's name.
+    pub(crate) verb: &'static str,
+    /// Steps with the same key have the same results. Without a key, all tasks run anew.
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) task_count: usize,
+    pub(crate) total_bytes: u64,
+}
+
+/// A step whose missing tasks have been submitted.
+pub(crate) struct Started<'a> {
+    step: Step<'a>,
+    /// The earlier jobs, and then the current one.
+    pub(crate) jobs: Vec<Job>,
+    results: Vec<Option<Outputs>>,
+}
+
+/// The files that a task has left, by name.
+#[derive(Clone)]
+pub(crate) struct Outputs(BTreeMap<Vec<u8>, StoredFile>);
+
+impl Outputs {
+    pub(crate) fn file(&self, position: usize) -> Option<StoredFile> {
+        self.0.get(position.to_string().as_bytes()).copied()
+    }
+
+    pub(crate) fn answer<T: DeserializeOwned>(&self, client: &Client) -> Result<T> {
+        let Some(&(file, length)) = self.0.get(ANSWER.as_bytes()) else {
+            fail!("a task gave no answer")
+        };
+        Ok(postcard::from_bytes(&client.begin_get(file, 0..length, length).wait()??)?)
+    }
+}
+
+impl<'a> Step<'a> {
+    /// Returns a step of one task that runs anew.
+    pub(crate) fn single(remote: &'a Remote, verb: &'static str) -> Step<'a> {
+        Step { remote, verb, key: None, task_count: 1, total_bytes: 0 }
+    }
+
+    fn name(&self) -> String {
+        let name = format!("{} {}", self.verb, self.remote.url).replace(char::is_control, " ");
+        name[..name.floor_char_boundary(120)].to_owned()
+    }
+}
+
+impl Started<'_> {
+    fn missing(&self) -> Vec<usize> {
+        (0..self.results.len()).filter(|at| self.results[*at].is_none()).collect()
+    }
+}
+
+impl<'a> Transfers<'a> {
+    pub fn new(cluster: &'a Cluster, replica_count: u8, watcher: &'a mut dyn Watcher) -> Self {
+        let client = cluster.client().with_replicas(replica_count);
+        Transfers { cluster, client, watcher, replica_count, owner: None }
+    }
+
+    /// Chooses the user's secret for an address.
+    pub(crate) fn remote(&self, url: String) -> Result<Remote> {
+        let secret = credentials::choose(self.client.secrets()?.into_iter().map(|it| it.0), &url);
+        let remote = Remote { url, secret };
+        let is_elsewhere = || credentials::variables().contains_key(ENDPOINT);
+        if remote.secret.is_none() && remote.url.starts_with("s3://") && is_elsewhere() {
+            // Amazon may have a stranger's bucket of that name.
+            let advice = remote.advice();
+            return Err(Error::Invalid(format!("workers do not see your {ENDPOINT}{advice}")));
+        }
+        Ok(remote)
+    }
+
+    /// Runs one order in a job that leaves no trace if it succeeds.
+    pub(crate) fn ask<T: DeserializeOwned>(&mut self, remote: &Remote, order: &Order) -> Result<T> {
+        let mut started =
+            self.start(Step::single(remote, "ask"), |_| Ok((order.clone(), Vec::new())))?;
+        let answer = self.finish(&mut started)?[0].answer(&self.client)?;
+        for job in started.jobs {
+            self.owner = Some(job.status()?.owner);
+            job.forget()?;
+        }
+        Ok(answer)
+    }
+
+    /// Submits the tasks of a step that no earlier job of the user has done, unless one does them.
+    pub(crate) fn start<'b>(
+        &mut self,
+        step: Step<'b>,
+        work: impl Fn(usize) -> Result<Work>,
+    ) -> Result<Started<'b>> {
+        if step.key.is_some() && self.owner.is_none() {
+            self.ask::<String>(step.remote, &Order::NameProcessor)?;
+        }
+        let key = match &step.key {
+            Some(key) => Digest::of(BlockKind::Content, key).file_id().0,
+            None => client::new_job_id()?.0,
+        };
+        let mut started = Started { results: vec![None; step.task_count], jobs: Vec::new(), step };
+        for number in 0u64.. {
+            let missing = started.missing();
+            if missing.is_empty() {
+                break;
+            }
+            let identity = ("transfer", &self.owner, self.replica_count, key, &missing, number);
+            let id =
+                JobId(Digest::of(BlockKind::Content, &postcard::to_stdvec(&identity)?).file_id().0);
+            let job = self.cluster.job_with_id(id.to_uuid());
+            let look = || self.client.status(client::logic::jobs::JobSelector::Id(id));
+            let (known, is_new) = match look() {
+                Err(error) if error.code() == Some(ErrorCode::Forgotten) => continue,
+                Err(error) if error.code() == Some(ErrorCode::NotFound) => {
+                    let sent = self.submit(&started.step, &job, missing.iter().map(|it| work(*it)));
+                    // Another command may have been faster.
+                    (look().map_err(|it| sent.err().unwrap_or(it.into()))?, true)
+                }
+                known => (known?, false),
+            };
+            // Any member can submit a job under this UUID.
+            if self.owner.as_ref().is_some_and(|owner| *owner != known.owner) {
+                continue;
+            }
+            started.jobs.push(job);
+            if is_new || !known.state.is_final() {
+                break;
+            }
+            self.collect(id, &mut started)?;
+        }
+        Ok(started)
+    }
+
+    fn submit(
+        &self,
+        step: &Step<'_>,
+        job: &Job,
+        all: impl Iterator<Item = Result<Work>>,
+    ) -> Result<()> {
+        let entry =
+            |name: String, node| Entry { name: name.into(), mode: 0o555, modified: None, node };
+        let mut tasks = Vec::new();
+        for work in all {
+            let (order, files) = work?;
+            let order = postcard::to_stdvec(&order)?;
+            let order = (self.client.put_bytes(&order[..])?, order.len() as u64);
+            let files = files.into_iter().enumerate().map(|(at, file)| (at.to_string(), file));
+            let files = files.chain([(ORDER.to_owned(), order)]);
+            let files =
+                files.map(|(name, (file, length))| entry(name, Node::File { file, length }));
+            tasks.push(entry(tasks.len().to_string(), Node::Folder(Folder::new(files.collect())?)));
+        }
+        let mut command = Command::transfer(step.remote.secret.as_deref());
+        command.id(job.id()).name(step.name()).array(..tasks.len() as u64);
+        let tree = self.client.put_folder(&Folder::new(tasks)?)?;
+        command.input(INPUT, Source::file(tree.file.to_uuid()).join("{index}"));
+        if step.remote.url.starts_with("http") {
+            command.limits(Limits::new().at_most(WEB_TASKS));
+        }
+        Ok(self.cluster.submit(command.max_fails(0).replicas(self.replica_count)).map(drop)?)
+    }
+
+    /// Waits for a step. Returns the outputs of each task.
+    pub(crate) fn finish(&mut self, started: &mut Started<'_>) -> Result<Vec<Outputs>> {
+        if let Some(job) = started.jobs.last().filter(|_| !started.missing().is_empty()).cloned() {
+            self.wait(&job, &started.step)?;
+            let reason = self.collect(JobId(job.id().as_u128()), started)?;
+            match (job.wait_for_success(), reason) {
+                (Err(_), Some(reason)) => fail!("{reason}{}", started.step.remote.advice()),
+                (ending, _) => drop(ending?),
+            }
+        }
+        let all = std::mem::take(&mut started.results).into_iter().collect::<Option<_>>();
+        all.ok_or_else(|| Error::Failed("a task gave no answer".into()))
+    }
+
+    fn wait(&mut self, job: &Job, step: &Step<'_>) -> Result<()> {
+        let (id, mut look_count) = (job.id(), 0);
+        while job.wait_timeout(LOOK_INTERVAL)?.is_none() {
+            let JobStatus { tasks, done, running, .. } = job.status()?;
+            look_count += 1;
+            if look_count == QUIET_LOOKS && done + running == 0 {
+                self.watcher.note(&format!("the transfer waits for a worker: remuda explain {id}"));
+            }
+            let bytes = || {
+                let asked = self
+                    .client
+                    .workers()
+                    .and_then(|mut it| it.activities(Some(JobId(id.as_u128()))));
+                let begun =
+                    asked.unwrap_or_default().tasks.into_iter().filter_map(|it| it.1.progress);
+                let left = (tasks - done) as f64 - begun.map(f64::from).sum::<f64>() / 1_000.0;
+                (step.total_bytes as f64 * (1.0 - left.max(0.0) / step.task_count as f64)) as u64
+            };
+            self.watcher.advance(&step.name(), &bytes, step.total_bytes);
+        }
+        Ok(())
+    }
+
+    /// Takes the outputs of the tasks that are done. Returns the error of one that has failed.
+    fn collect(&self, id: JobId, started: &mut Started<'_>) -> Result<Option<String>> {
+        let (missing, mut reason) = (started.missing(), None);
+        let job = self.cluster.job_with_id(id.to_uuid());
+        let has_failures = job.status()?.failed > 0;
+        let mut all = self.client.outputs(id, 0..missing.len() as u64);
+        while let Some(mut task) = all.next_task()? {
+            if has_failures
+                && let Some(failed) = job.result(task.task_index)?.filter(|it| !it.success())
+            {
+                let text = String::from_utf8_lossy(failed.stderr.trim_ascii());
+                reason = reason
+                    .or(Some(text.replace(char::is_control, " ")).filter(|it| !it.is_empty()));
+                continue;
+            }
+            self.client.expand(&mut task.outputs)?;
+            let files = task.outputs.into_iter().filter_map(|it| match it.content {
+                OutputContent::File { file, length } => Some((it.name, (file, length))),
+                OutputContent::Packed(_) => None,
+            });
+            let outputs =
+                Some(Outputs(files.collect())).filter(|it| it.0.contains_key(ANSWER.as_bytes()));
+            started.results[missing[task.task_index as usize]] = outputs;
+        }
+        Ok(reason)
+    }
+}
+
+impl Remote {
+    /// Returns the end of an error message, which names the secret or says how to set one.
+    fn advice(&self) -> String {
+        let server = self.url.split('/').take(3).collect::<Vec<_>>().join("/");
+        match (&self.secret, self.url.split_once("://")) {
+            (Some(name), _) => format!(" (with the secret {name})"),
+            (None, Some(("s3", _))) => {
+                format!(
+                    " (without a secret; set one: remuda secret set {server} --from-environment)"
+                )
+            }
+            (None, Some(_)) => format!(" (without a secret for {server})"),
+            (None, None) => String::new(),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The orders that a client gives to the tasks of a transfer, and their answers.
+//!
+//! A task's input is a folder with the file [`ORDER`] and numbered files. Its outputs are the file
+//! [`ANSWER`] and numbered files. Clients and workers of different releases exchange these, so a
+//! change is a new variant at the end of [`Order`].
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::hashing::Sha256;
+use crate::location::{Location, S3Location};
+
+pub(crate) const INPUT: &str = "work";
+pub(crate) const ORDER: &str = "order";
+pub(crate) const ANSWER: &str = "answer";
+
+/// The size of one request. It is a multiple of a block, and a task holds eight in memory.
+pub(crate) const PIECE_BYTES: u64 = 16 << 20;
+
+/// The most objects of one transfer, which is the most that a worker fetches of one tree.
+pub(crate) const OBJECTS: usize = 4_000_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Order {
+    /// Answers with a [`Listing`].
+    List(Location),
+    /// Leaves a file for each piece, except for the marker of a folder.
+    Fetch(Location, Vec<Piece>),
+    /// Checks the destination, and begins multipart uploads. Answers with their IDs.
+    Begin {
+        to: S3Location,
+        overwrites: bool,
+        uploads: Vec<Upload>,
+    },
+    /// Sends each input file. Answers with the ETags.
+    Send(S3Location, Vec<Part>),
+    /// Completes multipart uploads. Answers with the ETags.
+    Complete(S3Location, Vec<Upload>),
+    Abort(S3Location, Vec<Upload>),
+    /// Answers with the worker's processor, as images name it.
+    NameProcessor,
+    /// Answers with the [`Image`] of a reference, for the worker's processor.
+    Resolve(String),
+    /// Unpacks a layer from a registry, or else the input file. Answers with its [`Member`]s, and
+    /// leaves each file under its position.
+    Unpack(Option<String>, Layer),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Listing {
+    pub(crate) objects: Vec<Object>,
+    /// The part of the keys that is not a path in the folder. `None` for a single file.
+    pub(crate) prefix: Option<String>,
+    pub(crate) has_ranges: bool,
+    pub(crate) note: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Object {
+    pub(crate) key: String,
+    pub(crate) length: Option<u64>,
+    /// A strong ETag.
+    pub(crate) tag: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) object: Object,
+    /// `None` for the whole object.
+    pub(crate) range: Option<Range<u64>>,
+}
+
+impl Piece {
+    pub(crate) fn length(&self) -> Option<u64> {
+        self.range.as_ref().map(|it| it.end - it.start).or(self.object.length)
+    }
+}
+
+/// A multipart upload.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Upload {
+    pub(crate) key: String,
+    /// The UUID of the stored file. By it, a second attempt recognises the first one's object.
+    pub(crate) file: String,
+    pub(crate) id: String,
+    pub(crate) part_tags: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) key: String,
+    /// The ID of the multipart upload, and the position in it. `None` for a whole object.
+    pub(crate) of: Option<(String, usize)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Image {
+    /// Each is `NAME=VALUE`.
+    pub(crate) variables: Vec<String>,
+    pub(crate) layers: Vec<Layer>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Layer {
+    /// The digest in a registry, or the path in an archive.
+    pub(crate) blob: String,
+    pub(crate) length: u64,
+    /// The digest of the layer without its compression.
+    pub(crate) content: Sha256,
+}
+
+/// An entry of a layer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) path: Vec<u8>,
+    pub(crate) mode: u16,
+    pub(crate) modified_s: i64,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    File,
+    Folder,
+    Link(Vec<u8>),
+    HardLink(Vec<u8>),
+    /// A device or a pipe.
+    Special,
+}
+
+/// Groups requests into tasks of about 256 MiB or 1,000 requests, whichever is less.
+pub(crate) fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]> {
+    let mut all = Vec::new();
+    while !rest.is_empty() {
+        let mut sum = 0u64;
+        let fits = |it: &&T| {
+            let before = sum;
+            sum = sum.saturating_add(bytes(it));
+            before < 16 * PIECE_BYTES
+        };
+        let count = rest.iter().take(1_000).take_while(fits).count();
+        all.extend(rest.split_off(..count));
+    }
+    all
+}

@@ -1,0 +1,53 @@
+//! The worker's folders for a helper with another root: the site of that root, and its `/tmp`.
+//!
+//! Only the worker empties them. In the helper's view, users' folders are mounted below them.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, chown};
+use std::path::Path;
+
+use super::account;
+use super::host_files::host_files;
+use super::root::{Entrance, Root, TEMPORARY};
+use super::user::TaskUser;
+use crate::runtime::{TemporaryFolders, remove_folder};
+
+/// The folders of one helper, removed on drop.
+#[derive(Debug)]
+pub(super) struct Room(pub(super) Entrance);
+
+impl Room {
+    pub(super) fn make(
+        root: Root,
+        user: Option<(TaskUser, Vec<u32>)>,
+        folders: &TemporaryFolders,
+    ) -> io::Result<Room> {
+        let (uid, gid) = user.as_ref().map(|it| (it.0.uid, it.0.gid)).unzip();
+        let user_name = account::variables(uid).swap_remove(0).1;
+        let (site, temporary) = (folders.next().0, folders.next().0);
+        let room =
+            Room(Entrance { root, site, temporary, host: host_files().clone(), user, user_name });
+        DirBuilder::new().mode(0o700).create(&room.0.site)?;
+        DirBuilder::new().mode(0o700).create(&room.0.temporary)?;
+        chown(&room.0.temporary, uid, gid)?;
+        Ok(room)
+    }
+
+    /// Returns true if `/tmp` has only the mount points of the root.
+    pub(super) fn is_clean(&self) -> bool {
+        let is_own = |entry: fs::DirEntry| {
+            let seen = TEMPORARY.map(|it| Path::new(it).join(entry.file_name()));
+            self.0.root.folders.iter().any(|folder| seen.iter().any(|it| folder.starts_with(it)))
+        };
+        fs::read_dir(&self.0.temporary).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)))
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        if let Err(error) = remove_folder(&self.0.site).and(remove_folder(&self.0.temporary)) {
+            tracing::warn!(%error, "cannot remove the temporary files of an image");
+        }
+    }
+}
