@@ -20,7 +20,7 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, ExecutorSettingsBase
 
-from . import credentials, files
+from . import containers, credentials, files
 
 # Estimated: the longest upload or download.
 _TIMEOUT_S = 24 * 3600
@@ -41,6 +41,9 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
 
     cluster: Optional[str] = field(default=None, metadata={"help": "As `remuda --cluster`."})
     python: str = field(default="python3", metadata={"help": "The Python of the workers."})
+    containers: bool = field(
+        default=False, metadata={"help": "Run the rules that have `container:` in their images."}
+    )
     share_credentials: bool = field(
         default=False,
         metadata={"help": "Put credentials into jobs. Every member of the cluster can read them."},
@@ -101,9 +104,15 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             # Otherwise `workflow.basedir` leads through the working folder, unlike here.
             home, name = shlex.quote(str(snakefile.parent)), shlex.quote(snakefile.name)
             command += f' --snakefile "$(cd {home} && pwd)"/{name}'
+        image = self.executor_settings.containers and containers.image(job)
+        if image:
+            # The check for credentials must see the configuration, which a shell rule may quote.
+            self._variables(command)
+            command = containers.command(job, self.get_python_executable(), command)
         variables = self._variables(command)
         uuid = str(uuid4())
         flags = [f"--job={uuid}", f"--name=snakemake-{job.name}", *_limits(job)]
+        flags += [f"--image={image}"] if image else []
         # The values stay off the command line, which other users of this machine can see.
         flags += [f"--env={name}" for name in variables]
         with tempfile.TemporaryDirectory(dir=self.tmpdir) as stage:

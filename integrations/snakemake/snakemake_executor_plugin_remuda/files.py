@@ -26,7 +26,7 @@ def results(job: Any) -> list[Path]:
     A group's own `output` omits benchmarks and the files that its members pass to each other.
     """
     paths = []
-    for name in _local(it for member in _members(job) for it in member.products()):
+    for name in _local(it for member in members(job) for it in member.products()):
         if any(_flag(name, it) for it in ("pipe", "service", "nodelocal")):
             continue
         if not _absolute(name).is_relative_to(Path.cwd()):
@@ -89,7 +89,7 @@ def _sources(workflow: Any, job: Any) -> Iterator[Any]:
             yield script if is_project else script.parent
     # With checkpoints, the worker also looks at the environments of earlier rules.
     environments = [(rule, rule.conda_env) for rule in workflow.rules]
-    environments += [(it.rule, getattr(it.conda_env_spec, "file", None)) for it in _members(job)]
+    environments += [(it.rule, getattr(it.conda_env_spec, "file", None)) for it in members(job)]
     for rule, name in environments:
         if all(isinstance(it, (str, os.PathLike)) for it in (rule.basedir, name)):
             yield from filter(Path.is_file, [Path(rule.basedir, name)])
@@ -112,7 +112,7 @@ def _inputs(workflow: Any, job: Any) -> Iterator[Any]:
     """The files that the job reads, without those that the workers must have themselves."""
     folders = (Path.cwd(), _absolute(workflow.main_snakefile).parent)
     names = list(job.input)
-    for member in _members(job):
+    for member in members(job):
         names += _checkpoint_outputs(workflow, member, job.jobid if job.is_group() else None)
         names += [it for it in member.output if _flag(it, "update")]
     for name in _local(names):
@@ -150,7 +150,7 @@ def _checkpoint_outputs(workflow: Any, job: Any, group_id: str | None) -> list[A
     return outputs
 
 
-def _members(job: Any) -> list[Any]:
+def members(job: Any) -> list[Any]:
     """The jobs of a group, producers first, or the job itself."""
     return list(job) if job.is_group() else [job]
 
