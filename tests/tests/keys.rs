@@ -159,9 +159,9 @@ fn every_message_is_accepted_from_exactly_the_roles_of_the_catalogue() {
         (KeyRole::Master, Role::Master, "any person client reader admin leaver master"),
         (KeyRole::Balancer, Role::Balancer, "any balancer"),
         (KeyRole::Balancer, Role::Client, "any"),
-        (KeyRole::Worker, Role::Worker, "any reader upkeep leaver worker holder"),
-        (KeyRole::Worker, Role::Client, "any reader upkeep leaver holder"),
-        (KeyRole::PersonalWorker, Role::Worker, "any reader leaver worker holder"),
+        (KeyRole::Worker, Role::Worker, "any reader upkeep leaver runner worker holder"),
+        (KeyRole::Worker, Role::Client, "any reader upkeep leaver runner holder"),
+        (KeyRole::PersonalWorker, Role::Worker, "any reader leaver runner worker holder"),
         (KeyRole::Storage, Role::Storage, "any storage holder"),
     ];
     for (node, (role, tier, words)) in (10..).zip(cases) {
