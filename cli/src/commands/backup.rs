@@ -46,7 +46,7 @@ fn fetch(client: &Client) -> Result<Backup, ClientError> {
     }
 }
 
-/// The files of a backup in S3, in a private temporary folder.
+/// The files of a backup in S3, in a temporary folder.
 struct LocalCopy(Vault, tempfile::TempDir);
 
 impl LocalCopy {

@@ -14,7 +14,7 @@ use crate::meter::{Meter, Metered};
 use crate::order::{Kind, Member};
 use crate::outline::parts;
 
-/// The most entries of all layers of an image. Large images have a fifth of that.
+/// The most entries of all layers of an image.
 pub(super) const ENTRIES: usize = 1_000_000;
 
 /// The most bytes of a layer or an archive, unpacked.
