@@ -13,7 +13,7 @@ use std::{fmt, io};
 use memchr::memmem;
 use proto::secret::MASKED_BYTES;
 
-const MASK: u8 = b'*';
+pub(crate) const MASK: u8 = b'*';
 
 /// The shortest part of a value that is hidden by itself. Shorter ones are mostly syntax.
 const PART_BYTES: usize = 12;

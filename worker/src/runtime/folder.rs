@@ -13,7 +13,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use super::baseline::{FolderBaseline, FolderChange};
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
-use super::streams::{Stream, mask};
+use super::streams::Stream;
 use super::task::Task;
 use crate::logic::CrashedTask;
 use crate::secrets::Secrets;
@@ -195,8 +195,8 @@ impl TaskFolder {
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let (stdout, stderr) = (self.stdout(), self.stderr());
         let are_cut = [self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?];
-        mask(&stderr, &self.secrets)?;
-        if mask(&stdout, &self.secrets)? {
+        self.streams[1].mask(&stderr, &self.secrets)?;
+        if self.streams[0].mask(&stdout, &self.secrets)? {
             // Standard output may be the task's result.
             self.explain("standard output contained a secret, which is replaced by asterisks")?;
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use proto::limits::STREAM_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::secrets::Secrets;
+use crate::secrets::{MASK, Secrets};
 
 /// The size of the head and of the tail.
 pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
@@ -19,7 +19,8 @@ pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
 pub(super) struct Stream {
     /// The bytes that were removed because the file system does not support holes.
     cut_bytes: u64,
-    is_joined: bool,
+    /// The start of the tail, once it is joined to the head.
+    tail_offset: Option<u64>,
 }
 
 impl Stream {
@@ -41,29 +42,33 @@ impl Stream {
     /// true if bytes are missing.
     pub(super) fn join(&mut self, path: &Path) -> io::Result<bool> {
         let longest = STREAM_BYTES - u64::from(self.cut_bytes > 0);
-        if !self.is_joined
+        if self.tail_offset.is_none()
             && let Some((file, length)) = open_if_longer(path, longest)?
         {
             let missing = self.cut_bytes + length - STREAM_BYTES;
-            move_end(
-                &file,
-                length,
-                format!("\n[remuda: {missing} bytes are missing here]\n").as_bytes(),
-            )?;
-            self.is_joined = true;
+            let notice = format!("\n[remuda: {missing} bytes are missing here]\n");
+            move_end(&file, length, notice.as_bytes())?;
+            self.tail_offset = Some(END_BYTES + notice.len() as u64);
         }
-        Ok(self.is_joined)
+        Ok(self.tail_offset.is_some())
     }
-}
 
-/// Hides secrets in a stream that is joined. Returns true if it had any.
-pub(super) fn mask(path: &Path, secrets: &Secrets) -> io::Result<bool> {
-    if secrets.margin() == 0 {
-        return Ok(false);
+    /// Hides secrets after [`Stream::join`]. Returns true if the stream had any.
+    pub(super) fn mask(self, path: &Path, secrets: &Secrets) -> io::Result<bool> {
+        if secrets.margin() == 0 {
+            return Ok(false);
+        }
+        let Some((file, length)) = open_if_longer(path, 0)? else { return Ok(false) };
+        // A process that was left behind may still write.
+        let has_values = secrets.mask_file(&file, length.min(2 * STREAM_BYTES))?;
+        if let Some(tail) = self.tail_offset {
+            // The cut may go through a value.
+            let edge = vec![MASK; secrets.margin()];
+            file.write_all_at(&edge, END_BYTES - edge.len() as u64)?;
+            file.write_all_at(&edge, tail)?;
+        }
+        Ok(has_values)
     }
-    let Some((file, length)) = open_if_longer(path, 0)? else { return Ok(false) };
-    // A process that was left behind may still write.
-    secrets.mask_file(&file, length.min(2 * STREAM_BYTES))
 }
 
 /// Moves the tail of a file to right after its head and `between`.
@@ -83,5 +88,24 @@ fn open_if_longer(path: &Path, longest: u64) -> io::Result<Option<(File, u64)>> 
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_secret_stays_at_a_cut() {
+        let (file, mut stream) = (tempfile::NamedTempFile::new().unwrap(), Stream::default());
+        let end = ".".repeat(END_BYTES as usize - 5);
+        fs::write(&file, format!("{end}HUNTER HUNTER{end}")).unwrap();
+        assert!(stream.join(file.path()).unwrap());
+        stream.mask(file.path(), &Secrets::new(vec![("A".into(), "HUNTER".into())])).unwrap();
+        let kept = fs::read_to_string(&file).unwrap();
+        assert_eq!(
+            &kept[end.len() - 2..][..50],
+            ".******\n[remuda: 3 bytes are missing here]\n******."
+        );
     }
 }
