@@ -356,7 +356,7 @@ class Client:
                 raise TypeError(
                     'for S3, give the source as "name:NAME/path" or "job:JOB/TASK/path"'
                 )
-            self._connection().run("get", source, os.fspath(path), hear=_remote.warn)
+            self._connection().run("get", source, os.fspath(path), hear=_remote.pass_on)
             return
         path = os.path.abspath(path)
         if isinstance(source, TaskOutput):

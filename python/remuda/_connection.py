@@ -55,7 +55,7 @@ class Connection:
         *arguments: str,
         flags: Sequence[str] = (),
         timeout: float | None = None,
-        hear: Callable[[str], object] = len,
+        hear: Callable[[str], None] = lambda _: None,
     ) -> str:
         """Runs `remuda` on this cluster, and returns its output. `hear` gets its standard error."""
         done = subprocess.run(

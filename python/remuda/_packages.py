@@ -17,8 +17,12 @@ from typing import Callable
 from ._connection import Connection
 from ._errors import ClusterError
 from ._modules import is_site
+from ._requirements import stamps
 from ._stored import Stored, cached
 from ._task import platform
+
+# Otherwise uv takes an earlier build of a local project.
+_UV_INSTALL = ("pip", "install", "--reinstall")
 
 
 def cache_folder(kind: str, key: str) -> str:
@@ -76,7 +80,7 @@ def _install(packages: str | tuple[str, ...]) -> str:
         arguments = ["--requirement", packages]
         with open(packages, "rb") as file:
             content = file.read()
-    key = repr((arguments, content, sys.version_info[:2], platform()))
+    key = repr((arguments, content, sys.version_info[:2], platform(), *stamps(packages)))
 
     def fill(target: str) -> None:
         if isinstance(packages, str) and os.path.basename(packages) == "uv.lock":
@@ -94,9 +98,16 @@ def _install_locked(lock: str, target: str) -> None:
     # Unlike requirements, this form keeps the index of each package.
     exported = os.path.join(os.path.dirname(target), "pylock.toml")
     shared = ["--quiet", "--directory", os.path.dirname(lock), "--python", sys.executable]
-    export = ["--frozen", "--no-emit-local", "--format", "pylock.toml", "--output-file", exported]
+    export = [
+        "--frozen",
+        "--no-emit-workspace",
+        "--format",
+        "pylock.toml",
+        "--output-file",
+        exported,
+    ]
     _run("uv", [uv, "export", *shared, *export], lock)
-    _run("uv", [uv, "pip", "install", *shared, "--target", target, "-r", exported], lock)
+    _run("uv", [uv, *_UV_INSTALL, *shared, "--target", target, "-r", exported], lock)
 
 
 def _run(name: str, command: list[str], packages: object) -> None:
@@ -124,7 +135,7 @@ def _installer() -> tuple[str, list[str]]:
     if importlib.util.find_spec("pip"):
         return "pip", [sys.executable, "-m", "pip", *install]
     if uv := _uv():
-        return "uv", [uv, "pip", "install", "--python", sys.executable]
+        return "uv", [uv, *_UV_INSTALL, "--python", sys.executable]
     standard = glob.escape(sysconfig.get_path("stdlib"))
     for wheel in glob.glob(os.path.join(standard, "ensurepip", "_bundled", "pip-*.whl")):
         return "pip", [sys.executable, os.path.join(wheel, "pip"), *install]

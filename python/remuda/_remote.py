@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import functools
 import os
-import warnings
 
 from ._connection import Connection
-from ._errors import RemudaWarning
+from ._errors import warn
 from ._options import Options
+from ._requirements import stamps
 from ._stored import Stored, cached
 
 
@@ -16,17 +16,17 @@ def is_url(value: object) -> bool:
     return isinstance(value, str) and value.startswith(("s3://", "https://", "http://"))
 
 
-def warn(said: str) -> None:
+def pass_on(said: str) -> None:
     """Passes on the notes of the program, but not the one that a file has no name yet."""
     for line in said.splitlines():
         if "no name or job uses it" not in line:
-            warnings.warn(line.removeprefix("note: "), RemudaWarning, stacklevel=4)
+            warn(line.removeprefix("note: "))
 
 
 def put(connection: Connection, source: str, replicas: int, *flags: str) -> str:
     """Returns the UUID of the imported file or tree."""
     flags += (f"--replicas={replicas}",) if replicas else ()
-    return connection.run("put", source, flags=flags, hear=warn).strip().removeprefix("file:")
+    return connection.run("put", source, flags=flags, hear=pass_on).strip().removeprefix("file:")
 
 
 def stored(connection: Connection, source: str, replicas: int, *flags: str) -> Stored:
@@ -44,7 +44,9 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
             continue
         if source.startswith("name:"):
             source = "file:" + connection.files.name(source[5:])[0][0]
-        key = (kind, source, os.path.exists(source) and os.stat(source).st_ctime_ns)
+        is_recipe = kind == "conda" and os.path.isfile(source)
+        named = stamps(source, os.path.dirname(source)) if is_recipe else []
+        key = (kind, source, os.path.exists(source) and os.stat(source).st_ctime_ns, *named)
         make = functools.partial(_tree, connection, kind, source, options.replicas)
         found["." + kind] = cached(connection, key, make)
     return found

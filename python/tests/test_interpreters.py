@@ -176,9 +176,9 @@ def test_my_packages_travel(scripts, bare_python, tmp_path):
     assert printed == "7"
 
 
-def make_wheel(folder):
+def make_wheel(folder, value=5):
     with zipfile.ZipFile(folder / "tiny-1-py3-none-any.whl", "w") as wheel:
-        wheel.writestr("tiny.py", "VALUE = 5\n")
+        wheel.writestr("tiny.py", f"VALUE = {value}\n")
         wheel.writestr(
             "tiny-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n"
         )
@@ -206,6 +206,35 @@ def test_the_packages_of_uv_lock_come_from_their_locked_source(client, tmp_path,
     subprocess.run(lock, cwd=tmp_path, check=True, timeout=60)
     locked = client.options(packages=tmp_path / "uv.lock")
     assert locked.submit(lambda: __import__("tiny").VALUE).result() == 5
+
+
+BACKEND = """import shutil
+def build_wheel(to, *_, **__):
+    return shutil.copy("own/tiny-1-py3-none-any.whl", to).split("/")[-1]
+"""
+
+
+@pytest.mark.parametrize("packages", ["outer.txt", ["./my lib"], "uv.lock"])
+def test_a_changed_local_package_is_installed_again(client, tmp_path, monkeypatch, packages):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("UV_OFFLINE", "1")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    (tmp_path / "my lib/own").mkdir(parents=True)
+    for name, text in {
+        "outer.txt": "-r inner.txt # both\n",
+        "inner.txt": f"tiny @ {tmp_path.as_uri()}/my%20lib/own/tiny-1-py3-none-any.whl",
+        "my lib/own/__init__.py": BACKEND,
+        "my lib/pyproject.toml": 'project = {name = "tiny", version = "1"}\n'
+        'build-system = {requires = [], build-backend = "own", backend-path = ["."]}',
+        "pyproject.toml": 'project = {name = "app", version = "1", dependencies = ["tiny"]}\n'
+        'tool.uv.sources.tiny.path = "my lib"',
+    }.items():
+        (tmp_path / name).write_text(text)
+    subprocess.run([sys.executable, "-m", "uv", "lock"], check=True, timeout=60)
+    for value in (1, 2):
+        make_wheel(tmp_path / "my lib/own", value)
+        job = client.options(packages=packages).map(eval, ["__import__('tiny').VALUE"])
+        assert list(job) == [value]
 
 
 def test_an_interpreter_that_has_grown_is_replaced_before_its_limit(client, tmp_path):
