@@ -116,6 +116,7 @@ pub use crate::results::{Arrival, Results};
 pub use crate::retry::Retried;
 pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
+pub use crate::splice::StoredFile;
 pub use crate::tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
 pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,

@@ -15,7 +15,7 @@ use crate::logic::transfer::SourceBlock;
 use crate::source::Memory;
 
 /// A file and its length.
-type StoredFile = (FileId, u64);
+pub type StoredFile = (FileId, u64);
 
 impl Client {
     /// Stores the concatenation of files. If there are several, each must have more than one block,

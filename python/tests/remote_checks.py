@@ -5,6 +5,7 @@ import gzip
 import json
 import os
 import re
+import signal
 import socket
 import sys
 import sysconfig
@@ -105,6 +106,40 @@ class TestS3:
         assert "--overwrite" in site.stderr
         site.run("remuda get name:odd/s/16777217 s3://lab/out/a+b --overwrite")
         site.run("remuda cat $(remuda put s3://lab/out/a+b) | cmp - odd/s/16777217")
+
+    def test_the_marker_of_an_empty_folder_becomes_one(self, site):
+        site.run(
+            "rclone mkdir --s3-directory-markers :s3:lab/m/empty; : | rclone rcat :s3:lab/m/zero"
+        )
+        site.run("remuda get $(remuda put s3://lab/m/) m; test -f m/zero -a -d m/empty")
+
+    def test_a_worker_of_a_closed_cluster_gathers_small_outputs(self, site):
+        with Site() as other:
+            other.start_closed()
+            other.set_keys("lab", ENDPOINT)
+            other.task(
+                "--name small --array 1-99 -- sh -c 'head -c 60k /dev/urandom >$REMUDA_OUTPUTS/a'"
+            )
+            other.run("strace -fo trace -e recvfrom remuda get job:small s3://lab/small")
+            assert 0 < int(other.run("awk '{ sum += $NF } END { print sum }' trace")) < 10**6
+            other.run("remuda get job:small")
+            site.run(f"rclone copy :s3:lab/small small; cmp small/98/a {other.folder}/small/98/a")
+            other.run("remuda get job:small/0/absent s3://lab/absent", fails=True)
+            assert "no output" in other.stderr
+
+    def test_an_export_goes_on_after_its_uploads_were_completed(self, site):
+        site.run("head -c 20M /dev/urandom >late; remuda put late late")
+        process = site.start("exec remuda get name:late s3://lab/late")
+        # The client runs in short steps, so it cannot end unnoticed.
+        for _ in range(300):
+            process.send_signal(signal.SIGSTOP)
+            if "late" in site.run("rclone lsf :s3:lab").split():
+                break
+            process.send_signal(signal.SIGCONT)
+            time.sleep(0.02)
+        process.kill()
+        assert process.wait(30) == -9
+        site.run("rclone cat :s3:lab/late | cmp - late; remuda get name:late s3://lab/late")
 
     def test_errors_name_their_cause(self, site):
         site.refuses("s3://lab/absent", "no such object")
@@ -244,25 +279,53 @@ def test_a_conda_environment_with_pip_and_activation(client, cli, tmp_path):
     version = "{}.{}".format(*sys.version_info)
     lines = [
         "channels: [conda-forge]",
+        "variables: {my_Mode: fast, B: file}",
         "dependencies:",
         f"- python={version}",
         "- libxml2",
+        "- gdk-pixbuf",
         "- pip",
     ]
     file = tmp_path / "environment.yml"
     file.write_bytes("\r\n".join([*lines, "- pip:", "  - -r more.txt"]).encode("utf-8-sig"))
-    script = "pygmentize -V; head -2 $(which pygmentize); echo $XML_CATALOG_FILES"
+    script = "pygmentize -V; head -2 $(which pygmentize); echo $XML_CATALOG_FILES $my_Mode $B; "
+    # A script of the package writes this file at the installation.
+    script += "cat $CONDA_PREFIX/lib/gdk-pixbuf-2.0/*/loaders.cache"
+    inside = client.options(conda=file, env={"B": "job"})
     for release in ("2.17.2", "2.18.0"):
         (tmp_path / "more.txt").write_text(f"pygments=={release}")
-        warns = pytest.warns(remuda.RemudaWarning, match="micromamba builds")
-        with remuda.Client(client._connection().address) as fresh, warns:
-            [output] = fresh.options(conda=file).submit_command(["sh", "-c", script])
-        for words in (release, "/remuda/env/bin/python", "/remuda/env/etc/xml"):
+        with pytest.warns(remuda.RemudaWarning, match="micromamba builds"):
+            [output] = inside.submit_command(["sh", "-c", script])
+        for words in (
+            release,
+            "/remuda/env/bin/python",
+            "/remuda/env/etc/xml",
+            "fast job",
+            "/remuda/env/lib/gdk",
+        ):
             assert words in output.stdout.decode()
     assert client.options(conda=file).submit(lambda: sys.prefix).result() == "/remuda/env"
+    # The packages of conda take these from the system.
+    glibc = [glob.glob(f"/lib/*/lib{it}.so.?")[0] for it in ("pthread", "dl", "util", "m", "rt")]
+    files = ["/usr/bin/env", "/bin/bash", "/bin/sh", *glibc]
+    for name, content in {
+        **libraries(*files),
+        **{it[1:]: Path(it).read_bytes() for it in files},
+    }.items():
+        (path := tmp_path / "root" / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+        path.chmod(0o755)
+    both = inside.options(image=tmp_path / "root")
+    assert both.submit(lambda: (sys.prefix, os.listdir("/usr/bin"))).result() == (
+        "/remuda/env",
+        ["env"],
+    )
+    (tmp_path / "own").mkdir()
+    (tmp_path / "own/pyproject.toml").write_text('project = {name = "own", version = "1"}')
     for text, words in [
         ("dependencies: [no-such-package]", "micromamba failed"),
         ("- -e .", "later changes"),
+        (f"dependencies: [python={version}, pip, pip: [./own]]", "later changes"),
     ]:
         file.write_text(f"{lines[0]}\n{text}")
         assert all(words in cli("submit", "--conda", file, "--", "true") for _ in range(2))

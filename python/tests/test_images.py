@@ -123,6 +123,25 @@ def test_workers_with_fewer_rights(before, settings, printed):
         assert printed in site.task(f"--image tools.tar -- sh -ec '{script}'", "cannot" in printed)
 
 
+@pytest.mark.parametrize(("way", "folder"), [("erofs", "images"), ("plain", "mount")])
+def test_a_mount_that_breaks_under_an_image_costs_only_an_attempt(until, way, folder):
+    with without_routes(), Site() as site:
+        site.start_closed(mount_way=way)
+        site.save("large.tar", programs(), layer({"large": os.urandom(13_000_000)}))
+        # The task hides its failure, and needs nothing more from the image to go on.
+        script = ": >begun; until test -e go; do :; done; wc -l </large; exit 0"
+        site.run(
+            f"mkdir -m 777 a; cd a; remuda submit --image ../large.tar --in-place -- sh -c '{script}'"
+        )
+        until((site.folder / "a/begun").exists)
+        number = os.minor((site.folder / "own/worker" / folder).stat().st_dev)
+        site.run(
+            f"mkdir c; unshare -m sh -ec 'mount -t fusectl none c; echo >c/{number}/abort'; : >a/go"
+        )
+        assert int(site.run("remuda wait last >&2; remuda logs last")) > 45_000
+        assert json.loads(site.run("remuda status last --json"))["lost_attempts"] == 1
+
+
 def test_layers_change_those_below_them(site):
     special = layer({"dev/null": {"type": tarfile.CHRTYPE}, "disk": {"type": tarfile.BLKTYPE}})
     site.save("changes.tar", special, *CHANGES, special)

@@ -155,6 +155,11 @@ def test_keys_that_make_no_tree_are_refused(site, keys, words):
     site.refuses("s3://mock", words)
 
 
+def test_an_empty_object_that_vanishes_becomes_no_folder(site):
+    bucket(site, {"v/_SUCCESS": b""}, lambda request, _: request.reply(404))
+    site.refuses("s3://mock/v/", "it changed")
+
+
 def test_a_changed_object_and_an_error_that_quotes_the_keys_leave_nothing(site):
     bucket(site, {"a/b": b"1"}, lambda request, _: request.send_file(b"2"))
     site.refuses("s3://mock/a/", "a/b: it changed")

@@ -13,8 +13,9 @@ use ring::pbkdf2;
 use crate::credentials;
 use crate::error::{Error, Result, fail};
 use crate::location::S3Location;
-use crate::order::{Object, Part, Piece};
+use crate::order::{Part, cut};
 use crate::s3::Bucket;
+use crate::web::CHANGED;
 
 const MAGIC: &[u8] = b"RmdSeal\x01";
 
@@ -58,9 +59,7 @@ impl Vault {
 
     /// Returns no files if there is no backup.
     pub fn read(&self) -> Result<Files> {
-        let object = Object { key: self.location.key.clone(), ..Object::default() };
-        let found = self.bucket.read(&Piece { object, range: None });
-        let Some(bytes) = found.map_err(|it| it.at(&self.location))? else {
+        let Some(bytes) = self.fetch().map_err(|it| it.at(&self.location))? else {
             return Ok(Files::new());
         };
         let opened = bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk).and_then(
@@ -74,6 +73,18 @@ impl Vault {
         );
         let Some(files) = opened else { fail!("{} has another key, or is damaged", self.location) };
         Ok(files)
+    }
+
+    fn fetch(&self) -> Result<Option<Vec<u8>>> {
+        let Some(object) = self.bucket.list(&self.location, 0)?.objects.pop() else {
+            return Ok(None);
+        };
+        let mut bytes = Vec::new();
+        for piece in cut(&object, true) {
+            let Some(read) = self.bucket.read(&piece)? else { fail!("{CHANGED}") };
+            bytes.extend(read);
+        }
+        Ok(Some(bytes))
     }
 
     pub fn write(&self, files: &Files) -> Result<()> {

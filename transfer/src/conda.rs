@@ -1,15 +1,20 @@
 //! Builds a conda environment on the user's machine, once for each content of its file.
 
+mod recipe;
+mod relocation;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use proto::description::{CONDA_PREFIX, CONDA_STARTER};
-use proto::digest::Digest;
+use proto::description::{CONDA_STARTER, VARIABLES_FILE};
 use proto::name::Pointer;
-use proto::status::BlockKind;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
+use self::recipe::Recipe;
 use crate::error::{Error, Result, fail};
 use crate::jobs::Transfers;
 use crate::tool;
@@ -21,19 +26,35 @@ activate </dev/null
 exec "$@"
 "#;
 
+/// The record of an installed conda package.
+#[derive(Deserialize)]
+struct Package {
+    files: Vec<PathBuf>,
+}
+
+/// The record of a package that pip did not take from an index.
+#[derive(Deserialize)]
+struct Origin {
+    url: String,
+}
+
+/// The record of the `variables:` of an environment.
+#[derive(Deserialize)]
+struct State {
+    #[serde(default)]
+    env_vars: BTreeMap<String, String>,
+}
+
 impl Transfers<'_> {
     pub(crate) fn import_conda(&mut self, file: &Path) -> Result<Pointer> {
-        let (file, mut texts) = (std::path::absolute(file)?, Vec::new());
-        read_with_requirements(&file, &mut texts)?;
+        let recipe = Recipe::read(file)?;
         let cache =
             std::env::var_os("XDG_CACHE_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
         let Some(cache) = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))) else {
             fail!("there is no folder to build it in: set XDG_CACHE_HOME");
         };
         let cache = std::path::absolute(cache)?.join("remuda/conda");
-        let key = format!("{} {texts:?}", std::env::consts::ARCH);
-        let folder =
-            cache.join(Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string());
+        let folder = cache.join(recipe.key());
         fs::create_dir_all(&cache)?;
         let lock = File::create(cache.join("lock"))?;
         if !folder.exists() {
@@ -46,8 +67,8 @@ impl Transfers<'_> {
                 file.display(),
                 folder.display()
             ));
-            let new = cache.join("new");
-            build(&file, &texts[0], &new)?;
+            let new = cache.canonicalize()?.join("unfinished");
+            build(&recipe, &new)?;
             fs::rename(new, &folder)?;
         }
         drop(lock);
@@ -55,39 +76,8 @@ impl Transfers<'_> {
     }
 }
 
-/// Reads a file, and those that it names for pip.
-fn read_with_requirements(file: &Path, texts: &mut Vec<String>) -> Result<()> {
-    let read = node::text::read(file);
-    let text =
-        read.map_err(|it| Error::Invalid(format!("cannot read {}: {it}", file.display())))?;
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    if texts.contains(&text) {
-        return Ok(());
-    }
-    texts.push(text.clone());
-    for line in text.lines() {
-        let line = line.trim().trim_start_matches("- ").trim_start().trim_matches(['"', '\'']);
-        let mut words = line.split([' ', '=']).filter(|it| !it.is_empty());
-        match (words.next().unwrap_or_default(), words.next()) {
-            ("-r" | "-c" | "--requirement" | "--constraint", Some(name))
-                if !name.contains("://") =>
-            {
-                read_with_requirements(
-                    &file.with_file_name(name.trim_start_matches("file:")),
-                    texts,
-                )?;
-            }
-            (first, _) if ["-e", "--editable", ".", ".."].contains(&first) => {
-                let why = "would miss later changes of that code: leave it out, and use --workdir";
-                return Err(Error::Invalid(format!("{line:?} {why}")));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-fn build(file: &Path, text: &str, at: &Path) -> Result<()> {
+fn build(recipe: &Recipe, at: &Path) -> Result<()> {
+    let Recipe { file, text, .. } = recipe;
     if at.exists() {
         fs::remove_dir_all(at)?;
     }
@@ -98,28 +88,71 @@ fn build(file: &Path, text: &str, at: &Path) -> Result<()> {
     let clean = builder.tempfile_in(folder).or_else(|_| builder.tempfile())?;
     fs::write(clean.path(), text)?;
     let mut command = Command::new("micromamba");
-    command.args(["create", "--yes", "--quiet", "--relocate-prefix", CONDA_PREFIX, "--prefix"]);
+    command.args(["create", "--yes", "--quiet", "--prefix"]);
     // pip would leave out the packages that it finds elsewhere on this machine.
     command.env("PYTHONNOUSERSITE", "1").env_remove("PYTHONPATH");
     tool::run(command.arg(at).arg("--file").arg(clean.path()))?;
-    let packages = fs::read_dir(at.join("conda-meta")).into_iter().flatten().flatten();
-    if !packages.into_iter().any(|it| it.path().extension().is_some_and(|it| it == "json")) {
+    let packages: Vec<Package> = records_in(&at.join("conda-meta"))?;
+    if packages.is_empty() {
         return Err(Error::Invalid("it names no packages: list them under dependencies:".into()));
     }
-    // pip writes the real path of its interpreter into scripts.
-    let real = at.to_string_lossy();
-    for entry in fs::read_dir(at.join("bin")).into_iter().flatten() {
-        let (path, found) = entry.and_then(|it| Ok((it.path(), it.metadata()?)))?;
-        if found.is_file()
-            && let Ok(script) = fs::read_to_string(&path)
-            && script.contains(&*real)
+    let from_conda: BTreeSet<_> =
+        packages.iter().flat_map(|it| &it.files).map(|it| at.join(it)).collect();
+    walk(at, &mut |path| {
+        let is_from_conda = from_conda.contains(path);
+        if path.ends_with("direct_url.json")
+            && !is_from_conda
+            && let Ok(Origin { url }) = record(path)
         {
-            fs::write(path, script.replace(&*real, CONDA_PREFIX))?;
+            recipe.check_source(&url)?;
         }
-    }
+        Ok(relocation::relocate(path, at, is_from_conda)?)
+    })?;
+    fs::write(at.join(VARIABLES_FILE), variables(at, recipe)?)?;
     if at.join("etc/conda/activate.d").is_dir() {
         fs::write(at.join(CONDA_STARTER), STARTER)?;
         fs::set_permissions(at.join(CONDA_STARTER), Permissions::from_mode(0o755))?;
     }
     tool::run(Command::new("chmod").args(["-R", "a+rX"]).arg(at))
+}
+
+/// Returns the variables that the packages and the user's file set.
+fn variables(at: &Path, recipe: &Recipe) -> Result<String> {
+    let of_packages: Vec<BTreeMap<String, String>> = records_in(&at.join("etc/conda/env_vars.d"))?;
+    let mut all = BTreeMap::from_iter(of_packages.into_iter().flatten());
+    let state = at.join("conda-meta/state");
+    if state.exists() {
+        let own = record::<State>(&state)?.env_vars;
+        all.extend(own.into_iter().flat_map(|(name, value)| {
+            // micromamba keeps the names in capitals, and conda as they are written.
+            let mut names: Vec<_> = recipe.spellings_of(&name).map(String::from).collect();
+            names.push(name);
+            names.into_iter().map(move |it| (it, value.clone()))
+        }));
+    }
+    Ok(all.iter().map(|(name, value)| format!("{name}={value}\0")).collect())
+}
+
+/// Reads the JSON files of a folder in the order of their names. A missing folder has none.
+fn records_in<T: DeserializeOwned>(folder: &Path) -> Result<Vec<T>> {
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
+    let paths = paths.filter(|it| it.extension().is_some_and(|it| it == "json"));
+    BTreeSet::from_iter(paths).iter().map(|it| record(it)).collect()
+}
+
+fn record<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    serde_json::from_slice(&fs::read(path)?)
+        .map_err(|it| Error::Failed(it.to_string()).at(path.display()))
+}
+
+/// Visits the files and links below a folder.
+fn walk(folder: &Path, visit: &mut dyn FnMut(&Path) -> Result<()>) -> Result<()> {
+    for entry in Vec::from_iter(fs::read_dir(folder)?) {
+        match entry.and_then(|it| Ok((it.path(), it.file_type()?)))? {
+            (path, kind) if kind.is_dir() => walk(&path, visit)?,
+            (path, kind) if kind.is_file() || kind.is_symlink() => visit(&path)?,
+            _ => {}
+        }
+    }
+    Ok(())
 }

@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use client::Resolved;
+use client::{Client, Resolved, StoredFile};
+use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
+use proto::name::Pointer;
 use proto::tree::{Folder, Node};
 use remuda::Source;
 use remuda::blocking::Job;
 
 use crate::error::{Error, Result, fail};
-use crate::jobs::{Remote, Step, StoredFile, Transfers, Work};
+use crate::jobs::{Remote, Step, Transfers, Work};
 use crate::location::{Location, S3Location, path_of};
 use crate::order::{Listing, OBJECTS, Order, PIECE_BYTES, Part, Upload, batches};
 use crate::outline::shown;
@@ -58,7 +60,15 @@ impl Transfers<'_> {
         source: &Source,
         to: &S3Location,
     ) -> Result<(S3Location, BTreeMap<String, StoredFile>)> {
-        let (found, notes) = self.cluster.resolve_any(source)?;
+        let (found, notes) = self.cluster.resolve_any(source, |job, path| {
+            // The task needs the user's key, which reaches only workers that get the user's secrets.
+            match self.remote(to.to_string())?.secret {
+                Some(_) => {
+                    self.ask(&self.remote(source.to_string())?, &Order::Gather(job, path.into()))
+                }
+                None => gather(&self.client, job, path),
+            }
+        })?;
         notes.iter().for_each(|it| self.watcher.note(it));
         let (mut files, mut skipped) = (BTreeMap::new(), Vec::new());
         let to = match found {
@@ -111,6 +121,11 @@ impl Transfers<'_> {
         }
         Ok(())
     }
+}
+
+/// Stores the outputs of a job as files. The small ones lie in segments, and pass through this process.
+pub(crate) fn gather(client: &Client, job: JobId, path: &[u8]) -> Result<Pointer> {
+    Ok(client.put_results(&client.lineage(job)?, path)?.0)
 }
 
 fn below(folder: &S3Location, name: &[u8]) -> Result<S3Location> {

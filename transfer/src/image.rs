@@ -14,7 +14,7 @@ mod stack;
 use std::path::{Path, PathBuf};
 
 use client::{FolderOptions, Links};
-use proto::description::IMAGE_VARIABLES_FILE;
+use proto::description::VARIABLES_FILE;
 use proto::name::Pointer;
 
 use self::archive::Archive;
@@ -105,7 +105,7 @@ impl Transfers<'_> {
         }
         let variables = image.variables.join("\0");
         let file = (self.client.put_bytes(variables.as_bytes())?, variables.len() as u64);
-        stack.root.entries.insert(IMAGE_VARIABLES_FILE.into(), Outline::file(file));
+        stack.root.entries.insert(VARIABLES_FILE.into(), Outline::file(file));
         Ok(self.client.put_folder(&stack.root.into_folder()?)?)
     }
 }

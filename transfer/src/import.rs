@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
-use proto::limits::{BLOCK_BYTES, FILE_BYTES};
+use client::StoredFile;
+use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 
 use crate::error::{Result, fail};
 use crate::image::ImageSource;
-use crate::jobs::{Remote, Step, StoredFile, Transfers};
+use crate::jobs::{Remote, Step, Transfers};
 use crate::location::Location;
-use crate::order::{Listing, OBJECTS, Object, Order, PIECE_BYTES, Piece, batches};
+use crate::order::{Listing, OBJECTS, Object, Order, Piece, batches, cut};
 use crate::outline::{Outline, parts};
 use crate::web::CHANGED;
 
@@ -125,32 +126,4 @@ fn check(Listing { objects, prefix, .. }: &mut Listing) -> Result<()> {
         parts(path.as_bytes())?;
     }
     Ok(())
-}
-
-/// Cuts a large object. Each piece has more than one block, so its manifest has its digests.
-fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
-    let length = object.length.filter(|_| may_cut && object.tag.is_some()).unwrap_or(0);
-    let count = length.saturating_sub(BLOCK_BYTES as u64).div_ceil(PIECE_BYTES).max(1);
-    let edge = move |at| if at == count { length } else { at * PIECE_BYTES };
-    (0..count).map(move |at| Piece {
-        object: object.clone(),
-        range: (count > 1).then(|| edge(at)..edge(at + 1)),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_short_end_stays_with_the_piece_before_it() {
-        let lengths = |length| {
-            let object =
-                Object { length: Some(length), tag: Some("a".into()), ..Object::default() };
-            cut(&object, true).filter_map(|it| it.length()).collect::<Vec<_>>()
-        };
-        assert_eq!((lengths(0), lengths(20 << 20)), (vec![0], vec![20 << 20]));
-        assert_eq!(lengths((20 << 20) + 1), [16 << 20, (4 << 20) + 1]);
-        assert_eq!(lengths((32 << 20) + 1), [16 << 20, (16 << 20) + 1]);
-    }
 }

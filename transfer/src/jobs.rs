@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::Client;
+use client::{Client, StoredFile};
 use proto::digest::Digest;
-use proto::ids::{FileId, JobId};
+use proto::ids::JobId;
 use proto::segment::OutputContent;
 use proto::status::{BlockKind, ErrorCode};
 use proto::tree::{Entry, Folder, Node};
@@ -43,9 +43,6 @@ pub struct Transfers<'a> {
     owner: Option<String>,
 }
 
-/// A stored file and its length.
-pub(crate) type StoredFile = (FileId, u64);
-
 /// The order and the input files of one task.
 pub(crate) type Work = (Order, Vec<StoredFile>);
 
@@ -53,7 +50,7 @@ pub(crate) type Work = (Order, Vec<StoredFile>);
 pub(crate) struct Remote {
     /// The address, without a query or a tag.
     url: String,
-    secret: Option<String>,
+    pub(crate) secret: Option<String>,
 }
 
 /// The tasks of one job.
@@ -195,9 +192,11 @@ impl<'a> Transfers<'a> {
     ) -> Result<()> {
         let entry =
             |name: String, node| Entry { name: name.into(), mode: 0o555, modified: None, node };
+        let mut command = Command::transfer(step.remote.secret.as_deref());
         let mut tasks = Vec::new();
         for work in all {
             let (order, files) = work?;
+            command.access(matches!(order, Order::Gather(..)));
             let order = postcard::to_stdvec(&order)?;
             let order = (self.client.put_bytes(&order[..])?, order.len() as u64);
             let files = files.into_iter().enumerate().map(|(at, file)| (at.to_string(), file));
@@ -206,7 +205,6 @@ impl<'a> Transfers<'a> {
                 files.map(|(name, (file, length))| entry(name, Node::File { file, length }));
             tasks.push(entry(tasks.len().to_string(), Node::Folder(Folder::new(files.collect())?)));
         }
-        let mut command = Command::transfer(step.remote.secret.as_deref());
         command.id(job.id()).name(step.name()).array(..tasks.len() as u64);
         let tree = self.client.put_folder(&Folder::new(tasks)?)?;
         command.input(INPUT, Source::file(tree.file.to_uuid()).join("{index}"));

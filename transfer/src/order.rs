@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use proto::ids::JobId;
+use proto::limits::BLOCK_BYTES;
 use serde::{Deserialize, Serialize};
 
 use crate::hashing::Sha256;
@@ -45,6 +47,8 @@ pub(crate) enum Order {
     /// Unpacks a layer from a registry, or else the input file. Answers with its [`Member`]s, and
     /// leaves each file under its position.
     Unpack(Option<String>, Layer),
+    /// Stores the outputs of a job, or those at a path, as files. Answers with their pointer.
+    Gather(JobId, Vec<u8>),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -143,4 +147,32 @@ pub(crate) fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]>
         all.extend(rest.split_off(..count));
     }
     all
+}
+
+/// Cuts a large object. Each piece has more than one block, so its manifest has its digests.
+pub(crate) fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
+    let length = object.length.filter(|_| may_cut && object.tag.is_some()).unwrap_or(0);
+    let count = length.saturating_sub(BLOCK_BYTES as u64).div_ceil(PIECE_BYTES).max(1);
+    let edge = move |at| if at == count { length } else { at * PIECE_BYTES };
+    (0..count).map(move |at| Piece {
+        object: object.clone(),
+        range: (count > 1).then(|| edge(at)..edge(at + 1)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_end_stays_with_the_piece_before_it() {
+        let lengths = |length| {
+            let object =
+                Object { length: Some(length), tag: Some("a".into()), ..Object::default() };
+            cut(&object, true).filter_map(|it| it.length()).collect::<Vec<_>>()
+        };
+        assert_eq!((lengths(0), lengths(20 << 20)), (vec![0], vec![20 << 20]));
+        assert_eq!(lengths((20 << 20) + 1), [16 << 20, (4 << 20) + 1]);
+        assert_eq!(lengths((32 << 20) + 1), [16 << 20, (16 << 20) + 1]);
+    }
 }

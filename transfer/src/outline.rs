@@ -44,7 +44,7 @@ pub(crate) fn shown(path: &[u8]) -> String {
 }
 
 impl Outline {
-    pub(crate) fn file((file, length): (proto::ids::FileId, u64)) -> Outline {
+    pub(crate) fn file((file, length): client::StoredFile) -> Outline {
         Outline { mode: 0o644, node: Some(Node::File { file, length }), ..Outline::default() }
     }
 

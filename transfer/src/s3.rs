@@ -129,6 +129,14 @@ impl Bucket {
         }
     }
 
+    /// Returns true if a key with a slash appended is a marker, or has objects below it.
+    pub(crate) fn is_folder(&self, key: &str) -> Result<bool> {
+        self.ask(key, async |store, _| {
+            let page = store.list_paginated(Some(&format!("{key}/")), Default::default()).await?;
+            Ok(!page.result.objects.is_empty())
+        })
+    }
+
     /// Returns the bytes of a piece, or `None` if there is no such object.
     pub(crate) fn read(&self, piece: &Piece) -> Result<Option<Vec<u8>>> {
         let Piece { object, range } = piece;

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use remuda::blocking::Cluster;
 use serde::Serialize;
 
 use crate::credentials::{self, KEY_ID, SECRET_KEY, TOKEN};
 use crate::error::{Error, Result, fail};
+use crate::export::gather;
 use crate::image::registry::Registry;
 use crate::image::{layer, manifest};
 use crate::location::{Location, S3Location};
@@ -61,6 +63,9 @@ impl Task {
                 let bucket = self.bucket(&to)?;
                 self.answer(&in_parallel(&uploads, |_, it| bucket.abort(it))?)
             }
+            Order::Gather(job, path) => {
+                self.answer(&gather(Cluster::connect()?.client(), job, &path)?)
+            }
             Order::NameProcessor => self.answer(&manifest::processor()),
             Order::Resolve(reference) => self.answer(&self.registry(&reference)?.image()?),
             Order::Unpack(reference, layer) => {
@@ -110,10 +115,12 @@ impl Task {
                 let bucket = self.bucket(from)?;
                 in_parallel(pieces, |at, piece| {
                     let key = &piece.object.key;
+                    // The key of a folder's marker was listed without its last slash.
+                    if piece.length() == Some(0) && bucket.is_folder(key)? {
+                        return Ok(());
+                    }
                     match bucket.read(piece).map_err(|it| it.at(key))? {
                         Some(bytes) => fs::write(output(at), bytes)?,
-                        // The key of a folder's marker was listed without its last slash.
-                        None if piece.length() == Some(0) => {}
                         None => fail!("{key}: its key begins or ends with a slash, or {CHANGED}"),
                     }
                     meter.add(piece.length().unwrap_or(0));

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use client::logic::answers::JobSummary;
 use client::{OutputAt, output_path};
+use proto::ids::JobId;
+use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
@@ -29,13 +31,17 @@ impl Cluster {
         Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job) })
     }
 
-    /// Finds a stored file or folder, or makes one of the outputs of a job. Also returns remarks.
+    /// Finds a stored file or folder. `gather` makes one of the outputs of a job. Also returns remarks.
     #[doc(hidden)]
-    pub fn resolve_any(&self, source: &Source) -> Result<(client::Resolved, Vec<String>)> {
+    pub fn resolve_any<E: From<Error>>(
+        &self,
+        source: &Source,
+        gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<Pointer, E>,
+    ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
-        let (job, client) = (self.job(job)?.summary()?, self.client());
-        let (pointer, _) = client.put_results(&client.lineage(job.job)?, &source.path)?;
-        Ok((client.resolve(pointer, b"")?, incomplete(&job)))
+        let job = self.job(job)?.summary()?;
+        let found = self.client().resolve(gather(job.job, &source.path)?, b"");
+        Ok((found.map_err(Error::from)?, incomplete(&job)))
     }
 }
 

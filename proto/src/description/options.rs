@@ -21,8 +21,8 @@ pub const STDIN_INPUT: &str = ".stdin";
 /// The name of the input that `--image` creates.
 pub const IMAGE_INPUT: &str = ".image";
 
-/// The file of an image that has its variables as `NAME=VALUE`, with NUL between them.
-pub const IMAGE_VARIABLES_FILE: &str = ".remuda-env";
+/// The variables of an image or a conda environment, as `NAME=VALUE` with NUL between them.
+pub const VARIABLES_FILE: &str = ".remuda-env";
 
 /// The name of the input that `--conda` creates.
 pub const CONDA_INPUT: &str = ".conda";

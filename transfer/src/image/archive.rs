@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use client::{Client, FileWriter};
+use client::{Client, FileWriter, StoredFile};
 use proto::limits::BLOCK_BYTES;
 use serde::Deserialize;
 
@@ -15,7 +15,6 @@ use super::compression;
 use super::layer::{ENTRIES, LAYER_BYTES};
 use super::manifest::{self, DOCUMENT_BYTES};
 use crate::error::{Error, Result, fail};
-use crate::jobs::StoredFile;
 use crate::order::{Image, Layer};
 
 const OTHER: &str = "this is neither a .sif nor a whole archive of `docker save` or `skopeo copy`";

@@ -1,8 +1,8 @@
 //! Unpacks the root file system of an Apptainer image, with `unsquashfs`.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
@@ -52,7 +52,7 @@ pub(super) fn unpack(path: &Path, processor: &str) -> Result<Option<TempDir>> {
             "this .sif is damaged or encrypted, or has an overlay: build it again with `apptainer build`"
         );
     };
-    let folder = tempfile::tempdir()?;
+    let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
     let root = folder.path().join(ROOT);
     let mut command = Command::new("unsquashfs");
     command.args(["-quiet", "-no-progress", "-no-xattrs", "-offset", &offset.to_string(), "-dest"]);

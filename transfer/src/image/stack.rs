@@ -1,11 +1,11 @@
 //! Applies the layers of an image to a folder in memory, with their whiteouts and hard links.
 
+use client::StoredFile;
 use proto::limits::TREE_DEPTH;
 use proto::tree::{ModificationTime, Node};
 
 use super::layer::ENTRIES;
 use crate::error::{Result, fail};
-use crate::jobs::StoredFile;
 use crate::order::{Kind, Member};
 use crate::outline::{Outline, parts, shown};
 

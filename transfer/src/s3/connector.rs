@@ -16,7 +16,7 @@ use ureq::http::{Method, Request};
 use crate::order::PIECE_BYTES;
 use crate::web::{AGENT, Setback, header};
 
-/// The longest response. It holds a backup.
+/// The longest response. Only an object without an ETag comes in more bytes than a piece has.
 const RESPONSE_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug, Default)]

@@ -10,7 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use proto::description::{
-    CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, IMAGE_INPUT, IMAGE_VARIABLES_FILE, InputSource, Start,
+    CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, IMAGE_INPUT, InputSource, Start, VARIABLES_FILE,
 };
 use proto::name::Pointer;
 use proto::status::Cause;
@@ -46,7 +46,7 @@ pub(super) struct Wish {
 pub(super) struct Software {
     trees: Vec<Prepared>,
     root: Root,
-    /// The content of the image's file of variables.
+    /// The variables of the image, and then those of the conda environment.
     variables: Vec<u8>,
 }
 
@@ -121,6 +121,10 @@ impl Wish {
             software.variables = variables_of(image)?;
             software.root.folders = self.folders(spawner, cluster)?;
         }
+        if let Some(conda) = &software.root.conda {
+            software.variables.push(0);
+            software.variables.extend(variables_of(conda)?);
+        }
         Ok(software)
     }
 
@@ -143,13 +147,11 @@ impl Wish {
     }
 }
 
-fn variables_of(image: &Path) -> io::Result<Vec<u8>> {
+fn variables_of(tree: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // A link could lead to a file that only the worker may read.
-    let file = File::options()
-        .read(true)
-        .custom_flags(libc::O_NOFOLLOW)
-        .open(image.join(IMAGE_VARIABLES_FILE));
+    let file =
+        File::options().read(true).custom_flags(libc::O_NOFOLLOW).open(tree.join(VARIABLES_FILE));
     match file.and_then(|it| it.take(VARIABLES_BYTES).read_to_end(&mut bytes)) {
         Err(error)
             if !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ELOOP | libc::EISDIR)) =>
@@ -172,6 +174,7 @@ impl Software {
 
     /// Turns the worker's variables into those of the software.
     pub(super) fn set_variables(&self, all: &mut BTreeMap<OsString, OsString>, home: PathBuf) {
+        all.retain(|name, _| name != "PYTHONPATH" && name != "PYTHONHOME");
         if self.root.image.is_some() {
             // The others describe this machine's software.
             let kept = ["USER", "LOGNAME", "TZ", "CUDA_DEVICE_ORDER"];
@@ -181,11 +184,13 @@ impl Software {
             let defaults = [("PATH", DEFAULT_PATH), ("LANG", "C.UTF-8"), ("SHELL", "/bin/sh")];
             all.extend(defaults.map(|(name, value)| (name.into(), value.into())));
             all.insert("HOME".into(), home.into());
-            all.extend(self.variables.split(|it| *it == 0).filter_map(|pair| {
-                let mut halves =
-                    pair.splitn(2, |it| *it == b'=').map(|it| OsStr::from_bytes(it).to_owned());
-                halves.next().zip(halves.next())
-            }));
+        }
+        all.extend(self.variables.split(|it| *it == 0).filter_map(|pair| {
+            let mut halves =
+                pair.splitn(2, |it| *it == b'=').map(|it| OsStr::from_bytes(it).to_owned());
+            halves.next().zip(halves.next())
+        }));
+        if self.root.image.is_some() {
             let mut append = |name: &str, folder: &str| {
                 let list = all.entry(name.into()).or_default();
                 list.push(if list.is_empty() { folder.to_owned() } else { format!(":{folder}") });
@@ -196,7 +201,6 @@ impl Software {
             }
         }
         if self.root.conda.is_some() {
-            all.retain(|name, _| name != "PYTHONPATH" && name != "PYTHONHOME");
             let mut path = OsString::from(format!("{CONDA_PREFIX}/bin:"));
             path.extend(all.remove(OsStr::new("PATH")));
             let own = [
