@@ -59,7 +59,7 @@ export function jobPage(id, query) {
             job.retry_of && link(`#/jobs/${job.retry_of}`, "retry of an earlier job"),
             job.priority !== 0 && `priority ${job.priority}`,
         ], controls(job)),
-        standing(job, explanation && reasons(explanation)),
+        standing(job, explanation && reasons(explanation), running),
         report &&
         failures(report, address, (group) =>
             retry(

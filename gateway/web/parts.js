@@ -1,9 +1,9 @@
 // The parts that several pages share.
 
-/** @import { JobStatus, Problem } from "./api.d.ts" */
+/** @import { JobStatus, Problem, RunningTask } from "./api.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { element, h } from "./dom.js";
-import { count, counted, percent, plain, rough, sentence, span, time } from "./format.js";
+import { count, counted, percent, plain, rough, sentence, span, sum, time } from "./format.js";
 
 /** @param {string | undefined} href @param {Child[]} children */
 export const link = (href, ...children) => href ? element("a", { href }, children) : h("span", children);
@@ -154,9 +154,16 @@ function verdict(job) {
         : "No task is running.";
 }
 
-/** The card at the top of a job's page. @param {JobStatus} job @param {Child} more */
-export function standing(job, more = null) {
+/**
+ * The card at the top of a job's page.
+ * @param {JobStatus} job
+ * @param {Child} more
+ * @param {RunningTask[]} running
+ */
+export function standing(job, more = null, running = []) {
     const ended = job.done + job.failed;
+    // The list may be older than the counts, and only an ended task counts in full.
+    const begun = Math.min(sum(running.map((it) => it.progress ?? 0)), 0.99 * job.running);
     /** @type {[string, number][]} */
     const counts = [["done", job.done], ["failed", job.failed], ["running", job.running], [
         hasEnded(job) ? "cancelled" : "queued",
@@ -165,7 +172,7 @@ export function standing(job, more = null) {
     const repeated = job.lost_attempts + job.crashed_attempts;
     return h(
         "div.card.standing",
-        h("div.heading", h("p.verdict", verdict(job)), h("span.share", percent(ended, job.tasks))),
+        h("div.heading", h("p.verdict", verdict(job)), h("span.share", percent(ended + begun, job.tasks))),
         progress(job),
         h(
             "p.legend",

@@ -75,3 +75,15 @@ def test_the_dashboard_of_a_client_gives_new_links_and_ends_with_it(cluster):
         assert urllib.parse.urlsplit(cluster.dashboard_link).port != first.port
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", first.port), timeout=10)
+
+
+def test_the_share_of_a_job_includes_the_progress_of_its_running_tasks(client, cli):
+    script = "test {index} = 1 || { echo 1/2 >$REMUDA_PROGRESS; sleep 120; }"
+    cli("submit", "--name", "begun", "--array", "1-2", "--", "sh", "-c", script)
+    try:
+        with browser_page() as page:
+            page.goto(client.dashboard_link)
+            page.get_by_role("link", name="begun").click()
+            expect(page.locator(".standing .share")).to_have_text("75%")
+    finally:
+        cli("cancel", "begun")

@@ -9,7 +9,7 @@ use remuda::Transferred;
 const DRAWN_PER_S: u8 = 10;
 
 const FILES: &str = "{spinner} {msg} files, {bytes} ({bytes_per_sec})";
-const BYTES: &str = "[{bar:40}] {percent:>3} %  {bytes} of {total_bytes} ({bytes_per_sec})";
+const BYTES: &str = "[{bar:25}] {percent:>3} %  {bytes} of {total_bytes} ({bytes_per_sec})";
 const BLOCKS: &str = "[{bar:40}] {percent:>3} %  {pos} of {len} blocks{msg}";
 const TASKS: &str = "[{bar:40}] {percent:>3} %  {pos} of {len} tasks ({rate}){msg}";
 
@@ -97,7 +97,7 @@ impl transfer::Watcher for RemoteBar {
         self.0.take_if(|it| it.bar.length() != Some(total_bytes));
         let template = if total_bytes == 0 { "{spinner}" } else { BYTES };
         let new =
-            || Progress::new(ProgressBar::new(total_bytes), &format!("{template} {{wide_msg}}"));
+            || Progress::new(ProgressBar::new(total_bytes), &format!("{{wide_msg}}\n{template}"));
         let progress = self.0.get_or_insert_with(new);
         if progress.is_visible() {
             progress.bar.set_message(job.to_owned());
