@@ -22,11 +22,14 @@ pub(crate) fn run() -> Result<(), Failure> {
     let program = std::env::current_exe().context(|| "find this program".into())?;
     let folder = program.parent().filter(|it| it.join("cluster").is_file());
     let folder = folder.ok_or_else(|| Failure::usage("only `remuda up` runs this command"))?;
+    // The mark outlasts a `remuda up` that is interrupted before the restart.
+    let changed = folder.join("changed");
     let mut reply = Reply::default();
     match request {
         Request::Show => {}
         Request::Check { digest, place } => check(folder, &digest, place)?,
         Request::Prepare { name, place, cluster, tiers } => {
+            std::fs::write(&changed, "").context(|| format!("write {}", changed.display()))?;
             for (tier, entrance) in tiers {
                 write_config(folder, tier, &name, place, &cluster)?;
                 enter(folder, tier, entrance).map_err(|it| it.within(tier.name()))?;
@@ -37,6 +40,9 @@ pub(crate) fn run() -> Result<(), Failure> {
             let failed = || "take the new program into use".into();
             std::fs::rename(&program, folder.join("remuda")).context(failed)?;
             std::fs::write(folder.join("digest"), own_digest()?).context(failed)?;
+            if changed.exists() {
+                std::fs::remove_file(&changed).context(failed)?;
+            }
             reply.starts_at_boot = service::start(folder)?;
         }
         Request::Stop { purge } => {
@@ -48,6 +54,7 @@ pub(crate) fn run() -> Result<(), Failure> {
             }
         }
     }
+    reply.is_changed = changed.exists();
     reply.is_running = is_held(folder);
     let key = |tier: Role| {
         let data = Some(folder.join(tier.name())).filter(|_| config_of(folder, tier).exists())?;

@@ -75,6 +75,8 @@ pub(super) struct Reply {
     pub(super) is_running: bool,
     /// The public key of each node that has joined.
     pub(super) keys: BTreeMap<Role, String>,
+    /// True if the host has got tiers since its last start.
+    pub(super) is_changed: bool,
     /// True if the last start also holds after a reboot.
     pub(super) starts_at_boot: bool,
 }

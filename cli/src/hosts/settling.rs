@@ -105,15 +105,16 @@ impl Admin {
 
     fn awaits(&self, timeout: Duration, mut is_met: impl FnMut() -> bool) -> Result<bool, Failure> {
         let clock = Clock::start();
-        while !is_met() {
+        loop {
             if self.stop.is_requested() {
                 return Err(Failure::interrupted(&self.stop));
+            } else if is_met() {
+                return Ok(true);
             } else if clock.now().0 > timeout.0 {
                 return Ok(false);
             }
             std::thread::park_timeout(PAUSE.to_std());
         }
-        Ok(true)
     }
 
     /// Waits until the worker of a host has finished its tasks.

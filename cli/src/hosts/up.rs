@@ -51,6 +51,9 @@ pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
         // A new host of an existing cluster may be a member once it has keys.
         run.take_back(|it| is_founding || it.is_new && it.state.keys.is_empty())?;
         output::notes(&run.errors);
+        if run.stop.is_requested() && !is_founding {
+            output::note("the changes so far stay; the same command completes them");
+        }
     }
     result?;
     run.conclude(flags, &python)
@@ -180,24 +183,23 @@ impl Run {
         // Stopped hosts come first, because the masters may need them for a majority.
         let mut started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
         let admin = Admin::connect(&self.files.key, &self.stop)?;
-        let changed = self.prepare(&admin).map_err(|failure| match failure.is_unreachable() {
+        self.prepare(&admin).map_err(|failure| match failure.is_unreachable() {
             true => failure.hint(
                 "most masters must run, and this machine must reach the ports of the hosts \
                  without ssh; check the firewall, or choose other addresses with --network",
             ),
             false => failure,
         })?;
-        let is_changed = |it: &Surveyed| changed.contains(&it.host.name);
-        let fresh = self.start_all(|it| !it.state.is_running || is_founding && is_changed(it))?;
-        started.extend(fresh.iter().cloned());
-        for it in self.hosts.iter().filter(|it| started.contains(&it.host.name)) {
-            // A host whose tiers have changed lacks nodes until its restart.
-            if fresh.contains(&it.host.name) || !is_changed(it) {
-                admin.await_host(&it.host, &it.state)?;
-            }
+        started.extend(
+            self.start_all(|it| !it.state.is_running || is_founding && it.state.is_changed)?,
+        );
+        // A host whose tiers have changed lacks nodes until its restart.
+        for it in
+            self.hosts.iter().filter(|it| started.contains(&it.host.name) && !it.state.is_changed)
+        {
+            admin.await_host(&it.host, &it.state)?;
         }
-        let is_stale =
-            |it: &&Surveyed| !it.has_program || is_changed(it) && !fresh.contains(&it.host.name);
+        let is_stale = |it: &&Surveyed| !it.has_program || it.state.is_changed;
         for it in self.hosts.iter().filter(is_stale).cloned().collect::<Vec<_>>() {
             let restarted = self.restart(&admin, &it);
             restarted.and(admin.resume())?;
@@ -254,15 +256,15 @@ impl Run {
         KeyFile { addresses, key: Some(key) }.write(&self.files.key).context(failed)
     }
 
-    /// Gives keys to the nodes that lack one, and returns the names of their hosts.
-    fn prepare(&mut self, admin: &Admin) -> Result<Vec<String>, Failure> {
+    /// Gives keys to the nodes that lack one.
+    fn prepare(&mut self, admin: &Admin) -> Result<(), Failure> {
         let mut requests = Vec::new();
         for (at, it) in self.hosts.iter().enumerate() {
             let tiers = admin.invite(&it.host, &it.state)?;
             requests
                 .extend((!tiers.is_empty()).then(|| (at, prepare(&self.record, &it.host, tiers))));
         }
-        self.ask_all(&requests)
+        self.ask_all(&requests).map(drop)
     }
 
     /// Starts or restarts hosts at once, and returns their names.
@@ -279,7 +281,10 @@ impl Run {
 
     /// Sends requests to the hosts at these positions, and returns their names. Ctrl-C waits for them.
     fn ask_all(&mut self, requests: &[(usize, Request)]) -> Result<Vec<String>, Failure> {
-        if self.stop.is_requested() {
+        // A new host that has keys is a member, and must not stay behind as a dead one.
+        let is_joining =
+            |(at, it): &(usize, Request)| self.hosts[*at].is_new && matches!(it, Request::Start);
+        if self.stop.is_requested() && !requests.iter().any(is_joining) {
             return Err(Failure::interrupted(&self.stop));
         }
         let ssh = self.ssh.steady();
