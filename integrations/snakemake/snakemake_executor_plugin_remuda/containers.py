@@ -28,8 +28,9 @@ def command(job: Any, python: str, with_snakemake: str) -> str:
 
     if not _is_plain(job):
         why = f"{job.name} is not a plain shell rule, so its container needs Snakemake."
-        check = f"{python} -c 'import snakemake' || {{ echo {shlex.quote(why)} >&2; exit 1; }}"
-        return f"{{ {check}; }} && {with_snakemake}"
+        check = f"python3 -c 'import snakemake' || {{ echo {shlex.quote(why)} >&2; exit 1; }}"
+        # The workers' Python is not in the image.
+        return f"{{ {check}; }} && " + with_snakemake.replace(f"{python} -m ", "python3 -m ")
     program = Path(job.resources.get("shell_exec") or shell.get_executable() or "sh").name
     text = f"{shell._get_process_prefix(program)} {job.shellcmd} {shell._process_suffix}"
     folders = shlex.join(f"./{it.parent}" for it in files.results(job))

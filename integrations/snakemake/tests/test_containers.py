@@ -1,6 +1,9 @@
 """Rules with `container:`."""
 
+import os
 import subprocess
+import sys
+import sysconfig
 
 RULES = """
 rule outside:
@@ -40,3 +43,20 @@ def test_a_shell_rule_runs_in_an_image_without_snakemake(project):
     project.run("timed", "--remuda-containers", code=1)
     assert "its container needs Snakemake" in project.remuda("logs", "last", "--stderr")
     project.run("timed")
+
+
+def test_a_script_runs_in_an_image_with_snakemake(project):
+    rule = 'rule a:\n output: "a"\n benchmark: "a.tsv"\n container: "root"\n script: "a.py"'
+    script = "import shutil; shutil.copy('/mark', snakemake.output[0])"
+    project.write({"Snakefile": rule, "a.py": script, "root/mark": "inside"})
+    library, python = sysconfig.get_path("stdlib"), os.path.realpath(sys.executable)
+    for_wheels = [f"/lib/*/lib{it}.so.?" for it in ("pthread", "rt", "dl", "gcc_s")]
+    programs = f"/bin/sh /bin/bash /bin/mkdir /bin/touch {python} {library}/lib-dynload/*.so"
+    script = f"""{COPY}; ln -s {python} root/bin/python3; ln -s python3 root/bin/python
+        tar -c --exclude=site-packages --exclude=test {library} | tar -xC root
+        cp -rn {sysconfig.get_path("purelib")}/* root{library}"""
+    line = ["bash", "-ec", script, " ".join([programs, *for_wheels])]
+    subprocess.run(line, cwd=project.folder, check=True, timeout=180)
+    project.run("--remuda-containers")
+    assert project.read("a") == "inside"
+    assert "max_rss" in project.read("a.tsv")
