@@ -187,8 +187,13 @@ class TestS3:
     def test_a_backup_is_encrypted_and_restores_a_master(self, site):
         site.run("remuda cluster backup s3://lab/backup", fails=True)
         site.run("openssl rand -base64 32 >key; sed 's/$/\\r/' key >windows; seq 99 >wrong")
+        # The backup gets more than one piece.
+        site.run(
+            "seq 500 | xargs -P 4 -I N remuda kv txn $(printf -- '--put N/%s=%016000d ' a 1 b 2 c 3)"
+        )
         site.run("for n in 1 2; do remuda cluster backup s3://lab/backup --key key; done")
         assert site.run("rclone cat :s3:lab/backup | grep -ac planted || true") == "0"
+        assert json.loads(site.run("rclone size --json :s3:lab/backup"))["bytes"] > 20 << 20
         restore = (
             "REMUDA_NODE_DATA=new REMUDA_NODE_LISTEN=tcp://127.0.0.1:7101 remuda cluster restore"
         )
