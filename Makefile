@@ -124,9 +124,11 @@ test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda 
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@scripts/test-ssh target/debug/remuda
 
-test-kubernetes: setup-tests ## run the Helm chart in real pods; scripts/in-kubernetes lists what it needs
+test-kubernetes: setup-tests ## run the Helm chart in real pods; needs a Docker engine, and what scripts/in-kubernetes lists
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
-	@scripts/in-kubernetes scripts/test-kubernetes target/debug/remuda
+	@timeout 1800 deploy/images/build target/debug/remuda test
+	@timeout 300 docker save --output target/kubernetes.tar remuda-kubernetes:test
+	@scripts/in-kubernetes scripts/test-kubernetes target/debug/remuda target/kubernetes.tar
 
 test-slurm: setup-tests ## start workers with sbatch, a pool and SlurmCluster; needs root, slurmctld, slurmd, slurm-client and munge
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

@@ -46,3 +46,5 @@ CMD ["serve", "worker", "--config", "/etc/remuda/worker.toml"]
 # The one image of the Helm chart. Its pools call kubectl.
 FROM worker AS kubernetes
 COPY kubectl /usr/bin/kubectl
+# Many programs fail under a user without a name.
+RUN useradd --uid 10001 --user-group --home-dir /var/lib/remuda remuda

@@ -42,7 +42,9 @@ metadata: {name: {{ $name }}, labels: {{ $labels }}}
 spec:
   selector: {matchLabels: {{ $labels }}}
   template:
-    metadata: {labels: {{ $labels }}, annotations: {{ toJson $.Values.podAnnotations }}}
+    {{- /* A running pod would see a changed ConfigMap only a minute later. */}}
+    {{- $digest := list $own $.Values.worker.mount | toJson | sha256sum }}
+    metadata: {labels: {{ $labels }}, annotations: {{ merge (dict "remuda/job" $digest) $.Values.podAnnotations | toJson }}}
     spec:
       {{- include "remuda.pod" (list $ $.Values.balancer) | nindent 6 }}
       serviceAccountName: {{ $account }}
