@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -55,19 +55,27 @@ released: setup ## build the programs of the earlier releases into target/releas
 
 deno := timeout 300 env -C gateway/web DENO_NO_UPDATE_CHECK=1 ../../.venv/bin/deno
 
-check: setup-tests ## check formatting, clippy, ruff, mypy, the browser code, and the rules of architecture and style
+# The checks that compile nothing.
+check-sources: setup-tests
 	timeout 300 scripts/check-python
 	$(deno) fmt --quiet --check && $(deno) lint --quiet && $(deno) check --quiet .
 	timeout 120 cargo fmt --all --check
+
+check: check-sources ## check formatting, clippy, ruff, mypy, the browser code, and the rules of architecture and style
 	timeout $(BUILD_TIMEOUT) cargo clippy --locked --workspace --all-targets -- -D warnings
 	timeout $(BUILD_TIMEOUT) cargo test --locked --quiet --workspace --test tidy -- --nocapture
 
 demo: ## run a job on a temporary cluster, kill a process of each tier, and compare the result with a plain script
 	@timeout --foreground 3600 scripts/demo
 
-test: setup-tests check ## run setup, check and all tests, then list the skipped tests
+# Downloads and checks go on during the build. That runs clippy through scripts/rustc, and a second
+# build repeats its warnings.
+test: setup ## run setup, all checks and all tests, then list the skipped tests
 	@mkdir -p target && rm -f $(SKIPPED)
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@$(MAKE) --no-print-directory check-sources & status=0; \
+	timeout $(BUILD_TIMEOUT) $(build_tests) || status=$$?; wait $$!; exit $$status
+	@timeout $(BUILD_TIMEOUT) $(build_tests) --quiet --message-format=json | \
+	  awk '/"reason":"compiler-message"/ { found = 1 } END { if (found) print "error: the build has warnings"; exit found }'
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
 
