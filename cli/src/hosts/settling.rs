@@ -103,6 +103,14 @@ impl Admin {
         self.awaits(timeout, || self.cluster.health().is_ok_and(|it| it.state == HealthState::Ok))
     }
 
+    /// Waits until this many masters vote. A new one first fetches the log.
+    pub(super) fn await_voters(&self, count: usize) -> Result<bool, Failure> {
+        self.awaits(START_TIMEOUT, || {
+            let members = masters::members(self.cluster.client()).unwrap_or_default();
+            members.iter().filter(|it| it.is_voter).count() >= count
+        })
+    }
+
     fn awaits(&self, timeout: Duration, mut is_met: impl FnMut() -> bool) -> Result<bool, Failure> {
         let clock = Clock::start();
         loop {

@@ -221,6 +221,10 @@ impl Run {
             self.record.hosts.retain(|it| it.name != host.name);
             self.files.write(&self.record)?;
         }
+        let masters = self.record.hosts.iter().filter(|it| it.tiers.contains(&Role::Master));
+        if self.errors.is_empty() && !admin.await_voters(masters.count())? {
+            self.errors.push("not all masters vote: see `remuda cluster masters`".into());
+        }
         if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
             self.errors.push("the cluster is not healthy: see `remuda health`".into());
         }
