@@ -42,12 +42,13 @@ pub(super) struct Wish {
 }
 
 /// The software of a job on this worker. It stays as long as this value.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Software {
     trees: Vec<Prepared>,
     root: Root,
-    /// The variables of the image, and then those of the conda environment.
+    /// The content of the image's file of variables.
     variables: Vec<u8>,
+    conda_variables: Vec<u8>,
 }
 
 impl Wish {
@@ -95,8 +96,7 @@ impl Wish {
         cluster: &str,
         cancel: &Cancel,
     ) -> Result<Software, RunError> {
-        let mut software =
-            Software { trees: Vec::new(), root: Root::default(), variables: Vec::new() };
+        let mut software = Software::default();
         for (tree, path) in
             [(self.image, &mut software.root.image), (self.conda, &mut software.root.conda)]
         {
@@ -122,8 +122,7 @@ impl Wish {
             software.root.folders = self.folders(spawner, cluster)?;
         }
         if let Some(conda) = &software.root.conda {
-            software.variables.push(0);
-            software.variables.extend(variables_of(conda)?);
+            software.conda_variables = variables_of(conda)?;
         }
         Ok(software)
     }
@@ -162,6 +161,14 @@ fn variables_of(tree: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
+fn pairs(variables: &[u8]) -> impl Iterator<Item = (OsString, OsString)> {
+    variables.split(|it| *it == 0).filter_map(|pair| {
+        let mut halves =
+            pair.splitn(2, |it| *it == b'=').map(|it| OsStr::from_bytes(it).to_owned());
+        halves.next().zip(halves.next())
+    })
+}
+
 impl Software {
     fn failure_count(&self) -> u64 {
         self.trees.iter().map(Prepared::failure_count).sum()
@@ -174,7 +181,6 @@ impl Software {
 
     /// Turns the worker's variables into those of the software.
     pub(super) fn set_variables(&self, all: &mut BTreeMap<OsString, OsString>, home: PathBuf) {
-        all.retain(|name, _| name != "PYTHONPATH" && name != "PYTHONHOME");
         if self.root.image.is_some() {
             // The others describe this machine's software.
             let kept = ["USER", "LOGNAME", "TZ", "CUDA_DEVICE_ORDER"];
@@ -184,13 +190,7 @@ impl Software {
             let defaults = [("PATH", DEFAULT_PATH), ("LANG", "C.UTF-8"), ("SHELL", "/bin/sh")];
             all.extend(defaults.map(|(name, value)| (name.into(), value.into())));
             all.insert("HOME".into(), home.into());
-        }
-        all.extend(self.variables.split(|it| *it == 0).filter_map(|pair| {
-            let mut halves =
-                pair.splitn(2, |it| *it == b'=').map(|it| OsStr::from_bytes(it).to_owned());
-            halves.next().zip(halves.next())
-        }));
-        if self.root.image.is_some() {
+            all.extend(pairs(&self.variables));
             let mut append = |name: &str, folder: &str| {
                 let list = all.entry(name.into()).or_default();
                 list.push(if list.is_empty() { folder.to_owned() } else { format!(":{folder}") });
@@ -201,6 +201,8 @@ impl Software {
             }
         }
         if self.root.conda.is_some() {
+            all.retain(|name, _| name != "PYTHONPATH" && name != "PYTHONHOME");
+            all.extend(pairs(&self.conda_variables));
             let mut path = OsString::from(format!("{CONDA_PREFIX}/bin:"));
             path.extend(all.remove(OsStr::new("PATH")));
             let own = [
