@@ -155,6 +155,18 @@ def test_keys_that_make_no_tree_are_refused(site, keys, words):
     site.refuses("s3://mock", words)
 
 
+def test_a_repeated_command_does_not_take_its_transfer_for_the_last_job(site):
+    bucket(site, {"last": b"1"})
+    site.run("remuda put s3://mock/last")
+    for line in (
+        "get job:last s3://mock/out/",
+        "submit --input a=job:last -- true",
+        "submit --after last -- true",
+    ):
+        site.run(f"remuda {line}", fails=True)
+        assert "the last job is a transfer" in site.stderr
+
+
 def test_an_empty_object_that_vanishes_becomes_no_folder(site):
     bucket(site, {"v/_SUCCESS": b""}, lambda request, _: request.reply(404))
     site.refuses("s3://mock/v/", "it changed")

@@ -25,10 +25,23 @@ impl Cluster {
         let Root::Job(job) = &outputs.root else {
             return Err(Error::invalid(format!("{outputs} is not the output of a job")));
         };
-        let (job, client) = (self.job(job)?.summary()?, self.client().with_replicas(replica_count));
+        let (job, client) =
+            (self.job_to_use(job)?.summary()?, self.client().with_replicas(replica_count));
         let (pointer, round) = client.put_results(&client.lineage(job.job)?, &outputs.path)?;
         client.set_name(name, pointer, round)?;
         Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job) })
+    }
+
+    /// Finds a job that further work builds on. In a command that is repeated after Ctrl-C, `last`
+    /// would mean that command's own transfer.
+    #[doc(hidden)]
+    pub fn job_to_use(&self, selector: &str) -> Result<Job> {
+        let job = self.job(selector)?;
+        if selector == "last" && self.client().describe_fully(job.id)?.0.options().is_transfer {
+            let hint = "give the name or UUID of your job; `remuda jobs` lists them";
+            return Err(Error::invalid("the last job is a transfer").with_hint(hint));
+        }
+        Ok(job)
     }
 
     /// Finds a stored file or folder. `gather` makes one of the outputs of a job. Also returns remarks.
@@ -39,7 +52,7 @@ impl Cluster {
         gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<Pointer, E>,
     ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
-        let job = self.job(job)?.summary()?;
+        let job = self.job_to_use(job)?.summary()?;
         let found = self.client().resolve(gather(job.job, &source.path)?, b"");
         Ok((found.map_err(Error::from)?, incomplete(&job)))
     }

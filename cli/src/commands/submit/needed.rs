@@ -68,7 +68,7 @@ impl<'a> Finder<'a> {
             )));
         }
         let cluster = self.cluster()?;
-        let found = cluster.job(text)?.status()?;
+        let found = cluster.job_to_use(text)?.status()?;
         let original = found.retry_of.filter(|it| cluster.job_with_id(*it).status().is_ok());
         Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
     }
