@@ -5,6 +5,8 @@ use crate::cluster::Cluster;
 /// A provider that keeps a file for each allocation. The file `broken` replaces the worker's script.
 const PROVIDER: &str = r#"
 mkdir -p allocations tmp
+# The checkout may be closed to `nobody`.
+export REMUDA_WORKER_USER=$(id -un)
 cat >local.sh <<'END'
 #!/bin/sh
 case $1 in
