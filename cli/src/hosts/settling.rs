@@ -103,11 +103,14 @@ impl Admin {
         self.awaits(timeout, || self.cluster.health().is_ok_and(|it| it.state == HealthState::Ok))
     }
 
-    /// Waits until this many masters vote. A new one first fetches the log.
+    /// Waits until this many masters vote. The health covers a new one only once the roster has it.
     pub(super) fn await_voters(&self, count: usize) -> Result<bool, Failure> {
         self.awaits(START_TIMEOUT, || {
             let members = masters::members(self.cluster.client()).unwrap_or_default();
-            members.iter().filter(|it| it.is_voter).count() >= count
+            let nodes = self.cluster.client().nodes().unwrap_or_default();
+            let voters = members.iter().filter(|it| it.is_voter);
+            voters.filter(|voter| nodes.iter().any(|it| it.node == voter.summary.node)).count()
+                >= count
         })
     }
 
