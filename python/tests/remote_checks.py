@@ -284,7 +284,7 @@ def test_a_conda_environment_with_pip_and_activation(client, cli, tmp_path):
     version = "{}.{}".format(*sys.version_info)
     lines = [
         "channels: [conda-forge]",
-        "variables: {my_Mode: fast, B: file}",
+        "variables: {my_Mode: fast, B: file, path: none}",
         "dependencies:",
         f"- python={version}",
         "- libxml2",
@@ -292,13 +292,13 @@ def test_a_conda_environment_with_pip_and_activation(client, cli, tmp_path):
         "- pip",
     ]
     file = tmp_path / "environment.yml"
-    file.write_bytes("\r\n".join([*lines, "- pip:", "  - -r more.txt"]).encode("utf-8-sig"))
+    file.write_bytes("\r\n".join([*lines, "- pip:", "  - -r 'my list'"]).encode("utf-8-sig"))
     script = "pygmentize -V; head -2 $(which pygmentize); echo $XML_CATALOG_FILES $my_Mode $B; "
     # A script of the package writes this file at the installation.
     script += "cat $CONDA_PREFIX/lib/gdk-pixbuf-2.0/*/loaders.cache"
     inside = client.options(conda=file, env={"B": "job"})
     for release in ("2.17.2", "2.18.0"):
-        (tmp_path / "more.txt").write_text(f"pygments=={release}")
+        (tmp_path / "my list").write_text(f"pygments=={release}")
         with pytest.warns(remuda.RemudaWarning, match="micromamba builds"):
             [output] = inside.submit_command(["sh", "-c", script])
         for words in (

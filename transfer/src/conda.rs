@@ -122,13 +122,11 @@ fn variables(at: &Path, recipe: &Recipe) -> Result<String> {
     let mut all = BTreeMap::from_iter(of_packages.into_iter().flatten());
     let state = at.join("conda-meta/state");
     if state.exists() {
-        let own = record::<State>(&state)?.env_vars;
-        all.extend(own.into_iter().flat_map(|(name, value)| {
-            // micromamba keeps the names in capitals, and conda as they are written.
-            let mut names: Vec<_> = recipe.spellings_of(&name).map(String::from).collect();
-            names.push(name);
-            names.into_iter().map(move |it| (it, value.clone()))
-        }));
+        for (name, value) in record::<State>(&state)?.env_vars {
+            all.extend(
+                recipe.spellings_of(&name)?.into_iter().map(|it| (it.into(), value.clone())),
+            );
+        }
     }
     Ok(all.iter().map(|(name, value)| format!("{name}={value}\0")).collect())
 }

@@ -1,6 +1,6 @@
 //! The file of a conda environment, and the local files that it names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use proto::digest::Digest;
@@ -11,6 +11,10 @@ use url::Url;
 use crate::error::{Error, Result};
 
 const REQUIREMENTS: [&str; 4] = ["-r", "-c", "--requirement", "--constraint"];
+const PACKAGES: [&str; 8] = ["whl", "zip", "tar", "tgz", "gz", "bz2", "xz", "conda"];
+
+/// The most words of a path.
+const NAME_WORDS: usize = 16;
 
 pub(super) struct Recipe {
     pub(super) file: PathBuf,
@@ -44,46 +48,101 @@ impl Recipe {
         }
     }
 
-    /// Returns the keys below `variables:` that differ from a name at most in their case.
-    pub(super) fn spellings_of(&self, name: &str) -> impl Iterator<Item = &str> {
-        let section = self.text.lines().skip_while(|it| !it.starts_with("variables:"));
-        let keys = section.flat_map(words).filter_map(|it| it.strip_suffix(':'));
-        keys.filter(|it| it.eq_ignore_ascii_case(name))
+    /// Returns a variable's names as the file writes them. micromamba keeps one, in capitals.
+    pub(super) fn spellings_of<'a>(&'a self, name: &'a str) -> Result<Vec<&'a str>> {
+        let entries = split_variables(&self.text).0.into_iter().flat_map(|it| it.split([',', '{']));
+        let (keys, values): (Vec<_>, BTreeSet<_>) = entries
+            .filter_map(|it| it.split_once(':'))
+            .map(|(key, value)| (key.trim_matches(is_separator), Vec::from_iter(words(value))))
+            .filter(|(key, _)| key.eq_ignore_ascii_case(name))
+            .unzip();
+        if values.len() > 1 {
+            let text = format!("micromamba keeps only one of {keys:?}: set them with --env");
+            return Err(Error::Invalid(text));
+        }
+        Ok(if keys.is_empty() { vec![name] } else { keys })
     }
 
-    /// Adds each word that names a file. That holds for any style of YAML, and for pip's files.
+    /// Adds the files that a text names. That holds for any style of YAML, and for pip's files.
     fn add_named(&mut self, file: &Path, text: &str) -> Result<()> {
-        for line in text.lines() {
-            let mut is_list = false;
-            for word in words(line) {
-                if ["-e", "--editable"].contains(&word) && !line.contains(": ") {
+        for line in split_variables(&text.replace("\\\n", "")).1 {
+            for rest in tails(line) {
+                if rest.starts_with("-e") || rest.starts_with("--editable") {
                     return Err(unwatched(line.trim()));
+                } else if let Some(name) = REQUIREMENTS.iter().find_map(|it| rest.strip_prefix(it))
+                {
+                    self.add_list(file, name.trim_start_matches(is_separator))?;
                 }
-                let joined = REQUIREMENTS.iter().find_map(|it| word.strip_prefix(it));
-                let name = joined.unwrap_or(word);
-                let name =
-                    local_path(name).unwrap_or_else(|| name.trim_start_matches("file:").into());
-                // pip finds a list next to the file that names it, and a package in its own folder.
-                is_list |= joined.is_some();
-                let path = if is_list { file } else { &self.file }.with_file_name(name);
-                let is_package =
-                    [".whl", ".zip", ".tar", ".tgz", ".conda"].iter().any(|it| word.contains(it));
-                if (is_list || is_package) && path.is_file() {
-                    let digest = digest_of(&std::fs::read(&path)?);
-                    if self.named.insert(path.canonicalize()?, digest).is_none() && is_list {
-                        self.add_named(&path, &text_of(&path)?)?;
+                // pip finds a package from its own folder, whichever file names it.
+                for path in files_named(&self.file, rest) {
+                    if PACKAGES.iter().any(|it| path.extension() == Some(it.as_ref())) {
+                        self.add(&path)?;
                     }
                 }
-                is_list = joined == Some("");
             }
         }
         Ok(())
     }
+
+    fn add_list(&mut self, file: &Path, name: &str) -> Result<()> {
+        let paths = files_named(file, name);
+        if paths.is_empty() && !["http://", "https://"].iter().any(|it| name.starts_with(it)) {
+            let (name, file) = (name.trim_end_matches(is_separator), file.display());
+            let text =
+                format!("there is no list {name:?}: give its path from {file}, without variables");
+            return Err(Error::Invalid(text));
+        }
+        for path in paths {
+            if self.add(&path)? {
+                self.add_named(&path, &text_of(&path)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if the file is new.
+    fn add(&mut self, path: &Path) -> Result<bool> {
+        Ok(self.named.insert(path.canonicalize()?, digest_of(&std::fs::read(path)?)).is_none())
+    }
+}
+
+/// Returns the lines of the section `variables:`, and the other lines.
+fn split_variables(text: &str) -> (Vec<&str>, Vec<&str>) {
+    let mut depth = None;
+    text.lines().partition(|line| {
+        let Some(first) = words(line).next() else { return false };
+        let indent = line.len() - line.trim_start().len();
+        let is_header = first.trim_end_matches(':') == "variables";
+        depth = depth.filter(|it| indent > *it).or(is_header.then_some(indent));
+        depth.is_some()
+    })
+}
+
+fn is_separator(character: char) -> bool {
+    " \t,;=[]{}\"'".contains(character)
+}
+
+/// Returns the rest of a line from each word on, except for the words of a comment.
+fn tails(line: &str) -> impl Iterator<Item = &str> {
+    let later = line.match_indices(is_separator).map(|(at, _)| &line[at + 1..]);
+    let all = std::iter::once(line).chain(later).take_while(|it| !it.starts_with('#'));
+    all.filter(|it| it.starts_with(|it| !is_separator(it)))
 }
 
 fn words(line: &str) -> impl Iterator<Item = &str> {
-    let all = line.split(|it| " \t,=[]{}\"'".contains(it)).filter(|it| !it.is_empty());
-    all.take_while(|it| !it.starts_with('#'))
+    tails(line).filter_map(|it| it.split(is_separator).next())
+}
+
+/// Returns the files that the first words of a text can mean, from the folder of `file`.
+fn files_named(file: &Path, text: &str) -> BTreeSet<PathBuf> {
+    let ends = text.match_indices(is_separator).map(|it| it.0).chain([text.len()]);
+    let names = ends.take(NAME_WORDS).map(|end| &text[..end]);
+    names
+        .flat_map(|it| [it.to_owned(), it.replace(['"', '\'', '\\'], "")])
+        .map(|it| local_path(&it).unwrap_or_else(|| it.trim_start_matches("file:").into()))
+        .map(|it| file.with_file_name(it))
+        .filter(|it| it.is_file())
+        .collect()
 }
 
 fn local_path(url: &str) -> Option<PathBuf> {
@@ -116,11 +175,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let read = || Recipe::read(&folder.path().join("e.yml"));
+        write("inner", "");
         write("outer", "-r outer\r\n--constraint=inner");
         for (text, name) in [
             ("- pip: [a, -r outer]", "inner"),
             ("  - '-router'", "inner"),
             ("  - -r file:inner # -e .", "inner"),
+            ("  - -r \"my list, 2\" # new", "my list, 2"),
+            ("  - -r \\\n  my\\ list", "my list"),
+            ("variables:\n  A: cc -c a -e\ndependencies: [pip: [-r inner]]", "inner"),
+            ("  - ./my code.tar.gz; os_name == 'posix'", "my code.tar.gz"),
             ("  - ./a.whl[extra]", "a.whl"),
         ] {
             write("e.yml", text);
@@ -130,5 +194,17 @@ mod tests {
         let url = Url::from_directory_path(folder.path()).unwrap();
         assert!(read().unwrap().check_source(&format!("{url}a.whl")).is_ok());
         assert!(read().unwrap().check_source(url.as_str()).is_err());
+        for text in ["- -r absent", "- -r ${HOME}/outer", "- pip: [-e .]"] {
+            write("e.yml", text);
+            assert!(matches!(read(), Err(Error::Invalid(_))), "{text}");
+        }
+    }
+
+    #[test]
+    fn variables_keep_their_case() {
+        let text = "variables: {path: a, 'b': 1, B: '1',\n  c: 1, C: 2}\nname: x".into();
+        let recipe = Recipe { file: PathBuf::new(), text, named: BTreeMap::new() };
+        let found = ["PATH", "B", "NAME", "C"].map(|it| recipe.spellings_of(it).ok());
+        assert_eq!(found, [Some(vec!["path"]), Some(vec!["b", "B"]), Some(vec!["NAME"]), None]);
     }
 }
