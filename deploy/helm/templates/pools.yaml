@@ -1,3 +1,13 @@
+{{- define "remuda.poolPatch" -}}
+spec:
+  template:
+    spec:
+      {{- include "remuda.pod" . | nindent 6 }}
+      containers:
+      - name: worker
+        imagePullPolicy: {{ (first .).Values.imagePullPolicy }}
+        securityContext: {{ include "remuda.workerSecurity" (first .) }}
+{{- end }}
 {{- if .Values.pools }}
 {{- $account := printf "%s-pool" .Release.Name }}
 apiVersion: v1
@@ -21,20 +31,14 @@ subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.N
 {{- range $pool, $own := .Values.pools }}
 {{- $name := printf "%s-pool-%s" $.Release.Name $pool }}
 {{- $labels := include "remuda.labels" (list $ (printf "pool-%s" $pool)) }}
+{{- $patch := include "remuda.poolPatch" (list $ $own) }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: {{ $name }}, labels: {{ $labels }}}
 data:
   job.yaml: |
-    spec:
-      template:
-        spec:
-          {{- include "remuda.pod" (list $ $own) | nindent 10 }}
-          containers:
-          - name: worker
-            imagePullPolicy: {{ $.Values.imagePullPolicy }}
-            securityContext: {{ include "remuda.workerSecurity" $ }}
+    {{- $patch | nindent 4 }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -43,7 +47,7 @@ spec:
   selector: {matchLabels: {{ $labels }}}
   template:
     {{- /* A running pod would see a changed ConfigMap only a minute later. */}}
-    {{- $digest := list $own $.Values.worker.mount | toJson | sha256sum }}
+    {{- $digest := sha256sum $patch }}
     metadata: {labels: {{ $labels }}, annotations: {{ merge (dict "remuda/job" $digest) $.Values.podAnnotations | toJson }}}
     spec:
       {{- include "remuda.pod" (list $ $.Values.balancer) | nindent 6 }}
