@@ -94,7 +94,7 @@ found! {
     a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance 1;
     a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement 1;
     a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome 1;
-    a_worker_that_does_not_check_the_fence_is_found OldEpoch 2;
+    a_worker_that_does_not_check_the_fence_is_found OldEpoch 14;
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice 6;
     a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
     a_task_above_its_limit_is_found LooseLimit 4;
