@@ -25,14 +25,18 @@ PROCESSOR = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 KEYS = {"AWS_ACCESS_KEY_ID": "planted-id", "AWS_SECRET_ACCESS_KEY": "planted-secret"}
 
 
+def require(prerequisite, is_met):
+    if not is_met:
+        assert prerequisite not in os.environ.get("REMUDA_REQUIRE", "")
+        pytest.skip(f"needs {prerequisite}")
+
+
 @contextlib.contextmanager
 def without_routes():
     """Moves this thread, and all that it starts, into a network that has only loopback."""
     libc = ctypes.CDLL(None)
     with open("/proc/thread-self/ns/net") as before:
-        if libc.unshare(CLONE_NEWNET):
-            assert "netns" not in os.environ.get("REMUDA_REQUIRE", "")
-            pytest.skip("needs network namespaces")
+        require("netns", libc.unshare(CLONE_NEWNET) == 0)
         try:
             subprocess.run(["ip", "link", "set", "lo", "up"], check=True, timeout=10)
             yield

@@ -16,6 +16,7 @@ from outside import (
     layer,
     link,
     programs,
+    require,
     without_routes,
 )
 
@@ -123,7 +124,7 @@ def test_workers_with_fewer_rights(before, settings, printed):
         assert printed in site.task(f"--image tools.tar -- sh -ec '{script}'", "cannot" in printed)
 
 
-@pytest.mark.parametrize(("way", "folder"), [("erofs", "images"), ("plain", "mount")])
+@pytest.mark.parametrize(("way", "folder"), [("auto", "images"), ("plain", "mount")])
 def test_a_mount_that_breaks_under_an_image_costs_only_an_attempt(until, way, folder):
     with without_routes(), Site() as site:
         site.start_closed(mount_way=way)
@@ -134,7 +135,9 @@ def test_a_mount_that_breaks_under_an_image_costs_only_an_attempt(until, way, fo
             f"mkdir -m 777 a; cd a; remuda submit --image ../large.tar --in-place -- sh -c '{script}'"
         )
         until((site.folder / "a/begun").exists)
-        number = os.minor((site.folder / "own/worker" / folder).stat().st_dev)
+        mount = site.folder / "own/worker" / folder
+        require("fuse" if way == "plain" else "erofs", os.path.ismount(mount))
+        number = os.minor(mount.stat().st_dev)
         site.run(
             f"mkdir c; unshare -m sh -ec 'mount -t fusectl none c; echo >c/{number}/abort'; : >a/go"
         )
