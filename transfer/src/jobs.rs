@@ -196,7 +196,7 @@ impl<'a> Transfers<'a> {
         let mut tasks = Vec::new();
         for work in all {
             let (order, files) = work?;
-            command.access(matches!(order, Order::Gather(..)));
+            command.access(order.needs_access());
             let order = postcard::to_stdvec(&order)?;
             let order = (self.client.put_bytes(&order[..])?, order.len() as u64);
             let files = files.into_iter().enumerate().map(|(at, file)| (at.to_string(), file));

@@ -51,6 +51,13 @@ pub(crate) enum Order {
     Gather(JobId, Vec<u8>),
 }
 
+impl Order {
+    /// Returns true if the task acts in the name of its owner.
+    pub(crate) fn needs_access(&self) -> bool {
+        matches!(self, Order::Gather(..))
+    }
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Listing {
     pub(crate) objects: Vec<Object>,

@@ -109,6 +109,10 @@ impl Record {
         Ok(Record { cluster: ClusterId::from_random(bits).to_string(), ..Record::default() })
     }
 
+    pub(super) fn master_count(&self) -> usize {
+        self.hosts.iter().filter(|it| it.tiers.contains(&Role::Master)).count()
+    }
+
     pub(super) fn host(&self, name: &str) -> Result<&Host, Failure> {
         self.hosts.iter().find(|it| it.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.hosts.iter().map(|it| &*it.name).collect();

@@ -99,8 +99,7 @@ impl Run {
         let new = named.into_iter().filter(|it| self.record.host(it).is_err());
         let names: Vec<String> = known.chain(new).filter(|it| Some(&**it) != removed).collect();
         if let Some(host) = removed.map(|it| self.record.host(it)).transpose()? {
-            let masters = self.record.hosts.iter().filter(|it| it.tiers.contains(&Role::Master));
-            if host.tiers.contains(&Role::Master) && masters.count() == 1 {
+            if host.tiers.contains(&Role::Master) && self.record.master_count() == 1 {
                 return Err(Failure::usage(format!("{} has the only master", host.name))
                     .hint("first add hosts, until there are three"));
             } else if host.tiers.contains(&Role::Master) && names.len() < 3 {
@@ -221,8 +220,7 @@ impl Run {
             self.record.hosts.retain(|it| it.name != host.name);
             self.files.write(&self.record)?;
         }
-        let masters = self.record.hosts.iter().filter(|it| it.tiers.contains(&Role::Master));
-        if self.errors.is_empty() && !admin.await_voters(masters.count())? {
+        if self.errors.is_empty() && !admin.await_voters(self.record.master_count())? {
             self.errors.push("not all masters vote: see `remuda cluster masters`".into());
         }
         if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
