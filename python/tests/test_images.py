@@ -57,10 +57,9 @@ def test_a_task_has_the_files_and_variables_of_its_image(site):
 
 
 def test_no_task_finds_the_temporary_files_of_another(site):
-    assert (
-        inside(site, "test ! -e /tmp/mark; : >/var/tmp/mark; test -e /tmp/mark", "--array 1-6")
-        == ""
-    )
+    # Workers do not list a folder that has long been unchanged.
+    litter = "test $(({index} % 3)) != 0 || { : >/var/tmp/mark; test -e /tmp/mark; }"
+    assert inside(site, f"test ! -e /tmp/mark; {litter}; sleep 0.15", "--array 1-10") == ""
 
 
 def test_inputs_outputs_and_folders_work_as_without_an_image(site):
@@ -143,6 +142,17 @@ def test_a_mount_that_breaks_under_an_image_costs_only_an_attempt(until, way, fo
         )
         assert int(site.run("remuda wait last >&2; remuda logs last")) > 45_000
         assert json.loads(site.run("remuda status last --json"))["lost_attempts"] == 1
+
+
+def test_an_image_that_was_unmounted_keeps_its_variables():
+    with without_routes(), Site() as site:
+        site.start_closed(mount_way="plain")
+        save_tools(site)
+        site.run("remuda put --image tools.tar tools")
+        assert inside(site, "echo $A") == "one two"
+        require("fuse", os.path.ismount(site.folder / "own/worker/mount"))
+        site.run("umount --lazy own/worker/mount")
+        assert inside(site, "echo $A", "--array 1-4").splitlines() == ["one two"] * 4
 
 
 def test_layers_change_those_below_them(site):

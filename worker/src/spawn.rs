@@ -396,7 +396,7 @@ impl Shared {
         state.last_number += 1;
         let id = state.last_number;
         let fits = |it: &Arc<Helper>| {
-            it.person.as_ref() == person && it.room.as_ref().map(|it| &it.0.root) == root
+            it.person.as_ref() == person && it.room.as_ref().map(|it| &it.entrance.root) == root
         };
         let is_theirs = |it: &u64| state.helpers.get(it).is_some_and(fits);
         if let Some(at) = state.idle.iter().rposition(is_theirs) {
@@ -642,7 +642,7 @@ impl Helper {
         fs::write(&helper.pid_file, processes::pid_file(pid, first))?;
         helper.pids = pids_cgroups.admit(pid);
         if let Some(room) = &helper.room {
-            let request = encode(&Request::Enter(Box::new(room.0.clone())));
+            let request = encode(&Request::Enter(Box::new(room.entrance.clone())));
             (&helper.stream).write_all(
                 &request.map_err(|_| io::Error::other("a path for an image is not UTF-8"))?,
             )?;

@@ -46,9 +46,15 @@ struct WatchedEntry {
 /// A ctime in seconds and nanoseconds: the last change of content, entries, attributes or metadata.
 /// Programs cannot set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Changed(i64, u64);
+pub(crate) struct Changed(i64, u64);
 
 impl Changed {
+    /// Returns the ctime of a path, if any later change would alter it.
+    pub(crate) fn settled_at(path: &Path) -> Option<Changed> {
+        let now = now_ns();
+        Changed::of(&lstat(path).ok()?).settled(now)
+    }
+
     fn of(found: &Stat) -> Changed {
         Changed(found.st_ctime, found.st_ctime_nsec)
     }

@@ -7,6 +7,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use node::clock::{Clock, time_of_day};
 use proto::description::Runtime as RuntimeKind;
@@ -21,7 +22,7 @@ use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::outputs;
 use super::per_task_inputs::PerTaskInputs;
-use super::software::Wish;
+use super::software::{Startup, Wish};
 use super::stage::Stage;
 use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
@@ -43,13 +44,14 @@ pub(super) struct CommandRuntime {
     context: RuntimeContext,
     /// A reusable folder that the last task left unchanged.
     spare: Option<TaskFolder>,
+    startup: Arc<Startup>,
     wake: Wake,
 }
 
 impl CommandRuntime {
     pub(super) fn new(context: RuntimeContext) -> CommandRuntime {
         let (spare, wake) = (None, Wake::default());
-        CommandRuntime { clock: context.clock, context, spare, wake }
+        CommandRuntime { clock: context.clock, context, spare, startup: Arc::default(), wake }
     }
 
     /// Returns a folder for a task: the spare one, or a new one.
@@ -83,7 +85,9 @@ impl CommandRuntime {
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
-        let software = Wish::of(task.spec)?.map(|it| context.provide(&it, cancel)).transpose()?;
+        let software = Wish::of(task.spec)?
+            .map(|it| context.provide(&it, &mut self.startup, cancel))
+            .transpose()?;
         let software = software.as_ref();
         let mut command =
             Invocation { task, places, folder, view, inputs, start, context, software }

@@ -14,7 +14,7 @@ use super::calls::Pool;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::secrets::SecretCache;
-use super::software::{Software, Wish};
+use super::software::{Software, Startup, Wish};
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
@@ -121,8 +121,13 @@ impl RuntimeContext {
         self.secrets.of(spec, self.spawner.is_personal(), (&self.client, self.clock.now()), cancel)
     }
 
-    pub(super) fn provide(&self, wish: &Wish, cancel: &Cancel) -> Result<Software, RunError> {
-        wish.provide(&self.inputs, &self.spawner, &self.cluster, cancel)
+    pub(super) fn provide(
+        &self,
+        wish: &Wish,
+        last: &mut Arc<Startup>,
+        cancel: &Cancel,
+    ) -> Result<Software, RunError> {
+        wish.provide(&self.inputs, &self.spawner, &self.cluster, last, cancel)
     }
 
     /// Logs why a task cannot start here, unless the last such task was of the same job.

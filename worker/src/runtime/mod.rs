@@ -37,6 +37,7 @@ mod temporary;
 mod tests;
 mod writable_inputs;
 
+pub(crate) use self::baseline::Changed;
 pub use self::calls::Pool;
 pub use self::cancel::Cancel;
 pub use self::context::RuntimeContext;

@@ -8,6 +8,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use proto::description::{
     CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, IMAGE_INPUT, InputSource, Start, VARIABLES_FILE,
@@ -42,13 +43,21 @@ pub(super) struct Wish {
 }
 
 /// The software of a job on this worker. It stays as long as this value.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Software {
     trees: Vec<Prepared>,
+    startup: Arc<Startup>,
+}
+
+/// The variables and start scripts of some software. A slot keeps them for its next task.
+#[derive(Debug, Default)]
+pub(super) struct Startup {
+    /// The root from which they were read.
     root: Root,
-    /// The content of the image's file of variables.
-    variables: Vec<u8>,
+    image_variables: Vec<u8>,
     conda_variables: Vec<u8>,
+    /// The paths as a task sees them, from the innermost script on.
+    scripts: Vec<Vec<u8>>,
 }
 
 impl Wish {
@@ -94,37 +103,28 @@ impl Wish {
         inputs: &Inputs,
         spawner: &Spawner,
         cluster: &str,
+        last: &mut Arc<Startup>,
         cancel: &Cancel,
     ) -> Result<Software, RunError> {
-        let mut software = Software::default();
-        for (tree, path) in
-            [(self.image, &mut software.root.image), (self.conda, &mut software.root.conda)]
-        {
+        let (mut trees, mut root) = (Vec::new(), Root::default());
+        for (tree, path) in [(self.image, &mut root.image), (self.conda, &mut root.conda)] {
             if let Some((prepared, at)) = tree.map(|it| inputs.show(it, cancel)).transpose()? {
-                software.trees.push(prepared);
+                trees.push(prepared);
                 *path = Some(at);
             }
         }
-        let numbers = software.trees.iter().map(Prepared::number);
-        software.root.identities = numbers.chain(self.place.into_iter().flatten()).collect();
-        software.root.failure_count = software.failure_count();
-        if software
-            .root
-            .conda
-            .as_ref()
-            .is_some_and(|it| matches!(it.join("conda-meta").try_exists(), Ok(false)))
-        {
-            let text = "--conda names no conda environment: store one with `remuda put --conda`";
-            return Err(RunError::Task(Cause::InputFailed, text.into()));
+        let numbers = trees.iter().map(Prepared::number);
+        root.identities = numbers.chain(self.place.into_iter().flatten()).collect();
+        root.failure_count = failure_count(&trees);
+        if root.image.is_some() {
+            root.folders = self.folders(spawner, cluster)?;
         }
-        if let Some(image) = &software.root.image {
-            software.variables = variables_of(image)?;
-            software.root.folders = self.folders(spawner, cluster)?;
+        if last.root != root {
+            // Software that was unmounted would seem to have no variables.
+            inputs.remount_if_broken();
+            *last = Arc::new(Startup::read(Root { failure_count: failure_count(&trees), ..root })?);
         }
-        if let Some(conda) = &software.root.conda {
-            software.conda_variables = variables_of(conda)?;
-        }
-        Ok(software)
+        Ok(Software { trees, startup: last.clone() })
     }
 
     /// Returns the folders of this machine that tasks in an image need.
@@ -144,6 +144,35 @@ impl Wish {
         }
         Ok(folders)
     }
+}
+
+impl Startup {
+    fn read(root: Root) -> Result<Startup, RunError> {
+        if root
+            .conda
+            .as_ref()
+            .is_some_and(|it| matches!(it.join("conda-meta").try_exists(), Ok(false)))
+        {
+            let text = "--conda names no conda environment: store one with `remuda put --conda`";
+            return Err(RunError::Task(Cause::InputFailed, text.into()));
+        }
+        let mut startup = Startup::default();
+        for (tree, variables, prefix, script) in [
+            (&root.conda, &mut startup.conda_variables, CONDA_PREFIX, CONDA_STARTER),
+            (&root.image, &mut startup.image_variables, "", SIF_STARTER),
+        ] {
+            let Some(tree) = tree else { continue };
+            *variables = variables_of(tree)?;
+            if tree.join(script).symlink_metadata().is_ok() {
+                startup.scripts.push(format!("{prefix}/{script}").into());
+            }
+        }
+        Ok(Startup { root, ..startup })
+    }
+}
+
+fn failure_count(trees: &[Prepared]) -> u64 {
+    trees.iter().map(Prepared::failure_count).sum()
 }
 
 fn variables_of(tree: &Path) -> io::Result<Vec<u8>> {
@@ -170,18 +199,14 @@ fn pairs(variables: &[u8]) -> impl Iterator<Item = (OsString, OsString)> {
 }
 
 impl Software {
-    fn failure_count(&self) -> u64 {
-        self.trees.iter().map(Prepared::failure_count).sum()
-    }
-
     /// Returns true if the mount has failed to read the software since it was provided.
     pub(super) fn has_failed_reads(&self) -> bool {
-        self.failure_count() != self.root.failure_count
+        failure_count(&self.trees) != self.startup.root.failure_count
     }
 
     /// Turns the worker's variables into those of the software.
     pub(super) fn set_variables(&self, all: &mut BTreeMap<OsString, OsString>, home: PathBuf) {
-        if self.root.image.is_some() {
+        if self.startup.root.image.is_some() {
             // The others describe this machine's software.
             let kept = ["USER", "LOGNAME", "TZ", "CUDA_DEVICE_ORDER"];
             all.retain(|name, _| {
@@ -190,7 +215,7 @@ impl Software {
             let defaults = [("PATH", DEFAULT_PATH), ("LANG", "C.UTF-8"), ("SHELL", "/bin/sh")];
             all.extend(defaults.map(|(name, value)| (name.into(), value.into())));
             all.insert("HOME".into(), home.into());
-            all.extend(pairs(&self.variables));
+            all.extend(pairs(&self.startup.image_variables));
             let mut append = |name: &str, folder: &str| {
                 let list = all.entry(name.into()).or_default();
                 list.push(if list.is_empty() { folder.to_owned() } else { format!(":{folder}") });
@@ -200,9 +225,9 @@ impl Software {
                 append("LD_LIBRARY_PATH", GPU_FOLDER);
             }
         }
-        if self.root.conda.is_some() {
+        if self.startup.root.conda.is_some() {
             all.retain(|name, _| name != "PYTHONPATH" && name != "PYTHONHOME");
-            all.extend(pairs(&self.conda_variables));
+            all.extend(pairs(&self.startup.conda_variables));
             let mut path = OsString::from(format!("{CONDA_PREFIX}/bin:"));
             path.extend(all.remove(OsStr::new("PATH")));
             let own = [
@@ -222,17 +247,10 @@ impl Software {
         spawner: &Spawner,
         mount: &Path,
     ) -> Spawner {
-        let Root { image, conda, .. } = &self.root;
-        for (tree, prefix, starter) in
-            [(conda, CONDA_PREFIX, CONDA_STARTER), (image, "", SIF_STARTER)]
-        {
-            if tree.as_ref().is_some_and(|it| it.join(starter).symlink_metadata().is_ok()) {
-                command.name = format!("{prefix}/{starter}").into();
-                command
-                    .arguments
-                    .insert(0, std::mem::replace(&mut command.program, command.name.clone()));
-            }
+        for script in &self.startup.scripts {
+            command.name = script.clone();
+            command.arguments.insert(0, std::mem::replace(&mut command.program, script.clone()));
         }
-        spawner.in_root(Root { newest_mount: mount.to_owned(), ..self.root.clone() })
+        spawner.in_root(Root { newest_mount: mount.to_owned(), ..self.startup.root.clone() })
     }
 }

@@ -6,16 +6,21 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::Path;
+use std::sync::Mutex;
 
 use super::account;
 use super::host_files::host_files;
 use super::root::{Entrance, Root, TEMPORARY};
 use super::user::TaskUser;
-use crate::runtime::{TemporaryFolders, remove_folder};
+use crate::runtime::{Changed, TemporaryFolders, remove_folder};
 
 /// The folders of one helper, removed on drop.
 #[derive(Debug)]
-pub(super) struct Room(pub(super) Entrance);
+pub(super) struct Room {
+    pub(super) entrance: Entrance,
+    /// The ctime of `/tmp` when it was last found clean.
+    clean_at: Mutex<Option<Changed>>,
+}
 
 impl Room {
     pub(super) fn make(
@@ -26,11 +31,12 @@ impl Room {
         let (uid, gid) = user.as_ref().map(|it| (it.0.uid, it.0.gid)).unzip();
         let user_name = account::variables(uid).swap_remove(0).1;
         let (site, temporary) = (folders.next().0, folders.next().0);
-        let room =
-            Room(Entrance { root, site, temporary, host: host_files().clone(), user, user_name });
-        DirBuilder::new().mode(0o700).create(&room.0.site)?;
-        DirBuilder::new().mode(0o700).create(&room.0.temporary)?;
-        chown(&room.0.temporary, uid, gid)?;
+        let entrance =
+            Entrance { root, site, temporary, host: host_files().clone(), user, user_name };
+        let room = Room { entrance, clean_at: Mutex::default() };
+        DirBuilder::new().mode(0o700).create(&room.entrance.site)?;
+        DirBuilder::new().mode(0o700).create(&room.entrance.temporary)?;
+        chown(&room.entrance.temporary, uid, gid)?;
         Ok(room)
     }
 
@@ -38,15 +44,26 @@ impl Room {
     pub(super) fn is_clean(&self) -> bool {
         let is_own = |entry: fs::DirEntry| {
             let seen = TEMPORARY.map(|it| Path::new(it).join(entry.file_name()));
-            self.0.root.folders.iter().any(|folder| seen.iter().any(|it| folder.starts_with(it)))
+            self.entrance
+                .root
+                .folders
+                .iter()
+                .any(|folder| seen.iter().any(|it| folder.starts_with(it)))
         };
-        fs::read_dir(&self.0.temporary).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)))
+        let (folder, mut clean_at) = (&self.entrance.temporary, super::lock(&self.clean_at));
+        let changed = Changed::settled_at(folder);
+        let is_clean = (changed.is_some() && changed == *clean_at)
+            || fs::read_dir(folder).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)));
+        *clean_at = changed.filter(|_| is_clean);
+        is_clean
     }
 }
 
 impl Drop for Room {
     fn drop(&mut self) {
-        if let Err(error) = remove_folder(&self.0.site).and(remove_folder(&self.0.temporary)) {
+        if let Err(error) =
+            remove_folder(&self.entrance.site).and(remove_folder(&self.entrance.temporary))
+        {
             tracing::warn!(%error, "cannot remove the temporary files of an image");
         }
     }

@@ -70,8 +70,11 @@ impl Interpreter {
         cancel: &Cancel,
     ) -> Result<Interpreter, RunError> {
         let RuntimeContext { spawner, inputs, interpreters, .. } = context;
-        let software =
-            environment.software.as_ref().map(|it| context.provide(it, cancel)).transpose()?;
+        let software = environment
+            .software
+            .as_ref()
+            .map(|it| context.provide(it, &mut Default::default(), cancel))
+            .transpose()?;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
         let mut made = TaskFolder::make_at(spawner, path)?;
