@@ -167,6 +167,15 @@ def test_a_repeated_command_does_not_take_its_transfer_for_the_last_job(site):
         assert "the last job is a transfer" in site.stderr
 
 
+def test_an_object_comes_whole_after_a_break_and_never_without_its_ranges(site):
+    breaks = iter([1000, 300_000])
+    bucket(site, {"b/a": LARGE}, lambda request, it: request.send_file(it, next(breaks, None)))
+    site.run("remuda put s3://mock/b/ broken; remuda get name:broken")
+    assert digest((site.folder / "broken/a").read_bytes()) == digest(LARGE)
+    bucket(site, {"c/a": LARGE}, lambda request, it: request.reply(200, it, 0))
+    site.refuses("s3://mock/c/", "range")
+
+
 def test_an_empty_object_that_vanishes_becomes_no_folder(site):
     bucket(site, {"v/_SUCCESS": b""}, lambda request, _: request.reply(404))
     site.refuses("s3://mock/v/", "it changed")

@@ -79,10 +79,12 @@ impl Vault {
         let Some(object) = self.bucket.list(&self.location, 0)?.objects.pop() else {
             return Ok(None);
         };
-        let mut bytes = Vec::new();
+        let (mut bytes, file) = (Vec::new(), tempfile::NamedTempFile::new()?);
         for piece in cut(&object, true) {
-            let Some(read) = self.bucket.read(&piece)? else { fail!("{CHANGED}") };
-            bytes.extend(read);
+            if !self.bucket.download(&piece, file.path())? {
+                fail!("{CHANGED}");
+            }
+            bytes.extend(std::fs::read(&file)?);
         }
         Ok(Some(bytes))
     }

@@ -17,7 +17,7 @@ pub(crate) const INPUT: &str = "work";
 pub(crate) const ORDER: &str = "order";
 pub(crate) const ANSWER: &str = "answer";
 
-/// The size of one request. It is a multiple of a block, and a task holds eight in memory.
+/// The size of one request. It is a multiple of a block, and an export's task holds eight in memory.
 pub(crate) const PIECE_BYTES: u64 = 16 << 20;
 
 /// The most objects of one transfer, which is the most that a worker fetches of one tree.

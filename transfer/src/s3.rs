@@ -14,7 +14,7 @@ use object_store::{
 };
 use proto::description::MACHINE_CREDENTIALS_VARIABLE;
 
-use self::connector::Connector;
+use self::connector::{Connector, Destination};
 use crate::credentials::{self, ENDPOINT, KEY_ID, REGION, SECRET_KEY, Settings, TOKEN};
 use crate::error::{Error, Result, fail};
 use crate::location::{S3Location, path_of};
@@ -137,23 +137,22 @@ impl Bucket {
         })
     }
 
-    /// Returns the bytes of a piece, or `None` if there is no such object.
-    pub(crate) fn read(&self, piece: &Piece) -> Result<Option<Vec<u8>>> {
+    /// Writes a piece into a file. Returns false if there is no such object.
+    pub(crate) fn download(&self, piece: &Piece, to: &std::path::Path) -> Result<bool> {
         let Piece { object, range } = piece;
-        let options = GetOptions::new().with_if_match(object.tag.clone()).with_range(range.clone());
+        let mut options =
+            GetOptions::new().with_if_match(object.tag.clone()).with_range(range.clone());
+        options.extensions.insert(Destination(to.to_owned()));
         let found = self.ask(&object.key, async |store, path| {
-            let Some(got) = optional(store.get_opts(path, options.clone()).await)? else {
-                return Ok(None);
-            };
-            Ok(Some((object_of(got.meta.clone()), got.bytes().await?)))
+            optional(store.get_opts(path, options.clone()).await)
         })?;
-        let Some((found, bytes)) = found else { return Ok(None) };
+        let Some(found) = found else { return Ok(false) };
         // A server may ignore `If-Match`.
-        let is_other = object.tag.is_some() && found.tag != object.tag;
-        if is_other || piece.length().is_some_and(|it| it != bytes.len() as u64) {
+        let is_other = object.tag.is_some() && object_of(found.meta).tag != object.tag;
+        if is_other || piece.length() != Some(to.metadata()?.len()) {
             fail!("{CHANGED}");
         }
-        Ok(Some(bytes.into()))
+        Ok(true)
     }
 
     /// Sends an object or a part of one. Returns its ETag.

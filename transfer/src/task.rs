@@ -119,9 +119,8 @@ impl Task {
                     if piece.length() == Some(0) && bucket.is_folder(key)? {
                         return Ok(());
                     }
-                    match bucket.read(piece).map_err(|it| it.at(key))? {
-                        Some(bytes) => fs::write(output(at), bytes)?,
-                        None => fail!("{key}: its key begins or ends with a slash, or {CHANGED}"),
+                    if !bucket.download(piece, &output(at)).map_err(|it| it.at(key))? {
+                        fail!("{key}: its key begins or ends with a slash, or {CHANGED}");
                     }
                     meter.add(piece.length().unwrap_or(0));
                     Ok(())

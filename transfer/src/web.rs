@@ -109,6 +109,10 @@ pub(crate) fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> 
     response.headers().get(name)?.to_str().ok()
 }
 
+pub(crate) fn save(body: impl Read, file: &mut File) -> io::Result<()> {
+    io::copy(&mut BufReader::with_capacity(1 << 17, body), file).map(drop)
+}
+
 fn strong_tag(response: &Response) -> Option<String> {
     header(response, "etag").filter(|it| !it.starts_with("W/")).map(str::to_owned)
 }
@@ -224,8 +228,7 @@ impl Resource {
             _ => return Err(refusal(&response)),
         }
         let most = piece.length().unwrap_or(proto::limits::FILE_BYTES).saturating_add(1);
-        let body = Metered(response.into_body().into_reader().take(most), meter);
-        io::copy(&mut BufReader::with_capacity(1 << 18, body), file)?;
+        save(Metered(response.into_body().into_reader().take(most), meter), file)?;
         let length = file.stream_position()?;
         file.set_len(length)?;
         match piece.length().filter(|it| *it != length) {

@@ -3,7 +3,8 @@
 //! Each request has a thread of its own, so it may block. A response is read whole, so the library
 //! repeats one that breaks off.
 
-use std::io::Read;
+use std::fs::File;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use http_body_util::BodyExt;
@@ -13,11 +14,14 @@ use object_store::client::{
 };
 use ureq::http::{Method, Request};
 
-use crate::order::PIECE_BYTES;
-use crate::web::{AGENT, Setback, header};
+use crate::web::{AGENT, Setback, header, save};
 
-/// The longest response. Only an object without an ETag comes in more bytes than a piece has.
-const RESPONSE_BYTES: u64 = 1 << 30;
+/// The longest response that is not an object.
+const RESPONSE_BYTES: u64 = 64 << 20;
+
+/// The file for the content of a successful response. The library then gets an empty one.
+#[derive(Clone)]
+pub(super) struct Destination(pub(super) PathBuf);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Connector {
@@ -49,6 +53,7 @@ impl HttpService for Connector {
 impl Connector {
     fn exchange(&self, request: Request<&[u8]>) -> Result<HttpResponse, Setback> {
         let wants_range = request.headers().contains_key("range");
+        let destination = request.extensions().get::<Destination>().cloned();
         let response = match *request.method() {
             Method::PUT | Method::POST => AGENT.run(request)?,
             _ => AGENT.run(request.map(drop))?,
@@ -60,10 +65,11 @@ impl Connector {
             self.region.get_or_init(|| region.to_owned());
         }
         let (parts, body) = response.into_parts();
-        let expected = body.content_length().unwrap_or(0).min(2 * PIECE_BYTES);
-        let mut bytes = Vec::with_capacity(expected as usize);
-        if !(wants_range && parts.status == 200) {
-            body.into_with_config().limit(RESPONSE_BYTES).reader().read_to_end(&mut bytes)?;
+        let mut bytes = Vec::new();
+        match destination.filter(|_| parts.status.is_success()) {
+            _ if wants_range && parts.status == 200 => {}
+            Some(Destination(path)) => save(body.into_reader(), &mut File::create(path)?)?,
+            None => bytes = body.into_with_config().limit(RESPONSE_BYTES).read_to_vec()?,
         }
         Ok(HttpResponse::from_parts(parts, bytes.into()))
     }
