@@ -29,7 +29,9 @@ umoci raw unpack --rootless --image pulled:1 unpacked";
 
 const PEER: &str = "skopeo copy and umoci raw unpack";
 
-const TASKS: u32 = 10_000;
+/// Short turns give both sides the same share of a machine's slow spells.
+const TURNS: u32 = 10;
+const TASKS: u32 = 4_000;
 
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
     let outside = Outside::serve(cluster, "", SERVER)?;
@@ -51,11 +53,11 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
     )?;
 
     let (mut inside_s, mut plain_s) = (0.0, 0.0);
-    for _ in 0..3 {
+    for _ in 0..TURNS {
         inside_s += submit(&format!("--image name:bench --array 1-{TASKS} -- /bin/true"))?;
         plain_s += submit(&format!("--array 1-{TASKS} -- /bin/true"))?;
     }
-    let [inside, plain] = [inside_s, plain_s].map(|it| f64::from(3 * TASKS) / it);
+    let [inside, plain] = [inside_s, plain_s].map(|it| f64::from(TURNS * TASKS) / it);
     printer.line(
         &Line::new("images", "tasks_per_s", inside, "tasks/s").beside(plain, "without an image"),
     )

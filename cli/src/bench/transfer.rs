@@ -20,7 +20,10 @@ export RCLONE_S3_PROVIDER=Minio RCLONE_S3_ACCESS_KEY_ID=bench RCLONE_S3_SECRET_A
 export RCLONE_TRANSFERS=16 RCLONE_IGNORE_CHECKSUM=true RCLONE_USE_SERVER_MODTIME=true
 export RCLONE_S3_DISABLE_CHECKSUM=true RCLONE_S3_NO_HEAD=true RCLONE_INPLACE=true";
 
-const PEER: &str = "rclone copy with 16 transfers and no checksums, then remuda put";
+const TUNING: &str = "--no-check-dest --buffer-size 0 --multi-thread-streams 0 \
+--local-no-preallocate --local-no-set-modtime --no-update-dir-modtime";
+
+const PEER: &str = "rclone copy with 16 transfers, no checksums and no buffers, then remuda put";
 
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
     let outside =
@@ -50,8 +53,9 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
         ("small_per_s", "files/s", 20_000.0, 20_000, 4 << 10),
     ] {
         fill(&format!("peer-{count}"), count, bytes)?;
-        let (_, peer_s) = outside
-            .run(&format!(r#"rclone copy :s3:bench/peer-{count} copy; "$REMUDA" put copy"#))?;
+        let (_, peer_s) = outside.run(&format!(
+            r#"rclone copy {TUNING} :s3:bench/peer-{count} copy; "$REMUDA" put copy"#
+        ))?;
         outside.run("rm -r copy")?;
         fill(&format!("own-{count}"), count, bytes)?;
         let (tree, own_s) = outside.run(&format!(r#""$REMUDA" put s3://bench/own-{count}/"#))?;
