@@ -1,11 +1,13 @@
 //! Mounts a FUSE connection, serves it on its own threads and unmounts it on drop.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fuser::{Config, Filesystem, Notifier, Session, SessionACL};
 use node::stop::Stop;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::error::MountError;
 use crate::mounting;
@@ -15,6 +17,7 @@ use crate::mounting::{MountingError, Visible};
 pub(crate) struct FuseSession {
     at: PathBuf,
     device: (u32, u32),
+    kernel: OwnedFd,
     notifier: Notifier,
     ended: Stop,
     /// True once unmounted. The device number cannot show this, because the kernel reuses it as
@@ -53,7 +56,9 @@ impl FuseSession {
         };
         config.acl = acl;
         let ended = Stop::new();
-        let started = Session::from_fd(filesystem, kernel, acl, config)
+        let started = kernel
+            .try_clone()
+            .and_then(|it| Session::from_fd(filesystem, it, acl, config))
             .map_err(MountError::Session)
             .and_then(|session| {
                 let notifier = session.notifier();
@@ -63,7 +68,14 @@ impl FuseSession {
         let notifier = started.inspect_err(|_| mounting::unmount_own(&at, device))?;
         let (major, minor) = device;
         mounting::set_read_ahead(&format!("{major}:{minor}"), read_ahead_kib);
-        Ok(FuseSession { at, device, notifier, ended, is_unmounted: AtomicBool::new(false) })
+        Ok(FuseSession {
+            at,
+            device,
+            kernel,
+            notifier,
+            ended,
+            is_unmounted: AtomicBool::new(false),
+        })
     }
 
     /// Returns the mount point.
@@ -78,12 +90,24 @@ impl FuseSession {
 
     /// Returns false once the connection is no longer served or was unmounted.
     pub(crate) fn is_alive(&self) -> bool {
-        let stands = || mounting::mounted_at(&self.at).is_some_and(|it| it.device == self.device);
-        !self.is_closed() && stands()
+        self.is_alive_with([])
+    }
+
+    /// Also requires further mounts, each with its device.
+    pub(crate) fn is_alive_with(
+        &self,
+        further: impl IntoIterator<Item = (PathBuf, (u32, u32))>,
+    ) -> bool {
+        let all = further.into_iter().chain([(self.at.clone(), self.device)]);
+        !self.is_closed() && mounting::are_mounted(all)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.ended.is_requested() || self.is_unmounted.load(Ordering::SeqCst)
+        // A reader may get its error, and exit, before the threads of the session have ended.
+        let mut errors = [PollFd::new(&self.kernel, PollFlags::ERR)];
+        self.ended.is_requested()
+            || self.is_unmounted.load(Ordering::SeqCst)
+            || poll(&mut errors, Some(&Timespec::default())) == Ok(1)
     }
 
     /// Unmounts the connection; later calls do nothing. Processes inside keep their access.

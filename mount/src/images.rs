@@ -237,13 +237,15 @@ impl Images {
         counted.unwrap_or(0)
     }
 
-    /// Returns false once the hidden connection is no longer served or was unmounted.
+    /// Returns false once the hidden connection is no longer served, or it or a held tree was unmounted.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        self.serving.is_alive()
+        let trees = self.trees();
+        let held = trees.shown.iter().filter(|(_, tree)| !tree.holders.is_empty());
+        self.serving.is_alive_with(held.map(|(name, tree)| (self.folder.join(name), tree.device)))
     }
 
-    /// Returns true if the kernel has closed the connection. This needs no system call.
+    /// Returns true if the kernel has closed the connection. This does not read the table of mounts.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.serving.is_closed()

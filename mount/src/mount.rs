@@ -212,7 +212,7 @@ impl Mount {
         Arc::downgrade(&self.sharing)
     }
 
-    /// Returns true if the kernel has closed the connection. This needs no system call.
+    /// Returns true if the kernel has closed the connection. This does not read the table of mounts.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.serving.is_closed()

@@ -112,6 +112,13 @@ pub(crate) fn mounted_at(at: &Path) -> Option<Mounted> {
     mounts::at(&list().ok()?, at).cloned()
 }
 
+/// Returns true if each canonical path has the mount with its device.
+pub(crate) fn are_mounted(all: impl IntoIterator<Item = (PathBuf, (u32, u32))>) -> bool {
+    let table = list().unwrap_or_default();
+    all.into_iter()
+        .all(|(at, device)| mounts::at(&table, &at).is_some_and(|it| it.device == device))
+}
+
 /// Returns true if `path` is a FUSE mount whose process is gone.
 fn is_dead(path: &Path) -> bool {
     let reported = fs::metadata(path).err().and_then(|error| error.raw_os_error());

@@ -1,5 +1,6 @@
 """Images that are made by hand. See remote_checks.py for those of real tools."""
 
+import glob
 import gzip
 import json
 import os
@@ -19,6 +20,8 @@ from outside import (
     require,
     without_routes,
 )
+
+import remuda
 
 NOBODY = "setpriv --reuid 65534 --regid 65534 --clear-groups"
 
@@ -144,15 +147,29 @@ def test_a_mount_that_breaks_under_an_image_costs_only_an_attempt(until, way, fo
         assert json.loads(site.run("remuda status last --json"))["lost_attempts"] == 1
 
 
-def test_an_image_that_was_unmounted_keeps_its_variables():
+@pytest.mark.parametrize(("way", "mounts"), [("mount", "trees/*"), ("plain", "mount")])
+def test_no_task_takes_an_unmounted_folder_for_an_empty_one(way, mounts):
     with without_routes(), Site() as site:
-        site.start_closed(mount_way="plain")
+        require("fuse", os.path.exists("/dev/fuse"))
+        site.start_cluster(f"--workers 1 --slots 2 --inputs {way}")
         save_tools(site)
-        site.run("remuda put --image tools.tar tools")
+        site.run("remuda put --image tools.tar tools; mkdir data; : >data/a")
         assert inside(site, "echo $A") == "one two"
-        require("fuse", os.path.ismount(site.folder / "own/worker/mount"))
-        site.run("umount --lazy own/worker/mount")
+        mounts = f"{site.cluster}/worker-1/{mounts}"
+        require("erofs", any(map(os.path.ismount, glob.glob(mounts))))
+        site.run(f"umount -l {mounts}")
         assert inside(site, "echo $A", "--array 1-4").splitlines() == ["one two"] * 4
+
+        once = f"mkdir {site.folder}/$0 2>&- && umount -l {mounts}"
+        script = f"{once}; ls $REMUDA_INPUTS; true"
+        assert site.task(f"--input data -- sh -c '{script}' command") == "data"
+
+        def call(folder):
+            subprocess.run(["sh", "-c", once, "call"], check=False, timeout=30)
+            return (folder / "a").exists()
+
+        with remuda.Client(site.cluster) as client:
+            assert client.submit(call, client.upload(site.folder / "data")).result(60)
 
 
 def test_layers_change_those_below_them(site):

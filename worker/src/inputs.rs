@@ -257,9 +257,9 @@ impl Inputs {
         self.owner.0.mounted.iter().for_each(Mounted::remount_if_broken);
     }
 
-    /// Finds one kind of breakage, at far less cost than [`Inputs::remount_if_broken`].
-    pub(crate) fn has_closed_connection(&self) -> bool {
-        self.owner.0.mounted.as_ref().is_some_and(Mounted::has_closed_connection)
+    /// Does the same at far less cost, but only once the kernel has reported a change.
+    pub(crate) fn remount_if_notified(&self) {
+        self.owner.0.mounted.iter().for_each(Mounted::remount_if_notified);
     }
 
     pub(crate) fn is_mounted(&self) -> bool {

@@ -6,6 +6,7 @@
 //! the crate `mount` for the file systems.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -16,6 +17,7 @@ use mount::{
     Sharing, THREADS, Watchdog,
 };
 use proto::ids::{BlockId, JobId};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::config::MountWay;
 
@@ -56,6 +58,7 @@ pub(super) struct Mounted {
     /// True if inputs are mounted as images.
     has_images: bool,
     state: Mutex<State>,
+    mount_table: File,
     /// Apart from `state`, which stays locked while the table of mounts is read.
     sharing: Mutex<Weak<Sharing>>,
     _watchdog: Watchdog,
@@ -113,6 +116,7 @@ impl Mounted {
             readers,
             has_images,
             state,
+            mount_table: File::open("/proc/self/mountinfo")?,
             sharing: Mutex::default(),
             _watchdog,
         };
@@ -243,7 +247,22 @@ impl Mounted {
     /// Remounts if a connection broke. Tasks that were reading got errors; later tasks find the
     /// same paths as before.
     pub(super) fn remount_if_broken(&self) {
+        self.repair(&mut self.state());
+    }
+
+    pub(super) fn remount_if_notified(&self) {
+        // The kernel reports a change once, so other slots must wait until it is counted.
         let mut state = self.state();
+        let mut table = [PollFd::new(&self.mount_table, PollFlags::PRI)];
+        if poll(&mut table, Some(&Timespec::default())) != Ok(0)
+            || state.mount.as_ref().is_some_and(Mount::is_closed)
+            || state.images.as_ref().is_some_and(|it| it.is_closed())
+        {
+            self.repair(&mut state);
+        }
+    }
+
+    fn repair(&self, state: &mut State) {
         if state.has_ended {
             return;
         }
@@ -269,13 +288,7 @@ impl Mounted {
                 }
             }
         }
-        self.remount_images(&mut state);
-    }
-
-    pub(super) fn has_closed_connection(&self) -> bool {
-        let state = self.state();
-        state.mount.as_ref().is_some_and(Mount::is_closed)
-            || state.images.as_ref().is_some_and(|it| it.is_closed())
+        self.remount_images(state);
     }
 
     /// Remounts the images if their connection broke. Needs a working plain mount.

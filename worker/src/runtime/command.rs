@@ -107,10 +107,10 @@ impl CommandRuntime {
         drop(cgroup);
         let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
         let has_failed_reads = || {
-            // A helper keeps its image even if that is unmounted, so the quick check is enough.
-            let is_in_doubt = |_| !is_done || context.inputs.has_closed_connection();
-            if view.is_some() || software.is_some_and(is_in_doubt) {
+            if view.is_some() || (software.is_some() && !is_done) {
                 context.inputs.remount_if_broken();
+            } else if software.is_some() {
+                context.inputs.remount_if_notified();
             }
             prepared.failure_count() != failures || software.is_some_and(|it| it.has_failed_reads())
         };

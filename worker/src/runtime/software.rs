@@ -115,14 +115,14 @@ impl Wish {
         }
         let numbers = trees.iter().map(Prepared::number);
         root.identities = numbers.chain(self.place.into_iter().flatten()).collect();
+        // Software that was unmounted would seem to have no variables.
+        inputs.remount_if_notified();
         root.failure_count = failure_count(&trees);
         if root.image.is_some() {
             root.folders = self.folders(spawner, cluster)?;
         }
         if last.root != root {
-            // Software that was unmounted would seem to have no variables.
-            inputs.remount_if_broken();
-            *last = Arc::new(Startup::read(Root { failure_count: failure_count(&trees), ..root })?);
+            *last = Arc::new(Startup::read(root)?);
         }
         Ok(Software { trees, startup: last.clone() })
     }

@@ -200,6 +200,7 @@ impl<'a> Run<'a> {
             let (exit_code, mut is_late) =
                 (interpreter.exit_code(), monotonic_ns() > self.deadline_ns);
             let is_drained = interpreter.receive();
+            self.context.inputs.remount_if_notified();
             let has_failed_reads = interpreter.has_failed_reads();
             loop {
                 let report = match interpreter.next_report() {
