@@ -235,7 +235,8 @@ impl Balancer {
         let Some(job) = self.tasks.job(dispatch.job) else { return };
         let may_hand_back = self.may_hand_back(now, job, dispatch.worker);
         let shunned = Some(dispatch.worker).filter(|worker| {
-            job.trials.failed_on.contains_key(worker) && self.has_other_taker(now, job, *worker)
+            job.trials.failed_on.contains_key(worker)
+                && self.has_other_taker(now, job, *worker, &self.avoided(now, job))
         });
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
         let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);

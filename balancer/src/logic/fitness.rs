@@ -138,16 +138,23 @@ impl Balancer {
         let avoided = self.avoided(now, job);
         let has_failed_all = job.trials.failed_on.iter().filter(|(worker, tasks)| {
             job.waiting.open_count_in(tasks) == job.open_count()
-                && self.has_taker(now, job, |it| it == **worker || avoided.contains_key(&it))
+                && self.has_other_taker(now, job, **worker, &avoided)
         });
         let has_failed_all = has_failed_all.map(|(worker, _)| worker);
         job.refused_by.iter().chain(avoided.keys()).chain(has_failed_all).copied().collect()
     }
 
-    /// Returns true if a worker other than `worker` can take the job's tasks.
-    pub(super) fn has_other_taker(&self, now: Instant, job: &JobTasks, worker: NodeId) -> bool {
-        let avoided = self.avoided(now, job);
-        self.has_taker(now, job, |it| it == worker || avoided.contains_key(&it))
+    /// Returns true if a retry may wait for a worker other than `worker`.
+    pub(super) fn has_other_taker(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        worker: NodeId,
+        avoided: &BTreeMap<NodeId, Avoidance>,
+    ) -> bool {
+        self.has_taker(now, job, |it| {
+            it == worker || avoided.contains_key(&it) || self.workers.keeps_refusing(it)
+        })
     }
 
     /// Returns true if a worker other than `worker` may be able to start the job's tasks.

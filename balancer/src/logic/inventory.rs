@@ -125,7 +125,7 @@ impl Balancer {
             && !self.workers.is_leaving(worker)
             && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
         {
-            job.trials.failed_on.entry(worker).or_default().insert(range_of(run));
+            job.trials.note_failure(worker, range_of(run));
         }
     }
 

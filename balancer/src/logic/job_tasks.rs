@@ -204,10 +204,7 @@ impl JobTasks {
         let taken = self.take_nearest(limit, from);
         hidden.into_iter().for_each(|tasks| self.waiting.open(tasks));
         let (tasks, _) = taken.as_ref()?;
-        self.trials.failed_on.retain(|_, failed| {
-            failed.remove(tasks.clone());
-            !failed.is_empty()
-        });
+        self.trials.forget_failure(tasks);
         taken
     }
 

@@ -219,6 +219,49 @@ fn refused_outcomes_and_returned_tasks_get_a_later_attempt() {
 }
 
 #[test]
+fn a_task_that_two_workers_have_failed_does_not_wait_for_a_third() {
+    let mut scene = Scene::primary(1);
+    let [one, other] = [1, 2].map(|it| scene.worker(it, 1));
+    scene.heartbeat(&one, 2, 0, &[]);
+    scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
+    let first = scene.dispatches().remove(0).attempt;
+    scene.heartbeat(&other, 2, 0, &[]);
+    scene.settled(&one, &[run(JOB, 0..1, first)], Verdict::Again);
+    let second = scene.dispatches().remove(0).attempt;
+    // This verdict also covers task 0, which runs on the other worker by now.
+    scene.settled(&one, &[run(JOB, 0..2, first)], Verdict::Again);
+    assert_eq!(scene::tasks_of(&scene.dispatches()), [(1, 2)]);
+    scene.settled(&other, &[run(JOB, 0..1, second)], Verdict::Again);
+    let third = scene.dispatches();
+    assert!(third.iter().map(|it| (it.worker, &it.tasks)).eq([(one.node, &(0..1))]), "{third:?}");
+}
+
+#[test]
+fn a_retry_waits_only_a_minute_for_a_full_or_drained_worker() {
+    for refusing in [1, 2] {
+        let mut scene = Scene::primary(1);
+        let [one, other] = [1, 2].map(|it| scene.worker(it, 1));
+        [&one, &other].into_iter().for_each(|it| scene.heartbeat(it, 1, 0, &[]));
+        scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
+        let attempt = scene.dispatches()[0].attempt;
+        let mut done = run(JOB, 1..2, attempt);
+        done.state = TaskState::Done.to_wire();
+        scene.free(&other, 10, &[done]);
+        scene.settled(&other, &[done], Verdict::Final);
+        let beat = encode(&WorkerHeartbeat { refusing, ..scene.beat(&other, 1) }, &[&[]]);
+        scene.receive_from_worker(&other, &beat);
+        scene.settled(&one, &[run(JOB, 0..1, attempt)], Verdict::Again);
+        let waited_s = (1..90).find(|_| {
+            scene.wait_renewing(Duration::from_secs(1));
+            scene.receive_from_worker(&other, &beat);
+            scene.heartbeat(&one, 1, 1, &[]);
+            !scene.dispatches().is_empty()
+        });
+        assert!(matches!(waited_s, Some(60..=62)), "{waited_s:?}");
+    }
+}
+
+#[test]
 fn a_late_message_never_requeues_a_settled_task() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);

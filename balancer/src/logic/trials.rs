@@ -3,6 +3,7 @@
 //! This is soft state from the workers' reports. See `fitness.rs` for the choice of workers.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
@@ -99,6 +100,19 @@ impl Trials {
             self.of_suspects.done += trial.counts.done;
             self.of_suspects.failed += trial.counts.failed;
         }
+    }
+
+    /// Keeps tasks from this worker, and from no other. Two would each leave them to the other.
+    pub(super) fn note_failure(&mut self, worker: NodeId, tasks: Range<u64>) {
+        self.forget_failure(&tasks);
+        self.failed_on.entry(worker).or_default().insert(tasks);
+    }
+
+    pub(super) fn forget_failure(&mut self, tasks: &Range<u64>) {
+        self.failed_on.retain(|_, failed| {
+            failed.remove(tasks.clone());
+            !failed.is_empty()
+        });
     }
 
     /// Returns the number of failed attempts on all workers.

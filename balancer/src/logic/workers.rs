@@ -92,6 +92,8 @@ pub(super) struct Worker {
     /// slots too.
     foreign: OtherGroupTasks,
     pub(super) standing: WorkerState,
+    /// The time of the last heartbeat that accepted tasks, or else of the first one.
+    accepted_at: Instant,
     /// The sequence number of the last dispatch on this connection.
     pub(super) last_dispatch: u64,
     /// The job in each occupied slot, as of the last heartbeat.
@@ -303,6 +305,9 @@ impl Workers {
                 heartbeat.lent_count,
                 Resources::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
             ),
+            accepted_at: before
+                .filter(|_| heartbeat.refusing != 0)
+                .map_or(now, |it| it.accepted_at),
             standing: match heartbeat.refusing {
                 0 => WorkerState::Takes,
                 1 => WorkerState::Full,

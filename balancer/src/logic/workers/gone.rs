@@ -23,6 +23,11 @@ impl Workers {
         self.of_group().filter(move |(_, worker)| !self.is_gone(now, worker)).map(|(node, _)| node)
     }
 
+    /// Returns true if a worker has answered for [`GONE`] without accepting tasks, as in a drain.
+    pub(in crate::logic) fn keeps_refusing(&self, worker: NodeId) -> bool {
+        self.get(worker).is_some_and(|it| it.last_contact >= it.accepted_at + GONE)
+    }
+
     pub(super) fn is_gone(&self, now: Instant, worker: &Worker) -> bool {
         worker.standing == WorkerState::Unresponsive
             && now >= worker.last_contact + worker.stretch.twice(GONE)
