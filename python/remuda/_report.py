@@ -10,6 +10,7 @@ import traceback
 from typing import Any
 
 from . import _task
+from ._errors import RemoteTraceback
 from ._masks import masked
 from ._pickler import ErrorPickler, ResultPickler
 from ._script import FILES_HINT
@@ -46,6 +47,9 @@ def _describe(error: BaseException, seen: list[BaseException]) -> dict[str, Any]
     with contextlib.suppress(Exception):
         described["text"] = str(error)
     for key, other in (("cause", error.__cause__), ("context", error.__context__)):
+        # The text has an inner call's traceback already. A second copy would double at each level.
+        if isinstance(other, RemoteTraceback):
+            continue
         if other is not None and len(seen) <= _LINKS and not any(other is it for it in seen):
             seen.append(other)
             described[key] = _describe(other, seen)

@@ -1,5 +1,7 @@
 """Calls that submit calls and wait for them."""
 
+import traceback
+
 import pytest
 
 import remuda
@@ -19,6 +21,15 @@ def test_recursion_on_one_slot(narrow):
         return sum(remuda.gather([client.submit(fibonacci, n - k) for k in (1, 2)]))
 
     assert narrow.submit(fibonacci, 6).result() == 8
+
+
+def test_the_traceback_of_an_inner_call_appears_once(narrow):
+    def descend(n):
+        return narrow.submit(descend, n - 1).result() if n else 1 / n
+
+    error = narrow.submit(descend, 2).exception()
+    text = "".join(traceback.format_exception(type(error), error, None))
+    assert isinstance(error, ZeroDivisionError) and text.count("in descend") == 3, text
 
 
 def test_more_waiting_parents_than_the_limit_of_loans(narrow):
