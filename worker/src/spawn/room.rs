@@ -6,7 +6,7 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 
 use super::account;
 use super::host_files::host_files;
@@ -50,7 +50,8 @@ impl Room {
                 .iter()
                 .any(|folder| seen.iter().any(|it| folder.starts_with(it)))
         };
-        let (folder, mut clean_at) = (&self.entrance.temporary, super::lock(&self.clean_at));
+        let folder = &self.entrance.temporary;
+        let mut clean_at = self.clean_at.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = Changed::settled_at(folder);
         let is_clean = (changed.is_some() && changed == *clean_at)
             || fs::read_dir(folder).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)));
