@@ -59,7 +59,7 @@ def _text(path: str) -> str:
 
 
 def _named(text: str, file: str, seen: set[str]) -> Iterator[str]:
-    for whole in os.path.expandvars(re.sub(r"\\\r?\n", "", text)).splitlines():
+    for whole in os.path.expandvars(re.sub(r"(?m)^([^#\n]*)\\\r?\n", r"\1", text)).splitlines():
         line = re.sub(r"(^|\s)#.*", "", whole).strip()
         for name in _LIST.findall(line):
             path = os.path.abspath(os.path.join(os.path.dirname(file), _local(name.strip())))

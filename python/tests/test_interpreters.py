@@ -222,7 +222,7 @@ def test_a_changed_local_package_is_installed_again(client, tmp_path, monkeypatc
     monkeypatch.setenv("LIST", "inner")
     (tmp_path / "my lib/own").mkdir(parents=True)
     for name, text in {
-        "outer.txt": "-r \\\r\n  ${LIST}.txt # both\n",
+        "outer.txt": "# C:\\\n-r \\\r\n  ${LIST}.txt # both\n",
         "inner.txt": f"tiny @ {tmp_path.as_uri()}/my%20lib/own/tiny-1-py3-none-any.whl",
         "my lib/own/__init__.py": BACKEND,
         "my lib/pyproject.toml": 'project = {name = "tiny", version = "1"}\n'

@@ -65,7 +65,11 @@ impl Recipe {
 
     /// Adds the files that a text names. That holds for any style of YAML, and for pip's files.
     fn add_named(&mut self, file: &Path, text: &str) -> Result<()> {
-        for line in split_variables(&text.replace("\\\n", "")).1 {
+        // A backslash continues a line, but no comment.
+        let joined = text
+            .split_inclusive('\n')
+            .map(|line| line.strip_suffix("\\\n").filter(|it| !it.contains('#')).unwrap_or(line));
+        for line in split_variables(&String::from_iter(joined)).1 {
             for rest in tails(line) {
                 if rest.starts_with("-e") || rest.starts_with("--editable") {
                     return Err(unwatched(line.trim()));
@@ -185,6 +189,7 @@ mod tests {
             ("  - -r \\\n  my\\ list", "my list"),
             ("variables:\n  A: cc -c a -e\ndependencies: [pip: [-r inner]]", "inner"),
             ("  - ./my code.tar.gz; os_name == 'posix'", "my code.tar.gz"),
+            ("# C:\\\n  - -r inner", "inner"),
             ("  - ./a.whl[extra]", "a.whl"),
         ] {
             write("e.yml", text);
