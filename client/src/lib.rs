@@ -107,7 +107,7 @@ pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
-pub use crate::outputs::{Lineage, Outputs, output_length};
+pub use crate::outputs::{CutStreams, Lineage, Outputs, output_length};
 pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::referred::ReferencedBlocks;

@@ -3,6 +3,7 @@
 //! See `sections.rs` for finding and reading the segments, and `outputs/get.rs` for writing outputs
 //! to a folder. The output of a running task is not on storage yet.
 
+mod cut;
 mod get;
 mod lineage;
 mod tree;
@@ -14,6 +15,7 @@ use proto::ids::{JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, TaskOutputs};
 use proto::status::TaskState;
 
+pub use self::cut::CutStreams;
 pub use self::lineage::Lineage;
 use crate::blocking::Client;
 use crate::error::ClientError;

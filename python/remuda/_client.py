@@ -365,7 +365,7 @@ class Client:
                 os.makedirs(os.path.dirname(os.path.join(path, inside)), exist_ok=True)
                 self.download(file, os.path.join(path, inside))
         elif not isinstance(source, File):
-            self._connection().run("get", source, path)
+            self._connection().run("get", source, path, hear=_remote.pass_on)
         elif (content := source._resolve()) is None:
             self.download(f"file:{source._stored().pointer[0]}/{source._inside}", path)
         else:

@@ -74,14 +74,14 @@ class Echo:
         """Raises the warnings of a call again. Shows its output too, if it `is_new`."""
         if isinstance(entry, bytes):
             return
-        files = {path: content for path, kind, content in entry if kind == "file"}
+        files = {path: content for path, kind, content, _ in entry if kind == "file"}
         raised = pickle.loads(read_whole(connection, files[WARNINGS])) if WARNINGS in files else []
         # The script gets these as warnings and as an exception.
         told = [it["printed"] for it in raised]
         if is_new and self.shows_output:
             if ERROR in files:
                 told.append(printed(pickle.loads(read_whole(connection, files[ERROR]))))
-            streams = [(kind, it) for _, kind, it in entry if kind in ("stdout", "stderr")]
+            streams = [(kind, it) for _, kind, it, _ in entry if kind in ("stdout", "stderr")]
             self._show_rest(connection, job, task, streams, told)
         for warning in raised:
             if warning["key"] not in self._warned and len(self._warned) < _WARNINGS:

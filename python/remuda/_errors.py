@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import pickle
 import sys
@@ -83,7 +84,7 @@ class LockLost(RemudaError, RuntimeError):
 def warn(text: str) -> None:
     """Issues a `RemudaWarning` for the line of the user's code that called this package."""
     frame: Any = sys._getframe()
-    level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__)
+    level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__, functools.__file__)
     while frame.f_back and frame.f_code.co_filename.startswith(own):
         frame, level = frame.f_back, level + 1
     if frame.f_globals.get("__name__") == "threading":

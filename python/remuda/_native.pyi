@@ -21,7 +21,7 @@ __all__ = [
 _Pointer = tuple[str, int, bool]
 _Stored = tuple[_Pointer, int]
 _Stream = tuple[str, int, str]
-_Entry = bytes | list[tuple[str, str, bytes | _Pointer]]
+_Entry = bytes | list[tuple[str, str, bytes | _Pointer, bool]]
 
 VERSION: str
 

@@ -18,14 +18,15 @@ from concurrent.futures import CancelledError
 from typing import Any, Union
 
 from ._connection import Connection
-from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note
+from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note, warn
 from ._parcels import ERROR, RESULT, Pointer
 from ._rebuild import load_result
 from ._records import Outcome
 from ._stored import File, Stored, read_pieces, read_whole
 
-# The outputs of a task: its result's pickle if it left nothing else, or (path, kind, content) of each.
-Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer]]]]
+# The outputs of a task: its result's pickle if it left nothing else, or the path, kind and content
+# of each, with True if its middle is missing.
+Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer], bool]]]
 
 _OWN = re.compile(r"error\.pickle|result\.pickle(\.\d+|\.warnings)?")
 
@@ -57,25 +58,31 @@ class TaskOutput:
     ) -> None:
         outputs = [] if isinstance(entry, bytes) else entry
         self._connection = connection
-        self._streams = {kind: content for _, kind, content in outputs}
+        self._streams = {kind: (content, is_cut) for _, kind, content, is_cut in outputs}
         self.returncode = returncode
         self.files = {
             path: File(
                 connection, it if isinstance(it, bytes) else Stored(connection.address, it, 0)
             )
-            for path, kind, it in outputs
+            for path, kind, it, _ in outputs
             if kind == "file" and not (has_calls and _OWN.fullmatch(path))
         }
 
     @functools.cached_property
     def stdout(self) -> bytes:
         """The first and the last 8 MiB of the standard output."""
-        return read_whole(self._connection, self._streams.get("stdout", b""))
+        return self._read("stdout")
 
     @functools.cached_property
     def stderr(self) -> bytes:
         """The first and the last 8 MiB of the standard error."""
-        return read_whole(self._connection, self._streams.get("stderr", b""))
+        return self._read("stderr")
+
+    def _read(self, stream: str) -> bytes:
+        content, is_cut = self._streams.get(stream, (b"", False))
+        if is_cut:
+            warn(f"a task printed more than is kept, so the middle of its {stream} is missing")
+        return read_whole(self._connection, content)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A call gets the same attributes, with paths for the files.
@@ -98,7 +105,7 @@ class Decoder:
 
     def _outcome(self, task: int, entry: Entry) -> tuple[str, str, int]:
         """The state, the cause and the exit code."""
-        paths = [RESULT] if isinstance(entry, bytes) else [path for path, _, _ in entry]
+        paths = [RESULT] if isinstance(entry, bytes) else [it[0] for it in entry]
         if self.has_calls and (RESULT in paths or ERROR in paths):
             return ("failed", "none", 1) if ERROR in paths else ("done", "none", 0)
         at = bisect.bisect(self._outcomes, (task + 1,)) - 1
@@ -115,7 +122,7 @@ class Decoder:
         if state not in ("done", "failed"):
             raise self._cancelled(task)
         if isinstance(entry, bytes):
-            entry = [(RESULT, "file", entry)]
+            entry = [(RESULT, "file", entry, False)]
         return TaskOutput(self.connection, entry, returncode, self.has_calls)
 
     def _cancelled(self, task: int) -> CancelledError:
@@ -142,7 +149,7 @@ class Decoder:
         if state == "done" and not self.has_calls:
             return self.output(task, entry)
         contents: dict[str, bytes | Pointer] = (
-            {RESULT: entry} if isinstance(entry, bytes) else {path: it for path, _, it in entry}
+            {RESULT: entry} if isinstance(entry, bytes) else {path: it for path, _, it, _ in entry}
         )
         if state == "done":
             return self._result(task, contents)

@@ -16,11 +16,15 @@ def is_url(value: object) -> bool:
     return isinstance(value, str) and value.startswith(("s3://", "https://", "http://"))
 
 
+# The starts of the program's notes that only give advice.
+_ADVICE = ("no name or job uses it", "the cluster keeps this job", "no task left a file")
+
+
 def pass_on(said: str) -> None:
-    """Passes on the notes of the program, but not the one that a file has no name yet."""
+    """Turns the notes of the program into warnings."""
     for line in said.splitlines():
-        if "no name or job uses it" not in line:
-            warn(line.removeprefix("note: "))
+        if not (note := line.removeprefix("note: ")).startswith(_ADVICE):
+            warn(note)
 
 
 def put(connection: Connection, source: str, replicas: int, *flags: str) -> str:

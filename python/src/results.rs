@@ -74,16 +74,22 @@ fn entries(py: Python<'_>, arrival: Arrival) -> PyResult<Bound<'_, PyList>> {
     Ok(entries)
 }
 
-/// Converts an output to its path, its kind, and either its bytes or a pointer to them.
+/// Converts an output to its path, its kind, its bytes or a pointer to them, and true if its middle
+/// is missing.
 fn output<'py>(
     py: Python<'py>,
     output: &Output,
-) -> PyResult<(OsString, &'static str, Bound<'py, PyAny>)> {
+) -> PyResult<(OsString, &'static str, Bound<'py, PyAny>, bool)> {
     let content = match &output.content {
         OutputContent::Packed(bytes) => PyBytes::new(py, bytes).into_any(),
         OutputContent::File { file, length } => {
             (file.to_string(), *length, false).into_bound_py_any(py)?
         }
     };
-    Ok((OsString::from_vec(output_path(output).to_vec()), output.kind.name(), content))
+    Ok((
+        OsString::from_vec(output_path(output).to_vec()),
+        output.kind.name(),
+        content,
+        output.is_cut,
+    ))
 }

@@ -202,6 +202,15 @@ def test_progress_bars(client, capsys):
     assert "20/20" in capsys.readouterr().out
 
 
+def test_a_stream_without_its_middle_gives_a_warning(client, tmp_path):
+    [output] = client.submit_command(["head", "-c", "17M", "/dev/zero"], name="long")
+    with pytest.warns(remuda.RemudaWarning, match="middle of its stdout"):
+        assert len(output.stdout) < 17 << 20
+    with pytest.warns(remuda.RemudaWarning, match="middle of 0/stdout") as seen:
+        client.download("job:long", tmp_path / "long")
+    assert (len(seen), output.stderr) == (1, b"")
+
+
 def test_commands(client, tmp_path):
     (tmp_path / "in.txt").write_text("input")
     script = (

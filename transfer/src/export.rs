@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use client::{Client, Resolved, StoredFile};
+use client::{Client, CutStreams, Resolved, StoredFile};
 use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;
@@ -124,8 +124,15 @@ impl Transfers<'_> {
 }
 
 /// Stores the outputs of a job as files. The small ones lie in segments, and pass through this process.
-pub(crate) fn gather(client: &Client, job: JobId, path: &[u8]) -> Result<Pointer> {
-    Ok(client.put_results(&client.lineage(job)?, path)?.0)
+/// Also returns a remark if a stream lacks its middle.
+pub(crate) fn gather(
+    client: &Client,
+    job: JobId,
+    path: &[u8],
+) -> Result<(Pointer, Option<String>)> {
+    let mut cut = CutStreams::default();
+    let (pointer, _) = client.put_results_with(&client.lineage(job)?, path, &mut cut)?;
+    Ok((pointer, cut.note()))
 }
 
 fn below(folder: &S3Location, name: &[u8]) -> Result<S3Location> {

@@ -47,7 +47,8 @@ pub(crate) enum Order {
     /// Unpacks a layer from a registry, or else the input file. Answers with its [`Member`]s, and
     /// leaves each file under its position.
     Unpack(Option<String>, Layer),
-    /// Stores the outputs of a job, or those at a path, as files. Answers with their pointer.
+    /// Stores the outputs of a job, or those at a path, as files. Answers with their pointer and a
+    /// remark.
     Gather(JobId, Vec<u8>),
 }
 

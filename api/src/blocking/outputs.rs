@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::logic::answers::JobSummary;
-use client::{OutputAt, output_path};
+use client::{CutStreams, OutputAt, output_path};
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
@@ -27,9 +27,10 @@ impl Cluster {
         };
         let (job, client) =
             (self.job_to_use(job)?.summary()?, self.client().with_replicas(replica_count));
-        let (pointer, round) = client.put_results(&client.lineage(job.job)?, &outputs.path)?;
+        let (lineage, mut cut) = (client.lineage(job.job)?, CutStreams::default());
+        let (pointer, round) = client.put_results_with(&lineage, &outputs.path, &mut cut)?;
         client.set_name(name, pointer, round)?;
-        Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job) })
+        Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job, cut.note()) })
     }
 
     /// Finds a job that further work builds on. In a command that is repeated after Ctrl-C, `last`
@@ -44,24 +45,25 @@ impl Cluster {
         Ok(job)
     }
 
-    /// Finds a stored file or folder. `gather` makes one of the outputs of a job. Also returns remarks.
+    /// Finds a stored file or folder. `gather` makes one of the outputs of a job, and returns it
+    /// with the note of its [`CutStreams`]. Also returns remarks.
     #[doc(hidden)]
     pub fn resolve_any<E: From<Error>>(
         &self,
         source: &Source,
-        gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<Pointer, E>,
+        gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<(Pointer, Option<String>), E>,
     ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
         let job = self.job_to_use(job)?.summary()?;
-        let found = self.client().resolve(gather(job.job, &source.path)?, b"");
-        Ok((found.map_err(Error::from)?, incomplete(&job)))
+        let (pointer, cut) = gather(job.job, &source.path)?;
+        Ok((self.client().resolve(pointer, b"").map_err(Error::from)?, incomplete(&job, cut)))
     }
 }
 
-fn incomplete(job: &JobSummary) -> Vec<String> {
+fn incomplete(job: &JobSummary, cut: Option<String>) -> Vec<String> {
     let is_partial = job.state.is_final() && job.done_count < job.task_count;
     let partial = "only the tasks that are done are in it, also those of retries";
-    unfinished(job).into_iter().chain(is_partial.then(|| partial.to_owned())).collect()
+    [unfinished(job), is_partial.then(|| partial.to_owned()), cut].into_iter().flatten().collect()
 }
 
 impl Job {
@@ -75,12 +77,17 @@ impl Job {
         let Some((task, path)) = task_and_path(path)? else {
             let job = self.summary()?;
             refuse_used(to)?;
-            client.get_job_outputs(self.id, to, &mut |it| progress(Transferred::of_folder(it)))?;
+            let mut report = |it| progress(Transferred::of_folder(it));
+            let mut cut = CutStreams::default();
+            client.get_job_outputs_with(self.id, to, &mut report, &mut cut)?;
             let retried = job.retry_of.map(|original| format!(
                 "this job retries tasks of job {original}; for all tasks under their first index: remuda put job:{original} NAME; remuda get name:NAME"
             ));
             let empty = no_files(to, 1).filter(|_| job.done_count + job.failed_count > 0);
-            return Ok([unfinished(&job), empty, retried].into_iter().flatten().collect());
+            return Ok([unfinished(&job), cut.note(), empty, retried]
+                .into_iter()
+                .flatten()
+                .collect());
         };
         let output = match client.output_at(self.id, task, path)? {
             OutputAt::One(output) => output,

@@ -14,6 +14,7 @@ use proto::ids::JobId;
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
+use super::cut::CutStreams;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::FileProgress;
@@ -40,10 +41,22 @@ impl Client {
         to: &Path,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
+        self.get_job_outputs_with(job, to, progress, &mut CutStreams::default())
+    }
+
+    /// Works like [`Client::get_job_outputs`], and adds the streams that lack their middle to `cut`.
+    pub fn get_job_outputs_with(
+        &self,
+        job: JobId,
+        to: &Path,
+        progress: &mut dyn FnMut(TreeProgress),
+        cut: &mut CutStreams,
+    ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
             let mut fetching = TreeDownload::new(self, self.modes, progress);
             let mut outputs = self.outputs(job, 0..u64::MAX);
             while let Some(task) = outputs.next_task()? {
+                cut.add(task.task_index, &task.outputs);
                 let folder = part.join(task.task_index.to_string());
                 std::fs::create_dir(&folder)
                     .map_err(|it| ClientError::file("make", &folder, it))?;

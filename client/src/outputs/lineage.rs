@@ -13,6 +13,7 @@ use proto::segment::{Output, OutputContent};
 use proto::status::{OutputKind, RootKind, TaskState};
 use proto::tree::{Entry, Folder, Node};
 
+use super::cut::CutStreams;
 use super::get::write;
 use super::tree::TreeWriter;
 use crate::blocking::Client;
@@ -94,7 +95,18 @@ impl Client {
         path: &[u8],
         to: &Path,
     ) -> Result<(PathBuf, TreeProgress), ClientError> {
-        let found = (!path.is_empty()).then(|| self.result_at(lineage, path)).transpose()?;
+        self.get_results_with(lineage, path, to, &mut CutStreams::default())
+    }
+
+    /// Works like [`Client::get_results`], and adds the streams that lack their middle to `cut`.
+    pub fn get_results_with(
+        &self,
+        lineage: &Lineage,
+        path: &[u8],
+        to: &Path,
+        cut: &mut CutStreams,
+    ) -> Result<(PathBuf, TreeProgress), ClientError> {
+        let found = (!path.is_empty()).then(|| self.result_at(lineage, path, cut)).transpose()?;
         let (outputs, result) = match found {
             None => (None, to.to_owned()),
             Some(OutputAt::Folder(outputs)) => (Some(outputs), to.to_owned()),
@@ -127,7 +139,7 @@ impl Client {
             });
             match &outputs {
                 Some(outputs) => write(&mut fetching, outputs, part)?,
-                None => self.each_result(lineage, &mut |task, outputs| {
+                None => self.each_result(lineage, cut, &mut |task, outputs| {
                     let path = part.join(task.to_string());
                     fetching.make_folder(FinalAttributes {
                         path: path.clone(),
@@ -149,8 +161,19 @@ impl Client {
         lineage: &Lineage,
         path: &[u8],
     ) -> Result<(Pointer, u64), ClientError> {
+        self.put_results_with(lineage, path, &mut CutStreams::default())
+    }
+
+    /// Works like [`Client::put_results`], and adds the streams that lack their middle to `cut`.
+    pub fn put_results_with(
+        &self,
+        lineage: &Lineage,
+        path: &[u8],
+        cut: &mut CutStreams,
+    ) -> Result<(Pointer, u64), ClientError> {
         let round = self.sweep_round()?;
-        let pointer = match (!path.is_empty()).then(|| self.result_at(lineage, path)).transpose()? {
+        let found = (!path.is_empty()).then(|| self.result_at(lineage, path, cut)).transpose()?;
+        let pointer = match found {
             Some(OutputAt::Folder(outputs)) => self.put_outputs(&outputs)?,
             Some(OutputAt::One(output)) => match output.content {
                 OutputContent::File { file, length } => Pointer { is_tree: false, file, length },
@@ -167,7 +190,7 @@ impl Client {
             },
             None => {
                 let (mut writer, mut entries) = (TreeWriter::new(self), Vec::new());
-                self.each_result(lineage, &mut |task, outputs| {
+                self.each_result(lineage, cut, &mut |task, outputs| {
                     let node = Node::Folder(writer.folder(&outputs)?);
                     entries.push(Entry {
                         name: task.to_string().into_bytes(),
@@ -194,7 +217,12 @@ impl Client {
         Ok(self.whole_description(description)?.retry)
     }
 
-    fn result_at(&self, lineage: &Lineage, path: &[u8]) -> Result<OutputAt, ClientError> {
+    fn result_at(
+        &self,
+        lineage: &Lineage,
+        path: &[u8],
+        cut: &mut CutStreams,
+    ) -> Result<OutputAt, ClientError> {
         let lossy = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let mut parts = path.splitn(2, |it| *it == b'/');
         let task = parts.next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
@@ -208,6 +236,11 @@ impl Client {
             if state == TaskState::Done {
                 let outputs = self.outputs(job, index.0..index.0 + 1).next_task()?;
                 let found = at(outputs.map(|it| it.outputs).unwrap_or_default(), inside);
+                match &found {
+                    Some(OutputAt::One(output)) => cut.add(task.0, std::slice::from_ref(output)),
+                    Some(OutputAt::Folder(outputs)) => cut.add(task.0, outputs),
+                    None => {}
+                }
                 return found
                     .ok_or_else(|| ClientError::NoOutput { task: task.0, path: lossy(inside) });
             }
@@ -219,6 +252,7 @@ impl Client {
     fn each_result(
         &self,
         lineage: &Lineage,
+        cut: &mut CutStreams,
         visit: &mut dyn FnMut(u64, Vec<Output>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         let retries = lineage.retries.iter().map(|(job, retry)| (*job, Some(retry)));
@@ -236,6 +270,7 @@ impl Client {
                 if let Some(first) = first.filter(|_| is_done(task.task_index))
                     && (lineage.retries.is_empty() || seen.insert(first))
                 {
+                    cut.add(first, &task.outputs);
                     visit(first, task.outputs)?;
                 }
             }

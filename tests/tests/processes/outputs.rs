@@ -148,6 +148,23 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
 }
 
 #[test]
+fn each_reader_of_a_stream_without_its_middle_says_so() {
+    let cluster = Cluster::small();
+    cluster.prints("submit --name long --array 1,17 -- head -c {index}M /dev/zero", "");
+    for line in [
+        "remuda get job:long",
+        "remuda put job:long all",
+        "remuda put job:long/1 task",
+        "remuda put job:long/1/stdout stream",
+        "submit --input job:long -- true; remuda logs last",
+        "submit --array 0-1 --stdin job:long/{task}/stdout -- true; remuda logs last/1",
+    ] {
+        cluster.says(line, 0, "the middle of 1/stdout is missing");
+    }
+    cluster.prints("remuda logs last/0 2>&1; remuda put job:long/0 whole 2>&1 >/dev/null", "");
+}
+
+#[test]
 fn a_hundred_thousand_tasks_that_print_a_line_share_a_few_hundred_segments() {
     const TASKS: u64 = 100_000;
     let cluster = Cluster::start(SHAPE);

@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use client::ClientError;
 use client::logic::session::CallFailure;
+use client::{ClientError, CutStreams};
 use proto::description::ResultsInput;
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
@@ -37,10 +37,11 @@ impl JobOutputsInput {
             let mut shared = None;
             if !input.path.contains('{') {
                 let to = fetch.folder.join(format!("results-{}", all.len()));
+                let (path, mut cut) = (input.path.as_bytes(), CutStreams::default());
                 let (at, size) =
-                    client.get_results(&lineage, input.path.as_bytes(), &to).map_err(failed)?;
+                    client.get_results_with(&lineage, path, &to, &mut cut).map_err(failed)?;
                 (fetch.reserve)(size.bytes)?;
-                shared = Some(at);
+                shared = Some((at, cut));
             }
             all.push(JobOutputsInput {
                 input: input.clone(),
@@ -54,22 +55,32 @@ impl JobOutputsInput {
     }
 
     /// Returns the name and path of the input for one task. Unless the input is shared, fetches it
-    /// into the new folder `to`.
+    /// into the new folder `to`. Adds a remark to `notes` if a stream in it lacks its middle.
     pub(crate) fn for_task(
         &self,
         origin: TaskIndex,
         places: &PlaceholderValues,
         to: &Path,
+        notes: &mut Vec<String>,
     ) -> Result<(String, PathBuf), InputError> {
+        let (at, cut) = self.shared.clone().map_or_else(|| self.fetch(origin, places, to), Ok)?;
         let name = self.input.name.clone();
-        if let Some(shared) = &self.shared {
-            return Ok((name, shared.clone()));
-        }
+        notes.extend(cut.note().map(|it| format!("in the input {name:?}, {it}")));
+        Ok((name, at))
+    }
+
+    fn fetch(
+        &self,
+        origin: TaskIndex,
+        places: &PlaceholderValues,
+        to: &Path,
+    ) -> Result<(PathBuf, CutStreams), InputError> {
         let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
         let path = self.input.path.replace("{task}", &task.to_string());
         let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
-        let fetched = self.client.get_results(&self.lineage, &path, to);
-        Ok((name, fetched.map_err(|error| refused(&self.input, &error))?.0))
+        let mut cut = CutStreams::default();
+        let fetched = self.client.get_results_with(&self.lineage, &path, to, &mut cut);
+        Ok((fetched.map_err(|error| refused(&self.input, &error))?.0, cut))
     }
 }
 

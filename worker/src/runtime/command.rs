@@ -80,8 +80,9 @@ impl CommandRuntime {
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
         let places = &PlaceholderValues::new(description, &task.spec.options, origin, line)?;
-        let (view, context) = (prepared.view(), &self.context);
-        let own = view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel));
+        let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
+        let own =
+            view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel, &mut notes));
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
@@ -124,6 +125,7 @@ impl CommandRuntime {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
+        notes.iter().for_each(|note| explain(folder, note));
         let ended = Self::blame_inputs(task, ended, has_failed_reads);
         Ok(self.blame_disk(task, folder, ended))
     }

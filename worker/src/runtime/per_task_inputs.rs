@@ -24,12 +24,14 @@ pub(super) struct PerTaskInputs(Vec<(String, PathBuf)>);
 
 impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
+    /// Adds remarks for the task's standard error to `notes`.
     pub(super) fn find(
         view: &JobInputs,
         origin: TaskIndex,
         places: &PlaceholderValues,
         folder: &TaskFolder,
         cancel: &Cancel,
+        notes: &mut Vec<String>,
     ) -> Result<PerTaskInputs, InputError> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
         let find = |(number, input): (usize, &proto::description::Input)| {
@@ -40,7 +42,12 @@ impl PerTaskInputs {
             Ok((input.name.clone(), view.entry(input, &path, at, cancel)?))
         };
         let results = view.results.iter().enumerate().map(|(number, results)| {
-            results.for_task(origin, places, &folder.path().join(format!("results-{number}")))
+            results.for_task(
+                origin,
+                places,
+                &folder.path().join(format!("results-{number}")),
+                notes,
+            )
         });
         inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
     }
