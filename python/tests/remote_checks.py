@@ -152,6 +152,22 @@ class TestS3:
         site.run("echo >l/$'a\\r'; remuda get $(remuda put l) s3://lab/l2", fails=True)
         assert "control character" in site.stderr
 
+    def test_an_export_makes_no_key_both_a_file_and_a_folder(self, site):
+        site.run("mkdir -p k/in; echo >k/in/a; remuda put k k; remuda get name:k s3://lab/k")
+        for line, words in [
+            ("name:k s3://lab/k/in/a", "k/in/a is a file"),
+            ("name:k/in/a s3://lab/k/in/a/b/c", "k/in/a is a file"),
+            ("name:k/in/a s3://lab/k/in", "add a slash"),
+        ]:
+            site.run(f"remuda get --overwrite {line}", fails=True)
+            assert words in site.stderr
+        assert site.run("rclone lsf -R --files-only :s3:lab/k") == "in/a"
+
+    def test_an_export_names_a_stream_without_its_middle(self, site):
+        site.run("remuda submit --name long --wait -- head -c 17M /dev/zero")
+        site.run("remuda get job:long s3://lab/long")
+        assert "middle of 0/stdout is missing" in site.stderr
+
     def test_transfers_outlive_their_workers_and_their_client(self, site, until):
         site.run("head -c 700M /dev/urandom >large; rclone copy large :s3:lab")
         lines = {"import": "put s3://lab/large large", "export": "get name:large s3://lab/again"}

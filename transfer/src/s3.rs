@@ -92,13 +92,7 @@ impl Bucket {
     pub(crate) fn list(&self, location: &S3Location, most: usize) -> Result<Listing> {
         let mut listing = Listing { has_ranges: true, ..Listing::default() };
         if !location.is_prefix() {
-            let head =
-                self.ask(&location.key, async |store, path| match store.head(path).await {
-                    // Keys that may read only below a prefix are refused here. The listing decides.
-                    Err(object_store::Error::PermissionDenied { .. }) => Ok(None),
-                    result => optional(result),
-                })?;
-            listing.objects.extend(head.map(object_of));
+            listing.objects.extend(self.find(&location.key)?);
         }
         let below = location.join("").key;
         let objects = match listing.objects.first() {
@@ -110,6 +104,16 @@ impl Bucket {
             (listing.objects, listing.prefix) = (objects, Some(below));
         }
         Ok(listing)
+    }
+
+    /// Returns the object with this key.
+    pub(crate) fn find(&self, key: &str) -> Result<Option<Object>> {
+        let head = self.ask(key, async |store, path| match store.head(path).await {
+            // Keys that may read only below a prefix are refused here. A listing decides.
+            Err(object_store::Error::PermissionDenied { .. }) => Ok(None),
+            result => optional(result),
+        });
+        Ok(head?.map(object_of))
     }
 
     fn list_below(&self, prefix: &str, most: usize) -> Result<Vec<Object>> {

@@ -134,7 +134,18 @@ impl Task {
         if !bucket.has_keys {
             fail!("writing needs keys");
         }
-        if let Some(object) = bucket.list(to, 0)?.objects.first().filter(|_| !overwrites) {
+        let found = bucket.list(to, 0)?;
+        // A key that is both a file and a folder hides objects from the listings of some servers.
+        for above in to.key.match_indices('/').map(|(at, _)| &to.key[..at]) {
+            let has_content = bucket.find(above)?.is_some_and(|it| it.length != Some(0));
+            // Some servers answer for a folder as for an object.
+            if has_content && !bucket.is_folder(above)? {
+                fail!("{above} is a file, not a folder: choose another place");
+            }
+        }
+        if !to.is_prefix() && found.prefix.is_some() {
+            fail!("{} is a folder: add a slash to write into it", to.key);
+        } else if let Some(object) = found.objects.first().filter(|_| !overwrites) {
             fail!("{} exists already: choose another place, or add --overwrite", object.key);
         }
         in_parallel(uploads, |_, it| bucket.begin(it))
