@@ -187,6 +187,11 @@ impl From<DraftError> for Error {
     fn from(error: DraftError) -> Error {
         let invalid = Error::invalid(chain(&error));
         match &error {
+            DraftError::Unreadable { path, .. }
+                if node::text::is_url(path.as_os_str().as_encoded_bytes()) =>
+            {
+                invalid.with_hint("this takes a local path; import a URL with: remuda put URL NAME")
+            }
             DraftError::Unreadable { what: "program", .. } => invalid
                 .with_hint("for a program on the workers, give an absolute path or a bare name"),
             DraftError::Unreadable { what: "input", .. } => invalid.with_hint(

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::str::FromStr;
 
-use node::text::tidy_path;
+use node::text::{is_url, tidy_path};
 use proto::ids::{FileId, TaskIndex};
 use uuid::Uuid;
 
@@ -73,6 +73,9 @@ impl Source {
                 "{text:?} is not the address of a stored file, folder or output"
             ));
             match text.to_str().filter(|text| !text.is_empty() && !text.contains(':')) {
+                None if is_url(text.as_bytes()) => {
+                    error.with_hint("import it first, and write name:NAME: remuda put URL NAME")
+                }
                 Some(text) => {
                     error.with_hint(format!("write name:{text}, or job:{text} for a job"))
                 }

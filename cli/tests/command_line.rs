@@ -84,6 +84,17 @@ fn wrong_usage_exits_with_2() {
         (&["jobs", "--limit", "0"], "'--limit <N>'"),
         (&["submit", "--script", "absent"], "cannot read the script absent: No such file"),
         (&["submit", "--each-line", "/dev/null", "--", "true"], "hint: pipe the lines into it"),
+        (&["submit", "--output", "s3://a/b/", "--", "true"], "remuda get job:JOB s3://"),
+        (&["submit", "--input", "gs://a/{index}", "--", "true"], "name its endpoint"),
+        (&["submit", "--stdin", "file:///a", "--", "true"], "without file://"),
+        (&["submit", "--table", "s3://a/b", "--", "true"], "takes no URL"),
+        (&["submit", "--workdir", "s3://a/b", "--", "true"], "takes no URL"),
+        (&["submit", "--image", "https://a.test/b.sif", "--", "true"], "fetch a copy"),
+        (&["submit", "--", "s3://a/b"], "takes a local path"),
+        (&["put", "docker://a"], "--image"),
+        (&["get", "name:a", "gs://a/b/"], "write s3://"),
+        (&["cat", "s3://a/b"], "import it first"),
+        (&["ls", "s3://a/"], "import it first"),
     ] {
         let said = fails(folder.path(), arguments, 2);
         assert!(said.contains(word), "{arguments:?}: {said}");

@@ -194,6 +194,14 @@ pub fn first_few(mut names: Vec<String>) -> String {
     }
 }
 
+/// Returns true if a text begins with a scheme and `://`.
+#[must_use]
+pub fn is_url(text: &[u8]) -> bool {
+    let is_of_scheme = |it: &&u8| it.is_ascii_alphanumeric() || b"+-".contains(it);
+    let length = text.iter().take_while(is_of_scheme).count();
+    length > 0 && text[length..].starts_with(b"://")
+}
+
 /// Removes `.` and empty components from a path, so `./x` and `x/` become `x`. An absolute path
 /// stays absolute.
 #[must_use]

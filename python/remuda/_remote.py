@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 
 from ._connection import Connection
 from ._errors import warn
@@ -13,7 +14,7 @@ from ._stored import Stored, cached
 
 
 def is_url(value: object) -> bool:
-    return isinstance(value, str) and value.startswith(("s3://", "https://", "http://"))
+    return isinstance(value, str) and bool(re.match(r"[A-Za-z0-9+-]+://", value))
 
 
 # The starts of the program's notes that only give advice.

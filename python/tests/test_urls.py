@@ -70,6 +70,12 @@ def test_inputs_are_named_by_their_path_and_keep_their_query(site):
         assert [it.stdout for it in job] == [b"/f"]
 
 
+def test_a_dry_run_does_not_say_that_the_cluster_has_a_url(site):
+    plan = site.run("remuda submit --dry-run --input s3://absent/a --image docker://a -- ls")
+    assert "a = s3://absent/a (to be imported; not checked)" in plan
+    assert "on the workers" not in plan
+
+
 def test_credentials_do_not_follow_a_redirect_to_another_server(site):
     other = site.serve(lambda it: it.send_file(str(it.headers["Authorization"]).encode()))
 

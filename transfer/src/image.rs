@@ -38,6 +38,10 @@ impl ImageSource {
         match given.to_str().filter(|it| it.starts_with("docker://")) {
             Some(text) => Reference::parse(text).map(|_| ImageSource::Registry(text.into())),
             None if given.is_file() || given.is_dir() => Ok(ImageSource::Local(given.into())),
+            None if node::text::is_url(given.as_os_str().as_encoded_bytes()) => Err(Error::Invalid(
+                "the URL of an image begins with docker://; fetch a copy of an archive or a .sif: \
+                 remuda get $(remuda put URL) PATH".into(),
+            )),
             None => Err(Error::Invalid(format!(
                 "there is no file {}: an image is docker://NAME, an archive, a .sif, a folder or name:NAME",
                 given.display()

@@ -28,5 +28,5 @@ pub use self::error::Error;
 pub use self::image::ImageSource;
 pub use self::import::Import;
 pub use self::jobs::{Transfers, Watcher};
-pub use self::location::{Location, S3Location, is_url};
+pub use self::location::{Location, S3Location};
 pub use self::task::task_main;

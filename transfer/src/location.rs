@@ -9,12 +9,6 @@ use url::Url;
 use crate::error::{Error, Result};
 use crate::hashing::Sha256;
 
-/// Returns true if a text is meant as a [`Location`].
-#[must_use]
-pub fn is_url(text: &[u8]) -> bool {
-    ["s3://", "https://", "http://"].iter().any(|it| text.starts_with(it.as_bytes()))
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
     S3(S3Location),
@@ -36,7 +30,18 @@ impl Location {
         }
         let mut url =
             Url::parse(text).map_err(|it| Error::Invalid(format!("a URL is wrong: {it}")))?;
-        if !url.username().is_empty() || url.password().is_some() {
+        if !matches!(url.scheme(), "https" | "http") {
+            let advice = match url.scheme() {
+                "docker" => "give an image to --image",
+                "file" => "write a local path without file://",
+                _ => {
+                    "write s3:// for every service that speaks S3, and name its endpoint in the secret"
+                }
+            };
+            return Err(Error::Invalid(format!(
+                "the URL of data begins with s3://, https:// or http://; {advice}"
+            )));
+        } else if !url.username().is_empty() || url.password().is_some() {
             return Err(Error::Invalid(format!(
                 "every member could read the password in this URL: leave it out, and give \
                  USER:PASSWORD to `remuda secret set {}`",

@@ -4,7 +4,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
 use client::{CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, Work};
-use node::text::tidy_path;
+use node::text::{is_url, tidy_path};
 use proto::description::{
     self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
     IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, UMASK_VARIABLE, WORKDIR_INPUT,
@@ -53,6 +53,14 @@ impl Command {
     /// reads the lines.
     pub fn check(&self) -> Result<CheckedCommand> {
         self.mistake.clone().map_or_else(|| self.limits.check(), Err)?;
+        if let Some(url) = self.outputs.iter().find(|it| is_url(it.as_bytes())) {
+            return Err(Error::invalid(format!(
+                "--output takes a pattern of files, not the URL {url}"
+            ))
+            .with_hint(
+                "export them when the job is done: remuda get job:JOB s3://BUCKET/PREFIX/",
+            ));
+        }
         let mut notes = Vec::new();
         let (mut draft, mut extras) = (Draft::new(self.work(&mut notes)?), Extras::default());
         (extras.is_table, extras.keeps_links) = (self.has_table(), self.keeps_links);

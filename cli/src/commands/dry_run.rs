@@ -20,6 +20,9 @@ fn text(shown: &Plan) -> String {
     for input in &shown.inputs {
         let extent = match (input.files, input.bytes) {
             (Some(files), Some(bytes)) => amount(files, bytes),
+            _ if node::text::is_url(input.source.as_bytes()) => {
+                "to be imported; not checked".to_owned()
+            }
             _ => "the cluster has it".to_owned(),
         };
         lines.push(("input", format!("{} = {} ({extent})", input.name, input.source)));
@@ -96,6 +99,9 @@ fn program(shown: &Plan) -> String {
         }
         (Some(program), _) if program.starts_with("./") => {
             format!("{program}, in the folder where tasks start")
+        }
+        (Some(program), _) if shown.image.is_some() || shown.conda.is_some() => {
+            format!("{program}, as installed in the job's software")
         }
         (Some(program), _) => format!("{program}, as installed on the workers"),
         (None, _) => "none: the tasks do nothing".to_owned(),

@@ -24,7 +24,7 @@ pub(super) fn is_source(text: &OsStr) -> bool {
 
 /// Returns `text` if it is the URL of data outside the cluster.
 pub(super) fn url_of(text: &OsStr) -> Result<Option<&str>, Failure> {
-    let url = transfer::is_url(text.as_encoded_bytes()).then(|| text.to_str());
+    let url = node::text::is_url(text.as_encoded_bytes()).then(|| text.to_str());
     url.map(|it| it.ok_or_else(|| Failure::usage(format!("{text:?} is not UTF-8")))).transpose()
 }
 

@@ -14,7 +14,8 @@ use crate::output::{self, json};
 /// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     let (text, as_json) = (&flags.source, flags.listing.json);
-    if !is_source(text) {
+    // No name has a slash, so a URL would give an empty list.
+    if !is_source(text) && !node::text::is_url(text.as_encoded_bytes()) {
         let prefix =
             text.to_str().ok_or_else(|| Failure::usage(format!("no name begins with {text:?}")))?;
         let names = cluster(&flags.listing.cluster_args)?.names(prefix)?;

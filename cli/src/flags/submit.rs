@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use proto::ids::JobId;
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::time::Duration;
@@ -51,7 +52,7 @@ pub(crate) struct Submit {
     pub(crate) reuse: bool,
     /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
     /// and `command`
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["script", "command", "name", "job", "noop"])]
+    #[arg(long, value_name = "FILE", value_parser = local_path(), conflicts_with_all = ["script", "command", "name", "job", "noop"])]
     pub(crate) file: Option<PathBuf>,
     /// The job's UUID; submitting the same job under it again is harmless [default: a new one]
     #[arg(long, value_name = "UUID")]
@@ -64,11 +65,11 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "NUMBERS", allow_hyphen_values = true, help_heading = TASKS)]
     pub(crate) array: Option<String>,
     /// One task for each line of this file (- for standard input); `find -print0` works too
-    #[arg(long, value_name = "FILE", help_heading = TASKS)]
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = TASKS)]
     pub(crate) each_line: Option<PathBuf>,
     /// One task for each row of this CSV or TSV file (- for standard input); its header names the
     /// columns
-    #[arg(long, value_name = "FILE", conflicts_with = "each_line", help_heading = TASKS)]
+    #[arg(long, value_name = "FILE", conflicts_with = "each_line", value_parser = local_path(), help_heading = TASKS)]
     pub(crate) table: Option<PathBuf>,
     /// Set a variable for tasks; without =VALUE, to its value here [repeatable]
     #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = TASKS)]
@@ -83,28 +84,28 @@ pub(crate) struct Submit {
     #[arg(long, help_heading = TASKS)]
     pub(crate) image: Option<PathBuf>,
     /// Run tasks in a conda environment: its file, or name:NAME
-    #[arg(long, value_name = "FILE", help_heading = TASKS)]
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = TASKS)]
     pub(crate) conda: Option<PathBuf>,
 
     /// Start each task in its own copy of this folder; the command is what you would type there
-    #[arg(long, value_name = "DIR", help_heading = FILES)]
+    #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = FILES)]
     pub(crate) workdir: Option<PathBuf>,
     /// Start tasks in the current folder itself, on workers that share it; the folder is not uploaded
     #[arg(long, conflicts_with = "workdir", help_heading = FILES)]
     pub(crate) in_place: bool,
-    /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, name:N[/PATH],
-    /// file:UUID[/PATH], or job:JOB[/{task}[/PATH]], which waits for that job. NAME defaults to the
-    /// last part of VALUE [repeatable]
+    /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, an s3:// or
+    /// https:// URL, name:N[/PATH], file:UUID[/PATH], or job:JOB[/{task}[/PATH]], which waits for
+    /// that job. NAME defaults to the last part of VALUE [repeatable]
     #[arg(long = "input", value_name = "[NAME=]VALUE", help_heading = FILES)]
     pub(crate) inputs: Vec<OsString>,
-    /// The standard input of tasks: a local file, name:N, file:UUID, or - for this command's own
+    /// The standard input of tasks: a local file, a URL, name:N, file:UUID, or - for this command's own
     #[arg(long, value_name = "FILE", help_heading = FILES)]
     pub(crate) stdin: Option<OsString>,
     /// Also keep the files in the task's working folder that match this pattern [repeatable]
     #[arg(long = "output", value_name = "GLOB", help_heading = FILES)]
     pub(crate) outputs: Vec<String>,
     /// Run this script (- for standard input), which begins with #!; its arguments follow --
-    #[arg(long, value_name = "FILE", help_heading = FILES)]
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = FILES)]
     pub(crate) script: Option<PathBuf>,
     /// Upload the program even if it is a bare name or an absolute path
     #[arg(long, help_heading = FILES)]
@@ -208,3 +209,13 @@ pub(crate) struct Limits {
 }
 
 const LIMITS: &str = "Resources and limits";
+
+/// Parses a path that this machine reads, which a user might take for an input.
+fn local_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| {
+        match node::text::is_url(path.as_os_str().as_encoded_bytes()) {
+            true => Err("this takes no URL; fetch a copy: remuda get $(remuda put URL) PATH"),
+            false => Ok(path),
+        }
+    })
+}

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-use node::text::tidy_path;
+use node::text::{is_url, tidy_path};
 use remuda::{Input, Source};
 use transfer::Location;
 
@@ -25,7 +25,7 @@ pub(super) enum Origin {
 pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Origin), Failure> {
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
     let (name, value) = match (parts.next().unwrap_or_default(), parts.next()) {
-        _ if transfer::is_url(text.as_bytes()) => (None, text.as_bytes()),
+        _ if is_url(text.as_bytes()) => (None, text.as_bytes()),
         (name, Some(value)) => (Some(OsString::from_vec(tidy_path(name))), value),
         (value, None) => (None, value),
     };
@@ -60,12 +60,12 @@ pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Origin), Fa
         let shared =
             placeholders.next().and_then(|at| url[..at].rfind('/')).map_or(url.len(), |at| at + 1);
         let (url, entry) = url.split_at(shared);
-        if !entry.is_empty() && !url.starts_with("s3://") {
+        let location = Location::parse(url)?;
+        if !entry.is_empty() && matches!(location, Location::Web { .. }) {
             return Err(Failure::usage(
                 "the URL of a web server is one file, and cannot have a placeholder",
             ));
         }
-        let location = Location::parse(url)?;
         let last = location.file_name().filter(|_| entry.is_empty());
         return Ok((named(last.map(OsString::from))?, Origin::Remote(location, entry.to_owned())));
     }
