@@ -329,7 +329,7 @@ class Client:
         connection, path = self._connection(), os.fspath(path)
         if _remote.is_url(path):
             stored = _remote.stored(connection, path, self._options.replicas)
-            file, named = File(connection, stored), stored.pointer
+            file, named = _remote.file_of(connection, path, stored), stored.pointer
         elif os.path.isdir(path := os.path.abspath(path)):
             stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
             file, named = File(connection, stored), stored.pointer

@@ -5,12 +5,15 @@ from __future__ import annotations
 import functools
 import os
 import re
+import urllib.parse
 
+from . import _native
 from ._connection import Connection
 from ._errors import warn
 from ._options import Options
+from ._parcels import Pointer
 from ._requirements import stamps
-from ._stored import Stored, cached
+from ._stored import File, Stored, cached
 
 
 def is_url(value: object) -> bool:
@@ -39,6 +42,21 @@ def stored(connection: Connection, source: str, replicas: int, *flags: str) -> S
     return Stored.by(
         connection, lambda to: to.keep(to.pointer(put(connection, source, replicas, *flags)))
     )
+
+
+def file_of(connection: Connection, url: str, imported: Stored) -> File:
+    """Returns imported data for calls. In a folder of its own, a file keeps its name."""
+    is_web = not url.startswith("s3://")
+    path = urllib.parse.unquote(urllib.parse.urlsplit(url).path) if is_web else url
+    name, is_tree = path.rpartition("/")[2], imported.pointer[2]
+    if is_tree or name in ("", ".", "..") or "\0" in name or len(os.fsencode(name)) > 255:
+        return File(connection, imported)
+
+    def store(files: _native.Files) -> tuple[Pointer, int]:
+        imported.renew(connection)
+        return files.edit(None, [(name, imported.pointer)])[0], imported.round or 0
+
+    return File(connection, Stored.by(connection, store), name)
 
 
 def software(connection: Connection, options: Options) -> dict[str, Stored]:

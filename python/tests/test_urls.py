@@ -65,7 +65,10 @@ def test_inputs_are_named_by_their_path_and_keep_their_query(site):
     assert printed == f"/a%20b.fa?x={'1' * 300}/?q=2/d"
     assert f"{url}/d" in site.run(f"remuda submit --dry-run --cluster ipc://none {flags} -- true")
     with remuda.Client(site.cluster) as client:
-        assert client.upload(f"{url}/e").read_bytes() == b"/e"
+        assert client.upload(f"{url}/e/").read_bytes() == b"/e/"
+        file = client.upload(f"{url}/e%20f.csv.gz?g=h/i", "kept")
+        assert repr(file).endswith("/e f.csv.gz>")
+        assert file.read_bytes().decode() == site.run("remuda cat name:kept")
         job = client.submit_command(["sh", "-c", "cat $REMUDA_INPUTS/f"], inputs={"f": f"{url}/f"})
         assert [it.stdout for it in job] == [b"/f"]
 
