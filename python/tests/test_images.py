@@ -156,7 +156,7 @@ def test_no_task_takes_an_unmounted_folder_for_an_empty_one(way, mounts):
         site.run("remuda put --image tools.tar tools; mkdir data; : >data/a")
         assert inside(site, "echo $A") == "one two"
         mounts = f"{site.cluster}/worker-1/{mounts}"
-        require("erofs", any(map(os.path.ismount, glob.glob(mounts))))
+        require("fuse" if way == "plain" else "erofs", any(map(os.path.ismount, glob.glob(mounts))))
         site.run(f"umount -l {mounts}")
         assert inside(site, "echo $A", "--array 1-4").splitlines() == ["one two"] * 4
 
