@@ -104,7 +104,7 @@ test-pythons: setup-tests ## run the Python tests and 400 composed scripts with 
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 7200 scripts/test-pythons $(or $(PYTHONS),python3)
 
-test-web: setup-tests ## check the dashboard with schemathesis, axe and nginx; needs nginx
+test-web: setup-tests ## check the dashboard and the metrics with schemathesis, axe, nginx and Prometheus; needs nginx and prometheus
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 600 .venv/bin/pip install --quiet --disable-pip-version-check 'schemathesis>=4,<5' axe-playwright-python
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 1200 tests/web_checks.py $(TESTS)
