@@ -1,8 +1,7 @@
 //! Finds the blocks that a file refers to: its own, and those of all files that it names.
 //!
-//! Callers use this to learn which blocks are still needed. A file that is missing from storage
-//! refers to nothing. A temporarily unreadable file is an error, because the files that it names
-//! may be needed.
+//! Callers use this to learn which blocks are still needed. A file that cannot be read is an
+//! error, because the files that it names may be needed.
 
 use std::collections::BTreeSet;
 
@@ -71,12 +70,7 @@ impl<'a> ReferencedBlocks<'a> {
     pub fn walk(&mut self, root: &NamedFile) -> Result<(), ClientError> {
         self.named = vec![*root];
         while let Some(next) = self.named.pop() {
-            match self.look_into(&next) {
-                Err(error) if let Some(block) = error.missing_block() => {
-                    tracing::warn!(file = %next.file, %block, "something that is referred to is gone");
-                }
-                result => result?,
-            }
+            self.look_into(&next)?;
         }
         Ok(())
     }
