@@ -1,8 +1,8 @@
 //! Serves blocks to readers from memory, the local disk cache or the storage tier, in that order.
 //!
 //! Concurrent readers of a missing block share one fetch. They get the block before it is written
-//! to disk. A cached block left by an earlier process is verified against its digest before any of
-//! it is served.
+//! to disk. Every read from the disk is checked: a whole block against its digest, and a part against
+//! checksums that this process took from verified content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -42,6 +42,10 @@ const FETCH_BATCH: usize = 32;
 /// size of the largest block.
 const SHARED_BYTES: usize = 64 << 10;
 
+/// The bytes that one checksum covers, and thus the least that a read takes from the disk. The
+/// checksums of a gibibyte take 128 KiB of memory.
+const CHUNK_BYTES: usize = 32 << 10;
+
 type Callback = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
 /// The progress of a block's fetch.
@@ -73,7 +77,8 @@ struct State {
 impl State {
     /// Returns true if a block is cached and needs no verification.
     fn is_ready(&self, name: BlockName) -> bool {
-        self.recent.contains(&name) || self.on_disk.peek(name).is_some_and(|it| it.is_verified)
+        self.recent.contains(&name)
+            || self.on_disk.peek(name).is_some_and(|it| it.checksums.is_some())
     }
 }
 
@@ -106,7 +111,7 @@ impl Blocks {
     ) -> Blocks {
         let mut on_disk = DiskIndex::new(limit);
         for file in found {
-            on_disk.insert(&file, false).into_iter().for_each(|file| cache.remove(file));
+            on_disk.insert(&file).into_iter().for_each(|file| cache.remove(file));
         }
         on_disk.shrink_to(limit).into_iter().for_each(|file| cache.remove(file));
         let state = State {
@@ -140,18 +145,26 @@ impl Blocks {
             return if content.len() == length { part_of(content, part) } else { None };
         }
         let place = state.on_disk.get(name)?;
-        if !place.is_verified || place.length != length as u64 || part.end > length {
+        if part.start > part.end || place.length != length as u64 || part.end > length {
             return None;
         }
         drop(state);
-        self.read_cached(name, place, part.start as u64, part.len()).map(Bytes::from)
+        let chunks = part.start / CHUNK_BYTES..part.end.div_ceil(CHUNK_BYTES);
+        let (start, end) = (chunks.start * CHUNK_BYTES, length.min(chunks.end * CHUNK_BYTES));
+        let wanted = place.checksums.as_ref()?.get(chunks)?;
+        let content = self.read_cached(name, &place, start as u64, end - start)?;
+        if *checksums(&content) != *wanted {
+            self.forget_damaged(name, &place);
+            return None;
+        }
+        part_of(&content.into(), &(part.start - start..part.end - start))
     }
 
     /// Reads part of a block from disk. An unreadable block is removed from the index.
     fn read_cached(
         &self,
         name: BlockName,
-        place: CacheLocation,
+        place: &CacheLocation,
         offset: u64,
         length: usize,
     ) -> Option<Vec<u8>> {
@@ -165,7 +178,13 @@ impl Blocks {
         read.ok()
     }
 
-    fn forget(&self, name: BlockName, place: CacheLocation) {
+    fn forget_damaged(&self, name: BlockName, place: &CacheLocation) {
+        self.counters.damaged.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(block = %name.block, "a cached block is damaged: fetched again");
+        self.forget(name, place);
+    }
+
+    fn forget(&self, name: BlockName, place: &CacheLocation) {
         let useless = self.state().on_disk.forget(name, place);
         useless.into_iter().for_each(|file| self.cache.remove(file));
     }
@@ -220,7 +239,7 @@ impl Blocks {
         }
         let place = state.on_disk.get(name);
         drop(state);
-        then(recent.or_else(|| self.read_from_disk(name, place?).map(Bytes::from)).as_deref());
+        then(recent.or_else(|| self.read_from_disk(name, &place?).map(Bytes::from)).as_deref());
     }
 
     /// Starts fetching blocks that the caller is about to read, in as few requests as possible.
@@ -352,7 +371,7 @@ impl Blocks {
         let mut lacking = Vec::new();
         for &name in names {
             let place = self.state().on_disk.get(name);
-            match place.and_then(|place| self.read_from_disk(name, place)) {
+            match place.and_then(|place| self.read_from_disk(name, &place)) {
                 Some(content) => give(name, Ok(content.into()), false),
                 None => lacking.push(name),
             }
@@ -377,17 +396,16 @@ impl Blocks {
         });
     }
 
-    fn read_from_disk(&self, name: BlockName, place: CacheLocation) -> Option<Vec<u8>> {
+    fn read_from_disk(&self, name: BlockName, place: &CacheLocation) -> Option<Vec<u8>> {
         let length = usize::try_from(place.length).ok()?;
         let content = self.read_cached(name, place, 0, length)?;
-        if !place.is_verified {
-            if verify(name.kind(), name.block, &content).is_err() {
-                self.counters.damaged.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(block = %name.block, "a cached block is damaged: fetched again");
-                self.forget(name, place);
-                return None;
-            }
-            self.state().on_disk.verified(name, place);
+        if verify(name.kind(), name.block, &content).is_err() {
+            self.forget_damaged(name, place);
+            return None;
+        }
+        if place.checksums.is_none() {
+            let checksums = checksums(&content);
+            self.state().on_disk.verified(name, checksums);
         }
         self.counters.from_disk.fetch_add(1, Ordering::Relaxed);
         Some(content)
@@ -402,6 +420,7 @@ impl Blocks {
         if file.disk_bytes() > self.state().on_disk.limit() {
             return;
         }
+        let sums: Vec<_> = blocks.iter().map(|(name, it)| (*name, checksums(it))).collect();
         let written = self.cache.write(&file, blocks);
         let mut state = self.state();
         if file.disk_bytes() > state.on_disk.limit() {
@@ -409,7 +428,11 @@ impl Blocks {
             return;
         }
         let gone = match written {
-            Ok(()) => state.on_disk.insert(&file, true),
+            Ok(()) => {
+                let gone = state.on_disk.insert(&file);
+                sums.into_iter().for_each(|(name, it)| state.on_disk.verified(name, it));
+                gone
+            }
             Err(error) => {
                 tracing::warn!(count = blocks.len(), %error, "blocks cannot be cached");
                 if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
@@ -442,6 +465,10 @@ impl Blocks {
             disk_bytes: self.state().on_disk.bytes(),
         }
     }
+}
+
+fn checksums(content: &[u8]) -> Arc<[u32]> {
+    content.chunks(CHUNK_BYTES).map(crc32c::crc32c).collect()
 }
 
 /// Returns a slice that keeps the whole block in memory, or `None` if `part` is out of bounds.

@@ -129,7 +129,7 @@ impl Cache {
             let Some(number) = number.filter(|number| self.path(*number).ends_with(&name)) else {
                 continue;
             };
-            match self.find(number)? {
+            match self.find(number).ok().flatten() {
                 Some(file) => found.push(file),
                 None => fs::remove_file(self.path(number))?,
             }
@@ -171,7 +171,7 @@ impl Cache {
     /// Reads exactly `length` bytes of a block, starting at `offset`.
     pub(crate) fn read(
         &self,
-        place: CacheLocation,
+        place: &CacheLocation,
         offset: u64,
         length: usize,
     ) -> io::Result<Vec<u8>> {
@@ -296,12 +296,11 @@ mod tests {
         assert_eq!(found, [several.clone(), single]);
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 3);
 
-        let second =
-            CacheLocation { file: several.number, offset: 3, length: 8, is_verified: false };
-        assert_eq!(cache.read(second, 4, 4).unwrap(), b"fest");
+        let second = CacheLocation { file: several.number, offset: 3, length: 8, checksums: None };
+        assert_eq!(cache.read(&second, 4, 4).unwrap(), b"fest");
         cache.remove(several.number);
         cache.remove(several.number);
-        assert!(cache.read(second, 4, 4).is_err());
+        assert!(cache.read(&second, 4, 4).is_err());
     }
 
     #[test]
@@ -315,9 +314,9 @@ mod tests {
                 file: file.number,
                 offset: 0,
                 length: length as u64,
-                is_verified: true,
+                checksums: None,
             };
-            assert!(cache.read(whole, 0, length).unwrap() == content, "{length} bytes");
+            assert!(cache.read(&whole, 0, length).unwrap() == content, "{length} bytes");
         }
     }
 }

@@ -243,3 +243,31 @@ fn leave_disk_stops_all_changes_to_the_cache_folder() {
     assert_eq!(*next.fetch_and_wait(names[0]).unwrap(), *b"kept");
     assert_eq!((shelf.asked(), next.counters().from_disk), (2, 1));
 }
+
+#[test]
+fn damage_to_the_cache_of_a_running_mount_reaches_no_reader() {
+    let content: Vec<u8> = (0..3 * CHUNK_BYTES + 9).map(|at| (at % 251) as u8).collect();
+    for (way, at) in [("part", CHUNK_BYTES), ("part", content.len() - 1), ("whole", 1), ("peer", 1)]
+    {
+        let place = tempfile::tempdir().unwrap();
+        let (shelf, names) = FakeStore::new(&[&content]);
+        let blocks = open(place.path(), 1 << 20, &shelf);
+        blocks.fetch_and_wait(names[0]).unwrap();
+        settle(&blocks, &names);
+        blocks.state().recent = Lru::new(RECENT_BYTES);
+        let read = || blocks.try_read(names[0], content.len(), &(at - 1..at + 1));
+        assert_eq!(read().unwrap(), content[at - 1..=at]);
+
+        let path = &files(place.path())[0];
+        let mut stored = std::fs::read(path).unwrap();
+        stored[at] ^= 1;
+        std::fs::write(path, stored).unwrap();
+        match way {
+            "part" => assert_eq!(read(), None),
+            "peer" => blocks.share(names[0], |shared| assert!(shared.is_none())),
+            _ => {}
+        }
+        assert!(blocks.fetch_and_wait(names[0]).unwrap() == content, "{way}");
+        assert_eq!((shelf.asked(), blocks.counters().damaged), (2, 1), "{way}");
+    }
+}

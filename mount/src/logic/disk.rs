@@ -1,6 +1,7 @@
 //! The index of the disk cache: which file holds each block, and which files to evict.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proto::ids::BlockId;
 use proto::status::BlockKind;
@@ -56,7 +57,7 @@ impl BlockFile {
 }
 
 /// The location of a cached block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheLocation {
     /// The number of the file.
     pub file: u64,
@@ -64,8 +65,8 @@ pub struct CacheLocation {
     pub offset: u64,
     /// The block's length.
     pub length: u64,
-    /// True if this process has checked the block's digest.
-    pub is_verified: bool,
+    /// The checksum of each chunk, once this process has checked the block's digest.
+    pub checksums: Option<Arc<[u32]>>,
 }
 
 /// All cache files and their blocks. Files are evicted whole, least recently used first.
@@ -97,7 +98,7 @@ impl DiskIndex {
     /// Returns a block's location without marking its file as used.
     #[must_use]
     pub fn peek(&self, name: BlockName) -> Option<CacheLocation> {
-        self.places.get(&name).copied()
+        self.places.get(&name).cloned()
     }
 
     /// Returns a block's location and marks its file as used.
@@ -107,19 +108,19 @@ impl DiskIndex {
         Some(place)
     }
 
-    /// Marks a block as verified if it is still at `place`.
-    pub fn verified(&mut self, name: BlockName, place: CacheLocation) {
-        if let Some(kept) = self.places.get_mut(&name).filter(|kept| **kept == place) {
-            kept.is_verified = true;
+    /// Keeps the checksums of a block whose digest is right. They hold for any copy of the block.
+    pub fn verified(&mut self, name: BlockName, checksums: Arc<[u32]>) {
+        if let Some(kept) = self.places.get_mut(&name) {
+            kept.checksums = Some(checksums);
         }
     }
 
     /// Adds a file and returns the numbers of the files evicted for it.
-    pub fn insert(&mut self, file: &BlockFile, is_verified: bool) -> Vec<u64> {
+    pub fn insert(&mut self, file: &BlockFile) -> Vec<u64> {
         let mut offset = 0;
         for &(name, length) in &file.blocks {
             self.places
-                .insert(name, CacheLocation { file: file.number, offset, length, is_verified });
+                .insert(name, CacheLocation { file: file.number, offset, length, checksums: None });
             offset += length;
         }
         let names = file.blocks.iter().map(|(name, _)| *name).collect();
@@ -135,7 +136,7 @@ impl DiskIndex {
 
     /// Removes a block that is unreadable at `place`. Returns its file's number if no block remains
     /// in the file.
-    pub fn forget(&mut self, name: BlockName, place: CacheLocation) -> Option<u64> {
+    pub fn forget(&mut self, name: BlockName, place: &CacheLocation) -> Option<u64> {
         if self.peek(name)?.file == place.file {
             self.places.remove(&name);
         }
@@ -175,12 +176,12 @@ mod tests {
     #[test]
     fn evicting_a_file_keeps_blocks_that_another_file_holds() {
         let mut index = DiskIndex::new(2 * DISK_UNIT);
-        assert!(index.insert(&file(1, &[1, 2]), true).is_empty());
-        assert!(index.insert(&file(2, &[2, 3]), false).is_empty());
-        let second = CacheLocation { file: 2, offset: 0, length: 1_000, is_verified: false };
-        assert_eq!(index.get(name(2)), Some(second));
-        assert_eq!(index.get(name(3)), Some(CacheLocation { offset: 1_000, ..second }));
-        assert_eq!(index.insert(&file(3, &[4]), true), [1], "2 was read since");
+        assert!(index.insert(&file(1, &[1, 2])).is_empty());
+        assert!(index.insert(&file(2, &[2, 3])).is_empty());
+        let second = CacheLocation { file: 2, offset: 0, length: 1_000, checksums: None };
+        assert_eq!(index.get(name(2)), Some(second.clone()));
+        assert_eq!(index.get(name(3)), Some(CacheLocation { offset: 1_000, ..second.clone() }));
+        assert_eq!(index.insert(&file(3, &[4])), [1], "2 was read since");
         assert_eq!((index.peek(name(1)), index.peek(name(2))), (None, Some(second)));
         assert_eq!((index.shrink_to(DISK_UNIT), index.bytes()), (vec![2], DISK_UNIT));
         assert_eq!(index.peek(name(2)), None);
@@ -189,13 +190,13 @@ mod tests {
     #[test]
     fn a_file_is_removed_with_its_last_block() {
         let mut index = DiskIndex::new(2 * DISK_UNIT);
-        index.insert(&file(1, &[1, 2]), false);
+        index.insert(&file(1, &[1, 2]));
         let places = [1, 2].map(|number| index.peek(name(number)).unwrap());
-        index.verified(name(2), places[1]);
-        assert!(index.peek(name(2)).unwrap().is_verified);
-        assert_eq!(index.forget(name(1), places[0]), None);
-        assert_eq!(index.forget(name(1), places[0]), None, "somebody else noticed it too");
-        assert_eq!(index.forget(name(2), places[1]), Some(1));
+        index.verified(name(2), [7].into());
+        assert!(index.peek(name(2)).unwrap().checksums.is_some());
+        assert_eq!(index.forget(name(1), &places[0]), None);
+        assert_eq!(index.forget(name(1), &places[0]), None, "somebody else noticed it too");
+        assert_eq!(index.forget(name(2), &places[1]), Some(1));
         assert_eq!((index.bytes(), index.peek(name(2))), (0, None));
     }
 }
