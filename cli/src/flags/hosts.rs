@@ -18,12 +18,15 @@ pub(crate) struct Up {
     /// File with one host on each line; # begins a comment
     #[arg(long = "hosts", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Give up a host that is stopped or lost; other hosts take its place
+    /// Give up a host; other hosts take its place and its files
     #[arg(long, value_name = "HOST")]
     pub(crate) remove: Option<String>,
-    /// Your name for the cluster
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub(crate) cluster: String,
+    /// Make new nodes on a host whose data disk is lost for good
+    #[arg(long, value_name = "HOST")]
+    pub(crate) lost_disk: Vec<String>,
+    /// Your name for the cluster [default: default]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
     /// Folder on a local disk of new hosts [default: ~/.local/state/remuda; /var/lib/remuda for root]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<String>,
@@ -49,9 +52,9 @@ pub(crate) struct Down {
     /// Also delete all jobs, files and keys, and the program on the hosts
     #[arg(long)]
     pub(crate) purge: bool,
-    /// Your name for the cluster
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub(crate) cluster: String,
+    /// Your name for the cluster [default: default]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
 }
 
 fn network(text: &str) -> Result<String, String> {

@@ -9,26 +9,38 @@ use crate::failure::{Context, Failure};
 use crate::flags::Down;
 use crate::output;
 
-/// Stops a host. It touches only a folder of this cluster.
+/// Stops a host. It touches only a folder of this cluster, and fails if the supervisor still runs.
+/// The configurations name the cluster too, in case the file `cluster` is damaged.
 const SCRIPT: &str = r#"
-if [ "$(cat "$folder/cluster" 2>/dev/null)" = "$cluster" ]; then
-  if [ -x "$folder/remuda" ]; then echo "$request" | "$folder/remuda" host || exit; fi
-  if [ -n "$kept" ]; then rm -rf "$folder" || exit; fi
+ours=
+if grep -qs "$cluster" "$folder/cluster" "$folder"/*.toml; then ours=yes; fi
+if [ -n "$ours" ] && [ -x "$folder/remuda" ]; then echo "$request" | "$folder/remuda" host || exit; fi
+if grep -qsF "$folder" "/proc/$(cat "$folder/lock" 2>/dev/null)/cmdline"; then
+  echo "cannot stop the nodes in $folder: end process $(cat "$folder/lock") there" >&2
+  exit 1
 fi
+if [ -n "$ours" ] && [ -n "$kept" ]; then rm -rf "$folder" || exit; fi
 while [ -n "$kept" ] && [ "$folder" != "$kept" ] && { [ ! -e "$folder" ] || rmdir "$folder"; } 2>/dev/null; do
   folder=$(dirname "$folder")
 done"#;
 
 /// Runs `remuda down`.
 pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
-    let files = Files::open(&flags.cluster)?;
+    let files = Files::open(flags.cluster.as_deref())?;
     let mut record = files.read()?.ok_or_else(|| {
-        Failure::usage(format!("`remuda up` has made no cluster {} from here", flags.cluster))
+        Failure::usage(format!("`remuda up` has made no cluster {} from here", files.name))
             .hint("name it with --cluster; a local cluster stops with: remuda dev stop")
     })?;
+    if flags.cluster.is_none() {
+        files.refuse_other_variable(&record)?;
+    }
     let named = flags.hosts.iter().map(|name| record.host(name).cloned());
     let named: Vec<Host> = named.collect::<Result<_, _>>()?;
     let hosts = if named.is_empty() { record.hosts.clone() } else { named };
+    if flags.purge {
+        let names = node::text::first_few(Vec::from_iter(hosts.iter().map(|it| it.name.clone())));
+        output::note(&format!("deleting the cluster {} with all its data, on {names}", files.name));
+    }
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let errors = end(&Ssh::of(&record, stop), &files, &mut record, &hosts, flags.purge)?;
     let (count, what) =

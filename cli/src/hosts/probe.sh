@@ -6,8 +6,9 @@ if [ -z "$folder" ]; then
   folder=${data:-$usual/remuda}/cluster-$name
 fi
 case $folder in /*) ;; *) folder=$HOME/${folder#\~/} ;; esac
-existing=$folder
-until [ -d "$existing" ]; do existing=$(dirname "$existing"); done
+nearest() { if [ -d "$1" ]; then echo "$1"; else nearest "$(dirname "$1")"; fi; }
+mount_of() { df -P "$(nearest "$1")" | sed -n '$s/^[^%]*% *//p'; }
+existing=$(nearest "$folder")
 
 say system "$(uname -s -m)"
 say folder "$folder"
@@ -16,6 +17,10 @@ say user "$(id -u)"
 say identity "$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
 say disk "$(stat -f -c %T "$existing")"
 say free_kib "$(df -P -k "$existing" | awk 'END { print $4 }')"
+say mounts "$({ mount_of "$folder/master"; mount_of "$folder/storage"; } | uniq | tr '\n' ' ')"
+for tier in master storage; do
+  [ -e "$folder/$tier/identity" ] && say $tier yes
+done
 [ -w "$existing" ] && say writable yes
 if [ -f "$folder/cluster" ]; then
   say cluster "$(cat "$folder/cluster")"

@@ -1,10 +1,11 @@
 //! The file `~/.config/remuda/NAME.hosts`, in which `remuda up` remembers the hosts of a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use client::find::{ClusterLookup, VARIABLE, read_cluster_file};
 use proto::ids::ClusterId;
 use proto::status::Role;
 use rustix::fs::{FlockOperation, flock};
@@ -38,16 +39,25 @@ pub(super) struct Host {
     pub(super) kept: String,
     pub(super) is_root: bool,
     pub(super) tiers: BTreeSet<Role>,
+    /// The mount points of its data at the last check. Release 0.3.0 does not record them.
+    #[serde(default)]
+    pub(super) mounts: String,
+    /// The public keys of its nodes. The roster drops a worker that is away for long.
+    #[serde(default)]
+    pub(super) keys: BTreeMap<Role, String>,
 }
 
 /// The files of one cluster on the user's machine. No other `up` or `down` runs while this lives.
 pub(super) struct Files {
+    /// The user's name for the cluster.
+    pub(super) name: String,
     pub(super) key: PathBuf,
     _lock: File,
 }
 
 impl Files {
-    pub(super) fn open(name: &str) -> Result<Files, Failure> {
+    pub(super) fn open(name: Option<&str>) -> Result<Files, Failure> {
+        let name = name.unwrap_or("default");
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
         if !(1..=64).contains(&name.len()) || !name.chars().all(is_plain) {
             return Err(Failure::usage("--cluster takes a short name here, such as lab"));
@@ -62,7 +72,24 @@ impl Files {
         if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(rustix::io::Errno::AGAIN) {
             return Err(Failure::failed("another `remuda up` or `remuda down` is running"));
         }
-        Ok(Files { key: folder.join(format!("{name}.toml")), _lock: lock })
+        Ok(Files { name: name.to_owned(), key: folder.join(format!("{name}.toml")), _lock: lock })
+    }
+
+    /// Fails if `REMUDA_CLUSTER` is set, and is not known to lead to this cluster.
+    pub(super) fn refuse_other_variable(&self, record: &Record) -> Result<(), Failure> {
+        let lookup = ClusterLookup::of_process(None);
+        let Some(variable) = &lookup.variable else { return Ok(()) };
+        let mut own = read_cluster_file(&self.key).map(|it| it.addresses).unwrap_or_default();
+        own.extend(record.hosts.iter().map(|it| it.place.address(Role::Master)));
+        match lookup.find() {
+            Ok(found) if found.addresses.iter().any(|it| own.contains(it)) => Ok(()),
+            Err(_) if *variable == self.name => Ok(()),
+            _ => Err(Failure::usage(format!(
+                "{VARIABLE} is {variable}, but this command would change the cluster {}",
+                self.name
+            ))
+            .hint("say which one you mean: --cluster NAME")),
+        }
     }
 
     /// Returns the record, or `None` if `remuda up` has made no cluster of this name.

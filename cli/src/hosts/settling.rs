@@ -9,10 +9,11 @@ use node::clock::Clock;
 use node::keys::Credentials;
 use node::stop::Stop;
 use proto::access::key_of;
-use proto::status::{KeyRole, Role};
+use proto::ids::NodeId;
+use proto::status::{KeyRole, RingState, Role};
 use proto::time::Duration;
 use remuda::blocking::Cluster;
-use remuda::view::HealthState;
+use remuda::view::{HealthState, KeyState};
 
 use super::record::Host;
 use super::requests::{Entrance, Reply, TIERS};
@@ -153,12 +154,56 @@ impl Admin {
         client.notify_of_drain(&workers).or_fail()
     }
 
-    /// Removes the nodes at a host's addresses that its state lacks: their folders are lost.
+    /// Returns the storage node at a host's address, if the state has its key.
+    pub(super) fn storage_of(&self, host: &Host, state: &Reply) -> Result<Option<NodeId>, Failure> {
+        let is_it =
+            |it: &NodeSummary| it.role == Role::Storage && is_at(it, host) && is_of(it, state);
+        Ok(self.nodes()?.into_iter().find(is_it).map(|it| it.node))
+    }
+
+    /// Drains the worker and the storage node of a running host.
+    pub(super) fn hand_over(
+        &self,
+        host: &Host,
+        state: &Reply,
+        node: NodeId,
+    ) -> Result<(), Failure> {
+        self.await_host(&Host { tiers: [Role::Storage].into(), ..host.clone() }, state)?;
+        self.drain(host, state)?;
+        output::note(&format!("{}: its files move to the other hosts", host.name));
+        if self.ring_state(node)? != Some(RingState::Drained) {
+            self.repeat(&["ring", "drain", &node.to_string(), "--force", "--wait"])?;
+        }
+        // The wait also ends if the node dies, and the masters take it off the ring.
+        let is_drained = || self.ring_state(node).is_ok_and(|it| it == Some(RingState::Drained));
+        match self.awaits(START_TIMEOUT, is_drained)? {
+            true => Ok(()),
+            false => Err(Failure::failed(format!("{}: not all its files have moved", host.name))),
+        }
+    }
+
+    fn ring_state(&self, node: NodeId) -> Result<Option<RingState>, Failure> {
+        Ok(self.cluster.client().ring_status().or_fail()?.node(node).map(|it| it.state))
+    }
+
+    /// Removes the nodes at a host's addresses that its state lacks, and revokes their keys.
     pub(super) fn retire(&self, host: &Host, state: &Reply) -> Result<(), Failure> {
-        let is_gone = |it: &NodeSummary| {
-            it.plain_address() == host.place.address(it.role) && !is_of(it, state)
-        };
-        for node in self.nodes()?.into_iter().filter(is_gone) {
+        let mut gone = self.nodes()?;
+        gone.retain(|it| is_at(it, host) && !is_of(it, state));
+        if state.keys.is_empty()
+            && self.cluster.client().answering(&gone).or_fail()?.contains(&true)
+        {
+            return Err(Failure::failed(format!(
+                "{}: its nodes answer, but ssh cannot stop them",
+                host.name
+            ))
+            .hint("repair the login, so that its files can move first"));
+        }
+        let listed = gone.iter().filter_map(|it| Some((it.role, key_of(&it.address)?.to_string())));
+        let mut keys: Vec<_> = listed.chain(host.keys.clone()).collect();
+        // A master loses its key with its vote.
+        keys.retain(|(tier, key)| *tier != Role::Master && state.keys.get(tier) != Some(key));
+        for node in gone {
             let id = node.node.to_string();
             match node.role {
                 // A new master at the same address replaces the old one by itself.
@@ -167,19 +212,27 @@ impl Admin {
                     self.command(&["cluster", "remove", node.plain_address()])?;
                     continue;
                 }
-                Role::Storage => {
+                Role::Storage if self.ring_state(node.node)? != Some(RingState::Drained) => {
                     self.refuse_second_loss(&node)?;
                     output::note(&format!(
                         "{}: its files are copied from other replicas",
                         host.name
                     ));
-                    self.repeat(&["ring", "remove", &id, "--force", "--wait"])?;
+                    let remove = ["ring", "remove", &id, "--force", "--wait"];
+                    // The masters refuse to remove a node twice. Forgetting it gives it up too.
+                    match self.ring_state(node.node)? {
+                        Some(RingState::Member | RingState::Draining) => self.repeat(&remove)?,
+                        _ => drop(self.command(&remove)),
+                    }
                 }
                 _ => {}
             }
             self.repeat(&["nodes", "forget", &id])?;
         }
-        Ok(())
+        let mut known = if keys.is_empty() { Vec::new() } else { self.cluster.access_keys()? };
+        known
+            .retain(|it| it.state == KeyState::Valid && keys.iter().any(|(_, key)| *key == it.key));
+        known.iter().try_for_each(|it| self.command(&["revoke", &it.key]))
     }
 
     /// Fails if another storage node is missing too. The two may have all replicas of a file.
@@ -219,6 +272,10 @@ impl Admin {
             ))),
         }
     }
+}
+
+fn is_at(node: &NodeSummary, host: &Host) -> bool {
+    node.plain_address() == host.place.address(node.role)
 }
 
 /// Returns true if the node has one of the keys of a host.

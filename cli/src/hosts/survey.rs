@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use node::stop::Stop;
+use proto::status::Role;
 use proto::time::Duration;
 
 use super::record::{Host, Record};
@@ -25,6 +26,9 @@ const FREE_KIB: u64 = 1 << 20;
 /// The names that `stat` gives to file systems on other machines.
 const REMOTE_DISKS: [&str; 10] =
     ["nfs", "lustre", "gpfs", "cifs", "smb", "smb2", "ceph", "afs", "panfs", "fhgfs"];
+
+/// The tiers whose folders hold data of value.
+const STORING: [Role; 2] = [Role::Master, Role::Storage];
 
 /// A host that has passed the checks.
 #[derive(Clone, Debug)]
@@ -106,9 +110,14 @@ impl<'a> Survey<'a> {
     }
 
     /// Checks the hosts without changing them. An error begins with the name of its host.
-    pub(super) fn probe(&self, names: &[String]) -> (Vec<Surveyed>, Vec<String>) {
+    pub(super) fn probe(
+        &self,
+        names: &[String],
+        lost_disks: &[String],
+    ) -> (Vec<Surveyed>, Vec<String>) {
         let (mut passed, mut errors) = (Vec::<Surveyed>::new(), Vec::new());
-        for (name, result) in names.iter().zip(for_all(names, |name| self.probe_one(name))) {
+        let results = for_all(names, |name| self.probe_one(name, lost_disks));
+        for (name, result) in names.iter().zip(results) {
             let result = result.and_then(|new| {
                 let twin = passed.iter().find(|it| it.identity == new.identity).map(|it| &it.host);
                 let mut others = passed.iter().map(|it| &it.host).chain(&self.record.hosts);
@@ -134,7 +143,7 @@ impl<'a> Survey<'a> {
         (passed, errors)
     }
 
-    fn probe_one(&self, name: &str) -> Result<Surveyed, String> {
+    fn probe_one(&self, name: &str, lost_disks: &[String]) -> Result<Surveyed, String> {
         let (record, known) = (self.record, self.record.host(name).ok());
         let variables = [
             ("folder", known.map_or("", |it| &it.folder)),
@@ -146,9 +155,13 @@ impl<'a> Survey<'a> {
         ];
         let facts = self.ssh.script(name, &variables, include_str!("probe.sh"))?;
         let fact = |key: &str| facts.get(key).map_or("", String::as_str);
+        if let Some(known) = known.filter(|it| !lost_disks.contains(&it.name)) {
+            refuse_unmounted(known, &facts)?;
+        }
+        let mounts = fact("mounts").to_owned();
         self.judge(&facts, known.is_none())?;
         let host = match known {
-            Some(known) => known.clone(),
+            Some(known) => Host { mounts, ..known.clone() },
             None => {
                 let ip = fact("address").parse::<IpAddr>().map_err(|_| {
                     "its address is unknown: give --network the network of the hosts".to_owned()
@@ -160,6 +173,8 @@ impl<'a> Survey<'a> {
                     kept: fact("existing").to_owned(),
                     is_root: fact("user") == "0",
                     tiers: BTreeSet::new(),
+                    mounts,
+                    keys: BTreeMap::new(),
                 }
             }
         };
@@ -192,8 +207,12 @@ impl<'a> Survey<'a> {
                 format!("{folder} has other files: choose another --cluster or --data")
             }
             (.., cluster) if !["", &self.record.cluster].contains(&cluster) => format!(
-                "it is a host of another cluster, {cluster}: end that one with `remuda down \
-                 --purge` where it was made, or choose another --cluster and --port"
+                "it is a host of another cluster, {cluster}: choose another --cluster and --port"
+            ),
+            // A failed run purges its new hosts, so their folders must hold nothing of value.
+            _ if is_new && STORING.iter().any(|it| facts.contains_key(it.name())) => format!(
+                "{folder} has the data of a host that was removed, or has another name: use that \
+                 name, or move the folder away"
             ),
             _ if !facts.contains_key("writable") => format!("cannot create {folder}: {elsewhere}"),
             _ if is_new && free_kib < FREE_KIB => format!(
@@ -206,8 +225,10 @@ impl<'a> Survey<'a> {
 
     /// Gives a host its folder and the program, and returns its state.
     pub(super) fn stage(&self, it: &Surveyed) -> Result<Reply, String> {
-        const SCRIPT: &str =
-            "umask 022; mkdir -p \"$folder\" && echo $cluster >\"$folder/cluster\" || exit";
+        // A full disk would leave a rewritten file empty.
+        const SCRIPT: &str = r#"umask 022; mkdir -p "$folder" || exit
+            grep -qs "$cluster" "$folder/cluster" || echo "$cluster" >"$folder/cluster" ||
+              { echo "cannot write to $folder: is its disk full?" >&2; exit 1; }"#;
         let (ssh, host) = (self.ssh, &it.host);
         if !it.has_program {
             let variables = [("folder", &*host.folder), ("cluster", &self.record.cluster)];
@@ -225,4 +246,17 @@ impl<'a> Survey<'a> {
             _ => error,
         })
     }
+}
+
+/// Fails if a host lacks data, unless the disks of the last check are known to be mounted.
+fn refuse_unmounted(host: &Host, facts: &BTreeMap<String, String>) -> Result<(), String> {
+    let is_missing = |tier: &Role| host.tiers.contains(tier) && !facts.contains_key(tier.name());
+    if !STORING.iter().any(is_missing) || facts.get("mounts") == Some(&host.mounts) {
+        return Ok(());
+    }
+    let Host { name, folder, mounts, .. } = host;
+    let disk = if mounts.is_empty() { "its disk" } else { mounts };
+    Err(format!(
+        "the data in {folder} is missing: mount {disk}; if the disk is lost, add --lost-disk {name}"
+    ))
 }

@@ -56,12 +56,12 @@ pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
         }
     }
     result?;
-    run.conclude(flags, &python)
+    run.conclude(&python)
 }
 
 impl Run {
     fn open(flags: &Up) -> Result<Run, Failure> {
-        let files = Files::open(&flags.cluster)?;
+        let files = Files::open(flags.cluster.as_deref())?;
         let mut record = match files.read()? {
             Some(record) => record,
             None if files.key.exists() => {
@@ -73,6 +73,10 @@ impl Run {
             }
             None => Record::new()?,
         };
+        if flags.cluster.is_none() && flags.remove.is_some() {
+            files.refuse_other_variable(&record)?;
+        }
+        flags.lost_disk.iter().try_for_each(|it| record.host(it).map(drop))?;
         if flags.ssh.as_ref().is_some_and(|it| shlex::split(it).is_none()) {
             return Err(Failure::usage("--ssh has a quote that is not closed"));
         }
@@ -108,9 +112,6 @@ impl Run {
                     host.name
                 ))
                 .hint(format!("name another host: remuda up NEW --remove {}", host.name)));
-            } else if self.ssh.ask(host, &Request::Show).is_ok_and(|it| it.is_running) {
-                return Err(Failure::usage(format!("{} is running", host.name))
-                    .hint(format!("stop it first: remuda down {}", host.name)));
             }
         }
         if names.is_empty() {
@@ -127,17 +128,21 @@ impl Run {
             false => Err(Failure::failed(std::mem::take(errors).join("\n"))
                 .hint("no host was changed; repair these or leave them out")),
         };
-        let (hosts, errors) =
-            Survey::new(&self.ssh, &self.record, &flags.cluster, python)?.probe(names);
+        let (hosts, errors) = Survey::new(&self.ssh, &self.record, &self.files.name, python)?
+            .probe(names, &flags.lost_disk);
         self.errors = errors;
         refuse(&mut self.errors)?;
+        if hosts.is_empty() {
+            return Err(Failure::unreachable(std::mem::take(&mut self.errors).join("\n")));
+        }
         self.hosts = hosts;
+        self.remember(|host, it| host.mounts.clone_from(&it.host.mounts));
         // `remuda down` must know a host before anything is on it.
         self.record
             .hosts
             .extend(self.hosts.iter().filter(|it| it.is_new).map(|it| it.host.clone()));
         self.files.write(&self.record)?;
-        let survey = Survey::new(&self.ssh, &self.record, &flags.cluster, python)?;
+        let survey = Survey::new(&self.ssh, &self.record, &self.files.name, python)?;
         let (states, mut failed) = (for_all(&self.hosts, |it| survey.stage(it)), Vec::new());
         for (it, state) in self.hosts.iter_mut().zip(states) {
             match state {
@@ -164,13 +169,26 @@ impl Run {
         self.files.write(&self.record)
     }
 
+    /// Updates the record's entry of each host that has passed the checks.
+    fn remember(&mut self, update: impl Fn(&mut Host, &Surveyed)) {
+        for host in &mut self.record.hosts {
+            if let Some(it) = self.hosts.iter().find(|it| it.host.name == host.name) {
+                update(host, it);
+            }
+        }
+    }
+
     /// Purges hosts that this run has added.
     fn take_back(&mut self, is_meant: impl Fn(&Surveyed) -> bool) -> Result<(), Failure> {
         let hosts: Vec<Host> =
             self.hosts.extract_if(.., |it| is_meant(it)).map(|it| it.host).collect();
         let errors = down::end(&self.ssh.steady(), &self.files, &mut self.record, &hosts, true)?;
+        // A purge of an existing cluster would delete the other hosts too.
+        let is_all = self.record.hosts.len() == errors.len();
+        let (command, name) =
+            (if is_all { "down --purge" } else { "up --remove HOST" }, &self.files.name);
         output::notes(
-            errors.iter().map(|it| format!("{it}; `remuda down --purge` cleans up there")),
+            errors.iter().map(|it| format!("{it}; to clean up: remuda {command} --cluster {name}")),
         );
         Ok(())
     }
@@ -205,20 +223,10 @@ impl Run {
         }
         admin.resume()?;
         self.hosts.iter().try_for_each(|it| admin.retire(&it.host, &it.state))?;
-        if let Some(host) =
-            flags.remove.as_ref().map(|it| self.record.host(it).cloned()).transpose()?
-        {
-            admin.retire(&host, &Reply::default())?;
-            let errors = down::end(
-                &self.ssh,
-                &self.files,
-                &mut self.record,
-                std::slice::from_ref(&host),
-                true,
-            )?;
-            output::notes(errors.iter().map(|it| format!("{it}; delete {} there", host.folder)));
-            self.record.hosts.retain(|it| it.name != host.name);
-            self.files.write(&self.record)?;
+        self.remember(|host, it| host.keys.clone_from(&it.state.keys));
+        self.files.write(&self.record)?;
+        if let Some(name) = &flags.remove {
+            self.remove(&admin, &self.record.host(name)?.clone())?;
         }
         if self.errors.is_empty() && !admin.await_voters(self.record.master_count())? {
             self.errors.push("not all masters vote: see `remuda cluster masters`".into());
@@ -227,6 +235,38 @@ impl Run {
             self.errors.push("the cluster is not healthy: see `remuda health`".into());
         }
         Ok(())
+    }
+
+    /// Gives a host up. Deletes its folder only if its storage node has handed over all its data.
+    fn remove(&mut self, admin: &Admin, host: &Host) -> Result<(), Failure> {
+        let Host { name, folder, .. } = host;
+        let ask = |request| self.ssh.ask(host, &request).map_err(|error| of(host, &error));
+        let state = ask(Request::Show).unwrap_or_default();
+        // The name may lead to the host's successor by now, so the key decides.
+        let storage = admin.storage_of(host, &state)?;
+        if let Some(node) = storage {
+            let started = if state.is_running { Ok(()) } else { ask(Request::Start).map(drop) };
+            started.and_then(|()| admin.hand_over(host, &state, node)).map_err(|it| {
+                it.hint(format!(
+                    "repair that and run this again; to give up the files that only {name} has, \
+                     run `remuda down {name}` and rename {folder} there first"
+                ))
+            })?;
+            ask(Request::Stop { purge: false })?;
+        }
+        admin.retire(host, &Reply::default())?;
+        if storage.is_some() {
+            let hosts = std::slice::from_ref(host);
+            let errors = down::end(&self.ssh, &self.files, &mut self.record, hosts, true)?;
+            output::notes(errors.iter().map(|it| format!("{it}; delete {folder} there")));
+        } else {
+            output::note(&format!(
+                "{name} has not handed its files over: keep {folder} of the old machine until \
+                 `remuda check` finds nothing missing"
+            ));
+        }
+        self.record.hosts.retain(|it| it.name != *name);
+        self.files.write(&self.record)
     }
 
     /// Makes the first master, with the user as its admin.
@@ -239,9 +279,11 @@ impl Run {
                 "your key, {}, is missing",
                 self.files.key.display()
             ))
-            .hint(
-                "get back in as docs/operations.md says, or start anew after: remuda down --purge",
-            ));
+            .hint(format!(
+                "get back in as docs/operations.md says, or delete all its data: remuda down \
+                 --purge --cluster {}",
+                self.files.name
+            )));
         };
         let key = KeyFile::key_or_new(&self.files.key).context(failed)?;
         let founding = Entrance::Founding {
@@ -313,7 +355,7 @@ impl Run {
     }
 
     /// Runs the doctor, and says what the cluster lacks.
-    fn conclude(self, flags: &Up, python: &Python) -> Result<(), Failure> {
+    fn conclude(self, python: &Python) -> Result<(), Failure> {
         let cluster_args = ClusterArgs { cluster: Some(self.files.key.display().to_string()) };
         let diagnosis = doctor::run(&Doctor {
             local: false,
@@ -350,7 +392,7 @@ impl Run {
             ));
         }
         diagnosis?;
-        let (name, count) = (&flags.cluster, self.hosts.len());
+        let (name, count) = (&self.files.name, self.hosts.len());
         let hosts = if count == 1 { "host" } else { "hosts" };
         output::print(&format!(
             "\ncluster {name} runs on {count} {hosts}, and you are its admin; try: remuda submit \

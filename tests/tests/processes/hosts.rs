@@ -18,14 +18,16 @@ fn prints(script: &str, wanted: &str) {
         .prints(&format!("cat >script <<'SCRIPT'\n{head}\n{script}\nSCRIPT\n{run}"), wanted);
 }
 
+/// Makes this machine a host, with the test's folder at `/run/disk`.
+const HOST: &str = r#"
+    chmod 755 .; mkdir -m 777 /run/disk; mount --bind . /run/disk
+    printf '#!/bin/sh\nfor it; do command=$it; done; printf hello\nSSH_CONNECTION="a b 127.0.0.1 22" sh -c "$command"' >ssh"#;
+
 #[test]
 fn up_makes_a_cluster_that_down_stops_and_purges() {
     let script = r#"
-        mkdir -m 777 /run/disk; mount --bind . /run/disk
-        printf '#!/bin/sh\nfor it; do command=$it; done; printf hello\nSSH_CONNECTION="a b 127.0.0.1 22" sh -c "$command"' >ssh
         printf '\357\273\277only\r\n' >hosts
         up() { remuda up --cluster lab --ssh "sh $PWD/ssh" --data "/run/disk/my data/deep" "$@" >said 2>&1; }
-        chmod 755 .
         up only only || grep -o 'named twice' said
         up -- -oProxyCommand=true || grep -o 'not the name of a host' said
         up --hosts hosts || cat said
@@ -38,7 +40,30 @@ fn up_makes_a_cluster_that_down_stops_and_purges() {
         ls .config/remuda; [ ! -e 'my data' ]"#;
     let wanted = "named twice\nnot the name of a host\ndoes not survive the loss of only\n\
                   1 of 1 hosts are stopped\nkept\n1 of 1 hosts are purged\n";
-    prints(script, wanted);
+    prints(&format!("{HOST}{script}"), wanted);
+}
+
+#[test]
+fn up_and_down_delete_only_what_is_known_to_be_needless() {
+    let script = r#"
+        mkdir disk data; mount --bind disk /run/disk/data
+        remuda up only --ssh "sh $PWD/ssh" --data /run/disk/data >said 2>&1 || cat said
+        echo 'addresses = ["tcp://127.0.0.9:7101"]' >.config/remuda/scratch.toml
+        for other in scratch unknown tcp://127.0.0.9:7101; do for command in down 'down --purge' 'up --remove only'; do
+            REMUDA_CLUSTER=$other remuda $command 2>&1 || true
+        done; done | grep -c 'would change the cluster default'
+        export REMUDA_CLUSTER=$PWD/.config/remuda/default.toml
+        mv disk/cluster-default/remuda program
+        remuda down >said 2>&1 || grep -o 'cannot stop the nodes' said
+        mv program disk/cluster-default/remuda; : >disk/cluster-default/cluster
+        remuda down; flock -n disk/cluster-default/master/lock true
+        umount /run/disk/data
+        remuda up >said 2>&1 || grep -o 'mount /run/disk/data;' said
+        ls data; mount --bind disk /run/disk/data
+        remuda down --purge 2>&1 | grep -o 'cluster default'; ls disk"#;
+    let wanted = "9\ncannot stop the nodes\n1 of 1 hosts are stopped\n\
+                  mount /run/disk/data;\ncluster default\n";
+    prints(&format!("{HOST}{script}"), wanted);
 }
 
 #[test]
