@@ -229,9 +229,10 @@ impl Service {
                         said.map(|it| it.split_whitespace().last().unwrap_or(&token).to_owned());
                     pool.started(clock.now(), token, id);
                 }
-                Step::Cancel { id, is_pending } => {
+                Step::Cancel { token, id, is_pending } => {
                     let state = if is_pending { "pending" } else { "running" };
-                    let said = provider.call("cancel", &[("ID", &id), ("STATE", state)], "", stop);
+                    let variables = [("TOKEN", &*token), ("ID", &id), ("STATE", state)];
+                    let said = provider.call("cancel", &variables, "", stop);
                     output::notes(said.err());
                 }
                 Step::ReadLog { token, id } => {

@@ -52,6 +52,7 @@ pub(crate) enum Step {
     Start,
     /// With `is_pending`, the provider should spare an allocation that has started meanwhile.
     Cancel {
+        token: String,
         id: String,
         is_pending: bool,
     },
@@ -175,9 +176,9 @@ impl Pool {
         if !is_pending && !is_final && is_first {
             let waited = span(self.limits.join_timeout);
             self.fail(now, format!("the worker of allocation {id} did not join within {waited}"));
-            self.unread = Some(Step::ReadLog { token, id: id.clone() });
+            self.unread = Some(Step::ReadLog { token: token.clone(), id: id.clone() });
         }
-        Some(Step::Cancel { id, is_pending: is_pending && !is_final })
+        Some(Step::Cancel { token, id, is_pending: is_pending && !is_final })
     }
 
     /// Takes the result of [`Step::List`], by token.

@@ -121,7 +121,7 @@ impl World {
                     self.pool.listed(self.now(), list);
                 }
                 Step::Start => self.start(fails),
-                Step::Cancel { id, is_pending } if !fails => {
+                Step::Cancel { id, is_pending, .. } if !fails => {
                     let Some(job) = self.jobs.get(&id) else { continue };
                     assert!(second < job.joins_at, "a worker that has joined is cancelled");
                     if !is_pending || second < job.runs_from {
