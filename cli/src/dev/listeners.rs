@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 
 use super::files::make_private;
 use crate::failure::{Context, Failure};
@@ -37,12 +37,19 @@ pub(crate) struct SocketFolder {
 
 impl Listeners {
     /// Uses ports of `host` or loopback starting at `tcp`, if given. Otherwise reuses the socket folder
-    /// of `before`, an address from the last start, or creates a new folder if that one is unavailable.
+    /// of `before`, an address from the last start, or creates a new folder if another user has that one.
     pub(crate) fn open(
         tcp: Option<u16>,
         host: Option<&str>,
         before: Option<&str>,
     ) -> Result<Listeners, Failure> {
+        // The stored state would lead the nodes of a copy to those sockets, whichever it got itself.
+        let old = match before.and_then(SocketFolder::of) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Err(copy_runs("another folder"));
+            }
+            old => old.and_then(Result::ok),
+        };
         if let Some(port) = tcp {
             let find = |host| {
                 node::network::resolve(&format!("tcp://{host}:0"))
@@ -53,7 +60,7 @@ impl Listeners {
         }
         let new =
             || SocketFolder::take(format!("{PREFIX}{:016x}", node::random::bits()? as u64).into());
-        let folder = before.and_then(SocketFolder::of).map_or_else(new, Ok);
+        let folder = old.map_or_else(new, Ok);
         Ok(Listeners::Sockets(folder.context(|| "make a folder for sockets in /tmp".into())?))
     }
 
@@ -74,19 +81,33 @@ impl Listeners {
     }
 }
 
+/// Returns the refusal to start next to a copy. Their nodes would dismiss each other as clones.
+pub(super) fn copy_runs(place: &str) -> Failure {
+    Failure::usage(format!(
+        "a copy of this cluster runs in {place}, and only one may run at a time"
+    ))
+    .hint("stop that one first: remuda dev stop --dir FOLDER")
+}
+
 impl SocketFolder {
-    /// Takes the folder of an address, unless it belongs to another user or a running cluster.
-    pub(crate) fn of(address: &str) -> Option<SocketFolder> {
+    /// Takes the folder of an address. That fails if it belongs to another user or a running cluster.
+    pub(crate) fn of(address: &str) -> Option<io::Result<SocketFolder>> {
         let path = Path::new(address.strip_prefix("ipc://")?).parent()?;
         let digits = path.to_str()?.strip_prefix(PREFIX)?;
         let is_drawn = digits.len() == 16 && digits.bytes().all(|it| it.is_ascii_hexdigit());
-        is_drawn.then(|| SocketFolder::take(path.to_owned()).ok())?
+        is_drawn.then(|| SocketFolder::take(path.to_owned()))
     }
 
     fn take(path: PathBuf) -> io::Result<SocketFolder> {
-        make_private(&path, 0o077)?;
-        let lock = File::open(&path)?;
+        let made = make_private(&path, 0o077);
+        // The lock comes first, because root's nodes also reach the sockets of another user.
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let lock = match rustix::fs::open(&path, flags, Mode::empty()) {
+            Ok(lock) => File::from(lock),
+            Err(error) => return made.and(Err(error.into())),
+        };
         flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+        made?;
         Ok(SocketFolder { path, _lock: lock })
     }
 }

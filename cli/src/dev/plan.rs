@@ -227,10 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_of_a_running_cluster_gets_sockets_of_its_own() {
+    fn the_copy_of_a_running_cluster_is_refused() {
         let (plan, _running) = Plan::settle(None, &small()).unwrap();
-        let (copy, _) = Plan::settle(Some(&plan), &small()).unwrap();
-        assert_ne!(copy.first_address(), plan.first_address());
+        for flags in [small(), DevStart { tcp: Some(7_000), ..small() }] {
+            let refused = Plan::settle(Some(&plan), &flags).unwrap_err();
+            assert!(refused.text().contains("a copy of this cluster runs"), "{refused:?}");
+        }
     }
 
     #[test]

@@ -33,6 +33,8 @@ pub(crate) struct Record {
 impl Record {
     /// Creates a record of processes that have not been started yet.
     pub(crate) fn new(folder: &Path, names: impl Iterator<Item = String>) -> Record {
+        // Readers must not take the exits of the last start for new ones.
+        let _ = std::fs::remove_file(folder.join(FILE));
         let process = |name| Process { name, pid: None, starts: 0, ended: None };
         Record { path: folder.join(FILE), processes: names.map(process).collect() }
     }

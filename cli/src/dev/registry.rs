@@ -26,6 +26,12 @@ pub(crate) fn add_common(cluster: ClusterId, folder: &Path) -> Option<Entry> {
     Entry::named(&common_registry(), &name, folder).ok()
 }
 
+/// Returns the folders of this user's running clusters, in all sessions.
+pub(crate) fn running() -> impl Iterator<Item = PathBuf> {
+    let list = |registry| ClusterLookup { registry, ..ClusterLookup::default() }.running();
+    [folder(), common_registry()].into_iter().flat_map(list).flatten().map(|it| it.folder)
+}
+
 /// Finds the entry and the supervisor's PID of a cluster that used `folder`, an absolute path.
 pub(crate) fn find_common(folder: &Path) -> Option<(Entry, u32)> {
     let links = std::fs::read_dir(common_registry()).ok()?.flatten().map(|entry| entry.path());

@@ -16,16 +16,16 @@ use proto::time::Duration;
 
 use super::control::Requests;
 use super::files::replace;
-use super::listeners::Listeners;
+use super::listeners::{Listeners, copy_runs};
 use super::lock::{Holder, Lock};
 use super::lookup::{addresses, client_of};
 use super::plan::{Plan, Planned};
-use super::record::Record;
+use super::record::{self, Record};
 use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, STOP_TIMEOUT, Starter, Supervisor};
 use super::{detach, keys, lock, registry, roster};
 use crate::commands::cluster::InitResult;
-use crate::commands::{cluster, serve};
+use crate::commands::{cluster, masters, serve};
 use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
@@ -39,6 +39,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for one request to the masters of a starting cluster.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of exits after which a cluster is ready without that process.
+const FAILED_STARTS: u64 = 3;
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -63,8 +66,13 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     let listed = flags.parent.is_none().then_some(made.cluster);
     let entry = listed.map(|it| Entry::add(&registry::folder(), it, &made.folder)).transpose()?;
     let common = listed.and_then(|it| registry::add_common(it, &made.folder));
+    // Of two copies that start together, at least one now finds the other.
+    refuse_running_copy(&made.folder)?;
     serve::end_with_folder(&made.folder, stop.clone());
     let failure = Arc::new(Mutex::new(None));
+    let restart = if flags.no_restart { Restart::Never } else { Restart::AfterASecond };
+    let programs = programs(&made)?;
+    let report = report(&made, &programs, restart);
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
     let reported = match (flags.detached, flags.parent) {
         (true, _) => ReadyNotice::DetachingParent,
@@ -72,14 +80,11 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
         (false, None) => ReadyNotice::Person,
     };
     std::thread::spawn(move || {
-        if let Err(failure) = announce(&waiting, reported, &asked) {
+        if let Err(failure) = announce(&waiting, reported, restart, &asked) {
             *given_up.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
             asked.request();
         }
     });
-    let restart = if flags.no_restart { Restart::Never } else { Restart::AfterASecond };
-    let programs = programs(&made)?;
-    let report = report(&made, &programs, restart);
     let mut supervisor = Supervisor::new(programs, restart, STOP_TIMEOUT, report);
     obey(made.clone(), Requests::open(&made.folder)?, supervisor.starter());
     supervisor.run(&stop);
@@ -154,6 +159,7 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     for planned in before.iter().flat_map(|plan| &plan.processes) {
         wait_until_free(&Plan::folder_of(&folder, planned))?;
     }
+    refuse_running_copy(&folder)?;
     let (plan, listeners) = Plan::settle(before.as_ref(), flags)?;
     plan.write(&folder)?;
     for planned in &plan.processes {
@@ -168,6 +174,19 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
         keys::update_user_file(&folder, &plan)?;
     }
     Ok((PreparedCluster { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
+}
+
+/// Fails if a listed cluster has the same UUID. See `listeners.rs` for one that is not listed.
+fn refuse_running_copy(folder: &Path) -> Result<(), Failure> {
+    let cluster_in = |folder: &Path| {
+        let plan = Plan::read(folder).ok()??;
+        plan.processes.iter().find_map(|it| identity_of(&Plan::folder_of(folder, it))?.cluster)
+    };
+    let Some(own) = cluster_in(folder) else { return Ok(()) };
+    // A link of an earlier start may lead to this folder by another path.
+    let is_other = |it: &PathBuf| Holder::find(it).is_none_or(|it| it.pid != std::process::id());
+    let copy = registry::running().find(|it| cluster_in(it) == Some(own) && is_other(it));
+    copy.map_or(Ok(()), |it| Err(copy_runs(&it.display().to_string())))
 }
 
 /// Refuses a folder with unrelated content, so that a mistyped `--dir` does not fill it.
@@ -376,8 +395,13 @@ enum ReadyNotice {
 }
 
 /// Waits until the cluster is ready and prints its addresses.
-fn announce(made: &PreparedCluster, reported: ReadyNotice, stop: &Stop) -> Result<(), Failure> {
-    let Some(()) = wait_until_it_answers(made, stop)? else {
+fn announce(
+    made: &PreparedCluster,
+    reported: ReadyNotice,
+    restart: Restart,
+    stop: &Stop,
+) -> Result<(), Failure> {
+    let Some(()) = wait_until_it_answers(made, restart, stop)? else {
         return Ok(());
     };
     if made.plan.closed {
@@ -396,14 +420,29 @@ fn announce(made: &PreparedCluster, reported: ReadyNotice, stop: &Stop) -> Resul
 }
 
 /// Waits until the cluster is ready. Returns `None` if a stop is requested first.
-fn wait_until_it_answers(made: &PreparedCluster, stop: &Stop) -> Result<Option<()>, Failure> {
+fn wait_until_it_answers(
+    made: &PreparedCluster,
+    restart: Restart,
+    stop: &Stop,
+) -> Result<Option<()>, Failure> {
     let clock = Clock::start();
     let client = client_of(&made.plan, &made.folder, QUESTION_TIMEOUT)?;
     loop {
         let missing = match client.nodes() {
             Ok(nodes) => {
-                let lacks = roster::lacks(&made.plan, &made.folder, &nodes);
+                let (plan, failing) = without_failing(made, restart);
+                let mut lacks = roster::lacks(&plan, &made.folder, &nodes);
+                if lacks.is_empty() && failing.is_empty() && !do_all_vote(&client, &plan) {
+                    lacks.push("the vote of a master".into());
+                }
                 if lacks.is_empty() {
+                    for it in failing {
+                        let (name, log) = (it.name(), log_of(&made.folder, &it));
+                        eprintln!(
+                            "warning: the cluster runs without {name}: see {}",
+                            log.display()
+                        );
+                    }
                     return Ok(Some(()));
                 }
                 format!("it lacks {}", lacks.join(", "))
@@ -421,6 +460,36 @@ fn wait_until_it_answers(made: &PreparedCluster, stop: &Stop) -> Result<Option<(
         }
         std::thread::park_timeout(PAUSE.to_std());
     }
+}
+
+/// Splits off the processes that keep exiting, unless they are all of their tier.
+fn without_failing(made: &PreparedCluster, restart: Restart) -> (Plan, Vec<Planned>) {
+    let mut ended = record::read(&made.folder);
+    ended.retain(|it| match restart {
+        Restart::Never => it.ended.is_some(),
+        Restart::AfterASecond => it.pid.is_none() && it.starts >= FAILED_STARTS,
+    });
+    let fails = |planned: &Planned| ended.iter().any(|it| it.name == planned.name());
+    let all = made.plan.processes.iter().cloned();
+    let (failing, processes) = all.partition(|it| fails(it) && !made.plan.of(it.tier).all(fails));
+    (Plan { processes, ..made.plan.clone() }, failing)
+}
+
+/// Returns true if each planned master knows of its vote, or gets none: a single learner needs a
+/// predecessor at its address.
+fn do_all_vote(client: &client::Client, plan: &Plan) -> bool {
+    let Ok(members) = masters::members(client) else { return false };
+    let learners = Vec::from_iter(members.iter().filter(|it| !it.is_voter));
+    let count_at =
+        |address| members.iter().filter(|it| it.summary.plain_address() == address).count();
+    if !learners.is_empty() {
+        return matches!(learners[..], [only] if count_at(only.summary.plain_address()) == 1);
+    }
+    let mut own = Vec::from_iter(members.iter().map(|it| it.summary.clone()));
+    own.retain(|it| plan.of(Role::Master).any(|planned| planned.listen == it.plain_address()));
+    let votes =
+        |status: &Option<String>| status.as_ref().is_some_and(|it| it.contains(r#""votes":true"#));
+    client.statuses(&own).is_ok_and(|all| all.iter().all(votes))
 }
 
 #[cfg(test)]

@@ -161,3 +161,32 @@ impl Drop for Ended<'_> {
         }
     }
 }
+
+#[test]
+fn a_copy_of_a_local_cluster_runs_only_while_the_original_is_stopped() {
+    let (cluster, ports) = (Cluster::small(), crate::ports::Ports::claim());
+    let script = format!(
+        "trap 'remuda dev stop --dir copy' EXIT
+         remuda kv put word kept; remuda dev stop; cp -a .remuda copy
+         for flags in '' '--tcp {}'; do
+             remuda dev --detach --dir copy $flags >&2; remuda kv put --cluster copy word changed
+             remuda dev --detach 2>&1 | grep -c 'a copy of this cluster runs in .*/copy'
+             remuda dev stop --dir copy
+         done
+         remuda dev --detach >&2; remuda kv get word",
+        ports.first
+    );
+    cluster.prints(&script, "1\n1\nkept");
+}
+
+#[test]
+fn a_local_cluster_starts_with_all_votes_or_without_a_damaged_master() {
+    let cluster = Cluster::start(&["--storage", "1", "--workers", "1"]);
+    cluster.prints("remuda cluster masters | grep -c 'voter\\|leader'; remuda health >&2", "3\n");
+    let damage = "remuda kv put word kept; remuda dev stop
+        for file in $(find .remuda/master-2/consensus -type f -size +1); do
+            printf XXXXXXXX | dd of=$file bs=1 seek=200 conv=notrunc status=none
+        done; remuda dev --detach";
+    cluster.says(damage, 0, "the cluster runs without master-2");
+    cluster.prints("remuda kv get word", "kept");
+}
