@@ -7,7 +7,7 @@ use std::ffi::{c_char, c_int};
 use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -19,6 +19,9 @@ pub const NODE_FILE: &str = "key.toml";
 
 /// The prefix of the entry that names a key file in a client's list of addresses.
 pub const KEY_ENTRY: &str = "key:";
+
+/// The first line of a key file.
+const KEY_HEAD: &str = "# The key is a secret. Never share it.";
 
 /// The prefix of a token. It lets a scanner find one that has leaked.
 const TOKEN_PREFIX: &str = "remuda_";
@@ -156,7 +159,7 @@ impl KeyFile {
     /// The error of the failed step.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let text = toml::to_string(self).map_err(io::Error::other)?;
-        write_private(path, format!("# The key is a secret. Never share it.\n{text}").as_bytes())
+        write_private(path, format!("{KEY_HEAD}\n{text}").as_bytes())
     }
 
     /// Returns the key of a file. If there is no file, creates one with a new key and no addresses.
@@ -175,6 +178,31 @@ impl KeyFile {
             }
         }
     }
+}
+
+/// Returns true for a key file, and for the folder of a local cluster or of a node. Uploads leave
+/// these out, because every member can read what is stored.
+#[must_use]
+pub fn holds_keys(path: &Path) -> bool {
+    holds_keys_with(path, |path| path.is_file().then(|| fs::File::open(path).ok())?)
+}
+
+/// Like [`holds_keys`], for a caller that opens files in its own way.
+pub fn holds_keys_with(path: &Path, open: impl Fn(&Path) -> Option<fs::File>) -> bool {
+    let begins = |path: &Path, head: &str| {
+        let mut found = vec![0; head.len()];
+        open(path).is_some_and(|it| it.read_exact_at(&mut found, 0).is_ok())
+            && found == head.as_bytes()
+    };
+    may_be_key_file(path) && begins(path, KEY_HEAD)
+        || begins(&path.join("dev.toml"), "# The processes of this local cluster")
+        || begins(&path.join("identity"), "# Who this data folder belongs to")
+}
+
+/// Returns true if the name is that of a key file, or of a copy such as `key.toml.old`.
+#[must_use]
+pub fn may_be_key_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|it| it.to_string_lossy().contains(".toml"))
 }
 
 /// Replaces a file atomically and durably with one that only its owner can read. Several processes

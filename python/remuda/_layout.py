@@ -12,7 +12,7 @@ import sys
 import urllib.parse
 from collections.abc import Iterable, Iterator
 
-from . import _modules, _packages, _source
+from . import _modules, _native, _packages, _source
 
 # A folder without `__init__.py` may be any folder with a script in it. It travels whole up to this.
 _LOOSE_FILES = 2000
@@ -28,7 +28,7 @@ def _walk(
         return
     for entry in os.scandir(folder):
         name = f"{inside}/{entry.name}"
-        if entry.name.startswith(".") or entry.name == "__pycache__":
+        if entry.name.startswith(".") or entry.name == "__pycache__" or _native.holds_keys(entry.path):
             continue
         if any(
             fnmatch.fnmatch(it, pattern.strip("/"))

@@ -11,10 +11,12 @@ import os
 import sys
 from collections.abc import Iterator
 from glob import has_magic
+from pathlib import Path
 from typing import Any, Union
 
 import fsspec
 from fsspec.callbacks import DEFAULT_CALLBACK
+from fsspec.implementations.local import make_path_posix
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.transaction import Transaction
 
@@ -203,6 +205,21 @@ class RemudaFileSystem(AbstractFileSystem):
         is_folder = not isinstance(lpath, list) and os.path.isdir(lpath)
         pairs = self._pairs(rpath, lpath, is_folder, recursive, maxdepth)
         super().get(*pairs, recursive, callback, maxdepth, **kwargs)
+
+    def put(self, lpath: Any, rpath: Any, *args: Any, **kwargs: Any) -> None:
+        """As fsspec's, but leaves out keys and the folders of clusters."""
+        named = [lpath] if isinstance(lpath, (str, os.PathLike)) else lpath
+        # The folders above do not count, because a call's own files lie in that of its worker.
+        above = {it for path in named for it in Path(make_path_posix(os.fspath(path))).parents}
+        super().put(lpath, rpath, *args, _above=above, **kwargs)
+
+    def put_file(self, lpath: Any, rpath: Any, *args: Any, **kwargs: Any) -> None:
+        path = Path(lpath).absolute()
+        above = kwargs.pop("_above", path.parents)
+        for it in (*reversed(path.parents), path):
+            if it not in above and _native.holds_keys(str(it)):
+                return warn(f"{it} holds keys or data of a cluster, and was left out")
+        super().put_file(lpath, rpath, *args, **kwargs)
 
     def mv(
         self,

@@ -243,3 +243,9 @@ impl Writer {
         Ok((plain(self.link.run(py, |client| file.finish(client))?), self.round))
     }
 }
+
+/// Returns true for a file or folder that uploads leave out.
+#[pyfunction]
+pub(crate) fn holds_keys(path: PathBuf) -> bool {
+    node::keys::holds_keys(&path.canonicalize().unwrap_or(path))
+}

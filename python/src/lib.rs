@@ -29,6 +29,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<jobs::Jobs>()?;
     module.add_class::<lock::Claim>()?;
     module.add_class::<results::Results>()?;
+    module.add_function(wrap_pyfunction!(files::holds_keys, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::owner, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::parse_size, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::parse_duration, module)?)

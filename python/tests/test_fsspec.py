@@ -176,3 +176,16 @@ def test_an_outage_raises(tmp_path):
                 ask(path)
     with pytest.raises(remuda.ClusterNotFound):
         list(fs.walk("d"))
+
+
+def test_no_upload_takes_the_folder_of_a_cluster(client, tmp_path):
+    (tmp_path / "kept.py").touch()
+    (tmp_path / "lab").mkdir()
+    (tmp_path / "lab/dev.toml").write_text("# The processes of this local cluster. Written by")
+    (tmp_path / "admin.toml").write_text("# The key is a secret. Never share it.\n")
+    fs = fsspec.filesystem("remuda", client=client)
+    with pytest.warns(remuda.RemudaWarning, match="holds keys"):
+        fs.put(str(tmp_path), "project", recursive=True)
+    assert fs.find("project") == ["project/kept.py"]
+    assert client.options(workdir=tmp_path).submit(os.listdir).result() == ["kept.py"]
+    assert list(dict(remuda._layout._walk(str(tmp_path), "code", ()))) == ["code/kept.py"]

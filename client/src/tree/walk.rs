@@ -2,13 +2,14 @@
 //!
 //! A link stays a link only if its target is stored too; otherwise the target replaces it. Broken
 //! links, cycles and links to an ancestor folder stay links. Sockets, pipes and devices are
-//! skipped.
+//! skipped, and so are keys and the folders of clusters.
 
 use std::fs::{self, FileType, Metadata};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+use node::keys::{holds_keys, may_be_key_file};
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
@@ -40,7 +41,7 @@ pub struct FolderOptions {
     pub keeps_times: bool,
     /// The treatment of links.
     pub links: Links,
-    /// True to skip folders named `.remuda`.
+    /// True to skip folders named `.remuda` without a note. A cluster's folder is always skipped.
     pub skips_clusters: bool,
     /// True to fail at a socket, pipe or device.
     pub is_strict: bool,
@@ -61,6 +62,10 @@ pub(crate) fn walk(
     visitor: &mut dyn Visitor,
 ) -> Result<(Folder, Vec<String>), ClientError> {
     let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
+    if holds_keys(&real) {
+        let why = "it is the folder of a cluster or a node, and every member could read its keys";
+        return Err(ClientError::file("store", path, std::io::Error::other(why)));
+    }
     let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
     let mut walk =
         Walk { options, visitor, roots, odd: Vec::new(), odd_count: 0, followed: (0, 0) };
@@ -148,6 +153,10 @@ impl Walk<'_> {
         metadata: &Metadata,
         depth: usize,
     ) -> Result<Option<Node>, ClientError> {
+        if (metadata.is_dir() || may_be_key_file(&at.real)) && holds_keys(&at.real) {
+            self.note(at, "holds keys or data of a cluster, and was left out");
+            return Ok(None);
+        }
         if metadata.is_dir() {
             let depth = deeper(depth).map_err(|it| ClientError::from(it).at(&at.path))?;
             let folder = self.folder(at, depth)?;
@@ -222,7 +231,9 @@ impl Walk<'_> {
         });
         let node = self.node(&EntryPaths { real, ..at }, &found, depth)?;
         self.roots.pop();
-        *metadata = found;
+        if node.is_some() {
+            *metadata = found;
+        }
         Ok(node.unwrap_or_else(|| to(&text)))
     }
 

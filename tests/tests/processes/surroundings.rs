@@ -110,3 +110,22 @@ fn the_only_running_cluster_is_found_and_stops_without_its_folder() {
     assert_eq!(pids.len(), 5);
     until("no process is left", LONG, || pids.iter().all(|it| !runs(*it as u32)).then_some(()));
 }
+
+#[test]
+fn no_upload_of_a_folder_takes_the_keys_of_a_cluster() {
+    let cluster =
+        Cluster::start(&["--closed", "--masters", "1", "--storage", "1", "--workers", "1"]);
+    let script = r#"
+        mkdir -p work/deep/renamed; cd work; echo mine | tee dev.toml identity >deep/key.toml
+        cp ../.remuda/*.toml deep/renamed; cp ../.remuda/key.toml lab.toml
+        ln -s ../.remuda cluster; ln -s ../.remuda/master-1 node; ln -s ../.remuda/key.toml key
+        list='find . -type f | sort | xargs'
+        run --input d=. -- sh -c "cd \$REMUDA_INPUTS/d; $list"
+        run --workdir . -- sh -c "$list"
+        remuda put . all >&2; remuda get name:all ../all >&2; (cd ../all; eval "$list")
+        rm key; submit --in-place --output '*' -- true
+        remuda get job:last/0 ../out >&2; cd ../out; rm -f stdout stderr; eval "$list""#;
+    cluster.prints(script, &"./deep/key.toml ./dev.toml ./identity\n".repeat(4));
+    cluster.says("remuda put . project", 0, ".remuda holds keys");
+    cluster.says("! remuda put .remuda project", 0, "every member could read its keys");
+}

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use node::keys::holds_keys_with;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, fstat, openat, readlinkat, statat};
 
@@ -206,6 +207,16 @@ impl<'a> Listing<'a> {
                     Choice::All => Some(0),
                 },
             };
+            let read = |it: &Path| {
+                let opened =
+                    open_inside(folder.as_fd(), it.as_os_str().as_bytes(), OFlags::empty());
+                opened.ok().map(Into::into)
+            };
+            if !self.is_in_scratch && holds_keys_with(OsStr::from_bytes(part).as_ref(), read) {
+                let note = || format!("{} holds keys of a cluster, and was left out", shown(&name));
+                self.notes.extend(kept_above.map(|_| note()));
+                continue;
+            }
             let inner = Visit {
                 root: visit.root,
                 path,
