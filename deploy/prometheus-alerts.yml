@@ -45,6 +45,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Blocks of {{ $labels.name }} have too few replicas. See: remuda ring lacking"
+      - alert: RemudaDataMissing
+        expr: max by (job, state) (remuda_data_findings{state=~"lost|away"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Data of {{ $value }} names and jobs is {{ $labels.state }}. See: remuda check"
       - alert: RemudaLeaderUnsteady
         expr: max by (job) (changes(remuda_master_term[30m])) > 3
         labels: { severity: warning }

@@ -7,6 +7,7 @@
 mod access;
 mod accounting;
 mod advice;
+mod check;
 mod description;
 mod diagnosis;
 mod events;
@@ -17,6 +18,7 @@ mod files;
 mod health;
 mod histogram;
 mod jobs;
+mod losses;
 mod metrics;
 mod nodes;
 mod numbers;
@@ -45,6 +47,7 @@ mod words;
 pub use self::access::AccessKey;
 pub use self::accounting::{Accounting, TaskUsage, UsageSummary};
 pub use self::advice::Advice;
+pub use self::check::{CheckOptions, DataCheck, DataFinding};
 pub use self::description::Description;
 pub use self::diagnosis::{Diagnosis, Finding};
 pub use self::events::{Event, EventFilter, Events};
@@ -75,6 +78,7 @@ pub use self::updates::NodeUpdate;
 pub use self::usage::{Extreme, Usage};
 pub use self::values::{Register, Value};
 pub use self::words::{
-    AlertLevel, BlockKind, Cause, EntryKind, EventKind, Grade, HealthState, InputWay, JobState,
-    KeyRole, KeyState, NameKind, ProgramOrigin, RingState, Stream, TaskState, Tier, failure_text,
+    AlertLevel, BlockKind, Cause, DataState, EntryKind, EventKind, Grade, HealthState, InputWay,
+    JobState, KeyRole, KeyState, NameKind, ProgramOrigin, RingState, Stream, TaskState, Tier,
+    failure_text,
 };

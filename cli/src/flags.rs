@@ -30,7 +30,7 @@ pub(crate) use self::access::{
     Access, AccessCommand, Invite, Join, NewToken, Revoke, SetPerson, Token,
 };
 pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
-pub(crate) use self::cluster::Cluster;
+pub(crate) use self::cluster::{BackupPlace, Check, Cluster, Setting};
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
 pub(crate) use self::events::Events;
@@ -127,6 +127,12 @@ pub(crate) enum Command {
     Health(Health),
     /// Try tasks, disks and connections on every machine, and say what to repair
     Doctor(Doctor),
+    /// List the names and jobs whose data is lost, away or short of replicas
+    #[command(
+        after_help = "Exit codes: 0 all is there or given up, 1 something is listed, 2 wrong \
+                            usage, 3 no master answers."
+    )]
+    Check(Check),
     /// Show the space on the storage nodes, and the shares and use of owners
     Df(OutputArgs),
     /// Add, drain or remove storage nodes, and watch their data move
@@ -387,6 +393,8 @@ pub(crate) enum Figure {
     Images,
     /// Imports from S3, and their memory; needs curl, minio, rclone and 60 GiB
     Transfer,
+    /// Backups of 2 GiB of files, and `remuda check` of a million small ones; needs 10 GiB
+    Backup,
     /// Calls per second, latency and memory of the Python package
     Python,
     /// How much faster a Python script that scores answers gets by 2 to 5 workers

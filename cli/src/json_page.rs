@@ -69,6 +69,10 @@ fn page() -> String {
         "An array of objects, the last state of the forgotten nodes.",
     );
     page.add::<view::Pool>("pool list", "An array of objects, one for each pool.");
+    page.add::<view::DataCheck>(
+        "check",
+        "One object. The exit code is 1 if a finding is not `given_up`.",
+    );
     page.add::<view::Health>(
         "health",
         "One object. The exit code is 0 if `state` is `ok`, otherwise 1.",

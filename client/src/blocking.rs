@@ -436,6 +436,19 @@ impl Client {
         Ok((file, self.begin_put(plan, Box::new(Memory(content)))))
     }
 
+    /// Starts storing one block. The storage nodes refuse bytes that do not match its UUID.
+    pub fn begin_put_block(
+        &self,
+        block: BlockId,
+        kind: BlockKind,
+        bytes: &[u8],
+    ) -> PendingResult<PutReport> {
+        let length = bytes.len() as u64;
+        let blocks = vec![SourceBlock { block, kind, length }];
+        let plan = FilePlan { file: FileId(block.0), length, blocks, manifest: None };
+        self.begin_put(plan, Box::new(Memory(bytes.into())))
+    }
+
     /// Stores bytes as a file. Returns when all replicas are durable.
     pub fn put_bytes(&self, content: impl Into<Arc<[u8]>>) -> Result<FileId, ClientError> {
         let (file, begun) = self.begin_put_bytes(content)?;
@@ -491,10 +504,20 @@ impl Client {
 
     /// Starts fetching one block of a known kind.
     pub fn begin_read_block(&self, block: BlockId, kind: BlockKind) -> PendingResult<Vec<u8>> {
+        self.begin_block(block, Some(kind), None)
+    }
+
+    /// Starts fetching one block. Many small blocks share a round trip only if their lengths are known.
+    pub fn begin_block(
+        &self,
+        block: BlockId,
+        kind: Option<BlockKind>,
+        length: Option<u64>,
+    ) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
         let (range, limit) = (0..u64::MAX, MEMORY_LIMIT);
         let sink = Sink::Memory { range, limit, content: Vec::new(), reply };
-        let _ = self.service.tell(Command::GetBlock { block, kind, length: None, sink });
+        let _ = self.service.tell(Command::GetBlock { block, kind, length, sink });
         pending
     }
 

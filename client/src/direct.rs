@@ -75,6 +75,8 @@ pub(crate) struct DirectConnections {
     network: Network,
     clock: Clock,
     calls: Calls,
+    /// The timeouts of the next requests.
+    pub(crate) policy: CallPolicy,
     /// The open connections, least recently used first.
     lines: VecDeque<Line>,
     last_request: RequestId,
@@ -114,6 +116,7 @@ impl DirectConnections {
             clock,
             calls: Calls::new(BACKOFF, limits, random),
             lines: VecDeque::new(),
+            policy: POLICY,
             last_request: RequestId(0),
             room,
             masters: Vec::new(),
@@ -231,7 +234,7 @@ impl DirectConnections {
         self.last_request = self.last_request.next();
         let request = self.last_request;
         self.lines.push_back(Line { address: address.to_owned(), link, request });
-        let called = self.calls.call(now, request, link, record, POLICY, &mut effects);
+        let called = self.calls.call(now, request, link, record, self.policy, &mut effects);
         effects.drain(..).for_each(|effect| self.network.perform(effect));
         called.map(|()| request)
     }

@@ -47,7 +47,9 @@
 mod accounting;
 mod awaited;
 mod blocking;
+mod census;
 mod checks;
+mod checkup;
 mod completion;
 pub mod credentials;
 mod demand;
@@ -94,6 +96,7 @@ pub use crate::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
 pub use crate::checks::Checked;
+pub use crate::checkup::{BlockWatcher, Depth};
 pub use crate::completion::{Closed, Pending};
 pub use crate::error::ClientError;
 pub use crate::explain::TaskExplanation;

@@ -4,21 +4,16 @@
 //! error, because the files that it names may be needed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use proto::description::{JobDescription, NamedFile};
+use proto::description::NamedFile;
 use proto::ids::{BlockId, FileId};
-use proto::limits;
-use proto::segment::{ENTRY_BYTES, OutputEntry, SegmentError, SegmentSection};
-use proto::status::{OutputKind, RootKind};
-use proto::tree::{Folder, Node};
-use proto::wire::items_of;
+use proto::status::{BlockKind, RootKind};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::sections::fetch_index;
-
-/// The number of output entries that are read from a segment at once (3 MiB).
-const OUTPUTS: u64 = 1 << 15;
+use crate::logic::references::{Visitor, visit};
+use crate::logic::transfer::{SourceBlock, TransferError};
 
 /// The number of blocks per search, which takes a few requests to each node.
 const FOUND_AT_ONCE: usize = 1 << 16;
@@ -49,8 +44,7 @@ pub struct ReferencedBlocks<'a> {
     client: &'a Client,
     /// The trees that were already visited. Many jobs share their inputs.
     trees: BTreeSet<FileId>,
-    /// The files that were named and not yet visited. Trees may be nested to any depth, so the
-    /// walker must not recurse.
+    /// The files that were named and not yet visited.
     named: Vec<NamedFile>,
     visit: &'a mut dyn FnMut(BlockId),
     /// The total length of the visited files.
@@ -70,115 +64,35 @@ impl<'a> ReferencedBlocks<'a> {
     pub fn walk(&mut self, root: &NamedFile) -> Result<(), ClientError> {
         self.named = vec![*root];
         while let Some(next) = self.named.pop() {
-            self.look_into(&next)?;
-        }
-        Ok(())
-    }
-
-    fn look_into(&mut self, root: &NamedFile) -> Result<(), ClientError> {
-        let NamedFile { file, kind, length } = *root;
-        match kind {
-            RootKind::Tree => self.tree(file, length),
-            RootKind::File if length > 0 => self.file(file, length),
-            RootKind::File => {
-                (self.visit)(BlockId(file.0));
-                let length = self.client.file_length(file)?;
-                self.file(file, length)
-            }
-            RootKind::Segment => self.segment(file),
-            RootKind::Description => {
-                self.file(file, length)?;
-                let bytes = self.client.get_bytes(file)?;
-                let stored = JobDescription::decode_file(&bytes);
-                let stored = stored.map_err(|source| ClientError::Description { file, source })?;
-                self.named.extend(stored.files());
-                Ok(())
-            }
-        }
-    }
-
-    /// Visits the file's own blocks.
-    fn file(&mut self, file: FileId, length: u64) -> Result<(), ClientError> {
-        let head = BlockId(file.0);
-        (self.visit)(head);
-        self.byte_count = self.byte_count.saturating_add(length);
-        if length > limits::BLOCK_BYTES as u64 {
-            let manifest = self.client.manifest(file)?;
-            manifest.blocks().iter().for_each(|block| (self.visit)(block.block_id()));
-        }
-        Ok(())
-    }
-
-    fn tree(&mut self, tree: FileId, length: u64) -> Result<(), ClientError> {
-        if !self.trees.insert(tree) {
-            return Ok(());
-        }
-        self.file(tree, length)?;
-        let folder = self.client.read_tree(tree)?;
-        self.folder(&folder)
-    }
-
-    fn folder(&mut self, folder: &Folder) -> Result<(), ClientError> {
-        for entry in folder.entries() {
-            match &entry.node {
-                // Most files have a single block, which needs no request.
-                Node::File { file, length } if *length <= limits::BLOCK_BYTES as u64 => {
-                    self.file(*file, *length)?;
-                }
-                Node::File { file, length } => {
-                    self.named.push(NamedFile {
-                        file: *file,
-                        kind: RootKind::File,
-                        length: *length,
-                    });
-                }
-                Node::Tree { tree, length } => {
-                    self.named.push(NamedFile {
-                        file: *tree,
-                        kind: RootKind::Tree,
-                        length: *length,
-                    });
-                }
-                Node::Folder(folder) => self.folder(folder)?,
-                Node::Link { .. } => {}
+            if next.kind != RootKind::Tree || self.trees.insert(next.file) {
+                visit(self, next)?;
             }
         }
         Ok(())
     }
+}
 
-    /// Visits a segment and the large files that its tasks wrote. Does not read the packed
-    /// contents.
-    fn segment(&mut self, segment: FileId) -> Result<(), ClientError> {
-        (self.visit)(BlockId(segment.0));
-        let length = self.client.file_length(segment)?;
-        self.file(segment, length)?;
-        for section in fetch_index(self.client, segment, length)? {
-            self.outputs(segment, &section)?;
+impl Visitor for ReferencedBlocks<'_> {
+    type Error = ClientError;
+
+    fn read(&mut self, block: BlockId) -> Result<Option<Arc<Vec<u8>>>, ClientError> {
+        Ok(Some(Arc::new(self.client.begin_block(block, None, None).wait()??)))
+    }
+
+    fn need(&mut self, block: SourceBlock) -> Result<(), ClientError> {
+        (self.visit)(block.block);
+        if block.kind == BlockKind::Content {
+            self.byte_count = self.byte_count.saturating_add(block.length);
         }
         Ok(())
     }
 
-    fn outputs(&mut self, segment: FileId, section: &SegmentSection) -> Result<(), ClientError> {
-        // Reject an inconsistent section before fetching any of it.
-        section.bytes().ok_or(SegmentError::Index)?;
-        let begin = section.offset + section.entry_count * ENTRY_BYTES as u64;
-        let (mut next, count) = (0, section.output_count);
-        while next < count {
-            let end = count.min(next + OUTPUTS);
-            let place = |at: u64| begin + at * size_of::<OutputEntry>() as u64;
-            let bytes = self.client.get_range(segment, place(next)..place(end))?;
-            let outputs = items_of::<OutputEntry>(&bytes).ok_or(SegmentError::Index)?;
-            for output in outputs {
-                let file = FileId::from(output.file_uuid);
-                if !file.is_nil() {
-                    let is_tree = output.kind == OutputKind::Folder.to_wire();
-                    let kind = if is_tree { RootKind::Tree } else { RootKind::File };
-                    let length = output.content_length;
-                    self.named.push(NamedFile { file, kind, length });
-                }
-            }
-            next = end;
-        }
-        Ok(())
+    fn defer(&mut self, file: NamedFile) {
+        self.named.push(file);
+    }
+
+    fn reject(&mut self, file: FileId) -> Result<(), ClientError> {
+        let why = "it is not the folder, segment or description that its reference says".into();
+        Err(TransferError::NotAFile { file, why }.into())
     }
 }

@@ -94,7 +94,7 @@ pub(crate) enum Command {
     },
     GetBlock {
         block: BlockId,
-        kind: BlockKind,
+        kind: Option<BlockKind>,
         length: Option<u64>,
         sink: Sink,
     },
@@ -327,7 +327,7 @@ impl Service {
             }
             Command::GetBlock { block, kind, length, sink } => {
                 let transfer = self.client.transfer_mut();
-                let get = transfer.get_block(now, block, kind, length, &mut self.effects);
+                let get = transfer.get_any_block(now, block, kind, length, &mut self.effects);
                 self.begin_get(get, sink);
             }
             Command::GetFile { file, range, length, sink } => {

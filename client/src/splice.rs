@@ -1,7 +1,5 @@
 //! Joins and splits stored files at the ends of blocks. Only manifests are read and written.
 
-use std::sync::Arc;
-
 use proto::digest::Digest;
 use proto::ids::{BlockId, FileId};
 use proto::limits::BLOCK_BYTES;
@@ -10,9 +8,6 @@ use proto::status::BlockKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::files::FilePlan;
-use crate::logic::transfer::SourceBlock;
-use crate::source::Memory;
 
 /// A file and its length.
 pub type StoredFile = (FileId, u64);
@@ -63,13 +58,7 @@ impl Client {
         }
         let manifest = Manifest::new(length, digests.to_vec())?;
         let (file, bytes) = (manifest.file_id(), manifest.encode());
-        let block = SourceBlock {
-            block: BlockId(file.0),
-            kind: BlockKind::Manifest,
-            length: bytes.len() as u64,
-        };
-        let plan = FilePlan { file, length, blocks: vec![block], manifest: Some(bytes) };
-        self.begin_put(plan, Box::new(Memory(Arc::from([])))).wait()??;
+        self.begin_put_block(BlockId(file.0), BlockKind::Manifest, &bytes).wait()??;
         Ok((file, length))
     }
 }

@@ -83,8 +83,8 @@ pub enum LogError {
     },
     /// Durable data was lost: a record other than the last one is damaged or missing.
     #[error(
-        "{} is damaged at byte {offset}: {text}. Restore the folder from a copy, or remove this \
-         member from the cluster and let it join again with an empty folder", path.display()
+        "{} is damaged at byte {offset}: {text}. If most masters still run, move the data folder \
+         aside and let this one join again. Otherwise keep the folder, and restore a backup", path.display()
     )]
     Damaged {
         /// The file.

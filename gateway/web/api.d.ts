@@ -75,7 +75,7 @@ export type Event = {
   text: string;
   unix_us: number;
 };
-export type EventKind = "gap" | "job_submitted" | "job_ended" | "node_joined" | "node_silent" | "node_returned" | "node_left" | "takeover" | "job_cancelled" | "job_held" | "job_released" | "priority_changed" | "job_forgotten" | "name_set" | "name_removed" | "setting_changed" | "ring_changed" | "node_drained" | "node_resumed" | "node_removed" | "invited" | "key_added" | "key_revoked" | "person_changed" | "refused" | "restored" | "secret_changed" | "unknown";
+export type EventKind = "gap" | "job_submitted" | "job_ended" | "node_joined" | "node_silent" | "node_returned" | "node_left" | "takeover" | "job_cancelled" | "job_held" | "job_released" | "priority_changed" | "job_forgotten" | "name_set" | "name_removed" | "setting_changed" | "ring_changed" | "node_drained" | "node_resumed" | "node_removed" | "invited" | "key_added" | "key_revoked" | "person_changed" | "refused" | "restored" | "secret_changed" | "unknown" | "data_missing" | "data_whole" | "loss_given_up" | "registers_reset";
 export type Explanation = {
   job: string;
   pools: Array<Pool>;

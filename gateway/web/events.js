@@ -16,6 +16,7 @@ const FILTERS = [
         "node_joined,node_silent,node_returned,node_left,takeover,node_drained,node_resumed,node_removed,ring_changed,restored",
     ],
     ["Names", "name_set,name_removed"],
+    ["Losses", "data_missing,data_whole,loss_given_up,registers_reset"],
     ["Access", "invited,key_added,key_revoked,person_changed,secret_changed,setting_changed,refused"],
 ];
 

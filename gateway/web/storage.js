@@ -1,7 +1,8 @@
 // The page of the stored data: space, repair, owners and names.
 
-/** @import { Name, Ring, Storage } from "./api.d.ts" */
+/** @import { Health, Name, Ring, Storage } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
+import { complaints } from "./cluster.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, percent, sentence, sum } from "./format.js";
 import { badge, bar, empty, head, link, named, section, table, tiles } from "./parts.js";
@@ -15,6 +16,8 @@ export function storagePage(query) {
     const { value: ring } = use("ring", 3);
     /** @type {Polled<Name[]>} */
     const { value: names, next } = use(`names?${query}`, 5);
+    /** @type {Polled<Health>} */
+    const { value: health } = use("health", 3);
     if (!storage) return head("Storage", []);
     /** @param {"used_bytes" | "free_bytes" | "blocks" | "lacking"} field */
     const total = (field) => sum(storage.nodes.map((it) => it[field] ?? 0));
@@ -49,6 +52,7 @@ export function storagePage(query) {
     ]);
     return [
         head("Storage", ring?.text.map(sentence) ?? []),
+        health && complaints({ ...health, tiers: health.tiers.filter((it) => it.tier === "storage") }),
         tiles([
             ["Stored", bytes(total("used_bytes")), `in ${counted(total("blocks"), "block")}, with replicas`],
             ["Free", bytes(total("free_bytes")), `on ${counted(storage.nodes.length - silent, "node")}`],

@@ -1,8 +1,12 @@
 //! The file of a backup: a magic text, the postcard encoding of [`Backup`], and a BLAKE3 digest of
 //! both.
 
+use consensus::StateMachine;
 use proto::ids::{ClusterId, LogIndex};
+use proto::keepers::Keepers;
 use serde::{Deserialize, Serialize};
+
+use crate::logic::replicated::cluster::Cluster;
 
 const MAGIC: &[u8] = b"remuda backup 1\n";
 
@@ -31,6 +35,14 @@ impl Backup {
             postcard::to_extend(self, MAGIC.to_vec()).expect("a backup has an encoding");
         bytes.extend(*blake3::hash(&bytes).as_bytes());
         bytes
+    }
+
+    /// Lists the names and jobs of the state, with their files.
+    ///
+    /// # Errors
+    /// A description of the problem.
+    pub fn keepers(&self) -> Result<Keepers, String> {
+        Ok(Cluster::restore(&self.state).map_err(|it| it.0)?.keepers())
     }
 
     /// Decodes the file.

@@ -24,7 +24,8 @@ pub enum MasterError {
     /// The data folder has the identity of a master but no log, and there is no other master.
     #[error(
         "{} has the identity of a master but no log, and no other master is named: mount its disk, \
-         name another master under `masters`, or empty it and run `remuda cluster restore BACKUP`",
+         name another master under `masters`, or move it aside and run `remuda cluster restore \
+         BACKUP`",
         .0.display()
     )]
     NoLog(PathBuf),

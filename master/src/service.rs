@@ -105,7 +105,7 @@ struct Service {
 impl Service {
     fn run(mut self) -> Result<(), MasterError> {
         let mut effects = Vec::new();
-        let mut status_due = Instant(0);
+        let (mut status_due, mut published) = (Instant(0), (false, false));
         self.logic.set_time_of_day(self.daemon.clock.now(), time_of_day());
         // This sets the access list before the first peer is checked.
         self.logic.handle(self.daemon.clock.now(), Event::Tick, &mut effects);
@@ -124,7 +124,8 @@ impl Service {
             if self.logic.next_deadline().is_some_and(|due| due <= now) {
                 self.logic.handle(now, Event::Tick, &mut effects);
             }
-            if status_due <= now {
+            let role = (self.logic.leads(), self.votes());
+            if std::mem::replace(&mut published, role) != role || status_due <= now {
                 status_due = now + STATUS_INTERVAL;
                 self.logic.set_time_of_day(now, time_of_day());
                 self.publish();
@@ -162,6 +163,11 @@ impl Service {
         self.access = access;
     }
 
+    fn votes(&self) -> bool {
+        let member = self.logic.member();
+        member.members().get(&member.identity().member).is_some_and(|it| it.voter)
+    }
+
     fn publish(&mut self) {
         let member = self.logic.member();
         let sick = self.logic.unreachable_storage().into_iter();
@@ -176,7 +182,7 @@ impl Service {
             self.logic.cluster().jobs.len(),
             member.space() == LogSpace::Enough,
             self.logic.cluster().is_deletion_paused(),
-            member.members().get(&member.identity().member).is_some_and(|it| it.voter),
+            self.votes(),
             sick.join(","),
         );
         let space = member.space();

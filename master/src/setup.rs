@@ -140,6 +140,7 @@ pub fn restore(
     config: &Config,
     backup: &Backup,
     key: Option<KeyPair>,
+    has_new_machines: bool,
 ) -> Result<String, MasterError> {
     let mut state = Cluster::restore(&backup.state).map_err(|it| MasterError::Backup(it.0))?;
     let mut first = FirstMaster::open(&config.node)?;
@@ -152,6 +153,9 @@ pub fn restore(
     let age_s = (time_of_day().as_millis() / 1_000).saturating_sub(backup.taken_s);
     let index =
         state.revive(backup.index, backup.log_time_us, (age_s, time_of_day().as_micros()), master);
+    if has_new_machines {
+        state.forget_machines();
+    }
     let address = first.address.clone();
     first.bootstrap(backup.cluster, (index, LogTime(backup.log_time_us)), &state)?;
     Ok(address)

@@ -865,6 +865,7 @@ struct sweep_mark {
     uint64_t worker_uuid_lower;
     uint64_t worker_incarnation;
     uint64_t page_count;
+    uint8_t is_proven;
 };
 
 /* Answers `sweep_mark`. */
@@ -1116,6 +1117,7 @@ struct worker_heartbeat {
     uint64_t left_us;
     uint32_t stretch_ms;
     uint8_t is_for_upkeep;
+    uint8_t proves_live_sets;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -1273,6 +1275,7 @@ struct storage_report {
     uint64_t progress_count;
     uint64_t write_count;
     uint8_t cannot_write;
+    uint64_t unreadable_round;
 };
 
 /* Answers `storage_report`. */
@@ -1287,6 +1290,8 @@ struct storage_told {
     uint64_t mark_count;
     uint64_t fewer_after_ms;
     uint64_t hindrance_length;
+    uint8_t is_proven;
+    uint64_t given_up_count;
 };
 
 /* Asks the masters to activate a ring version for register shards. Answered by
@@ -1441,6 +1446,7 @@ struct block_put {
     uint8_t replica_count;
     uint64_t stamp;
     uint8_t is_short;
+    uint8_t is_page;
 };
 
 /* Confirms that the block is durable on this node. */
@@ -1493,6 +1499,7 @@ struct block_query {
     uint64_t stamp;
     uint64_t block_count;
     uint8_t replica_count;
+    uint8_t is_count;
 };
 
 /* Reports which of the queried blocks the node holds durably. */
@@ -2001,6 +2008,17 @@ struct member_remove {
     uint64_t member;
 };
 
+/* Begins, renews or ends a backup. For 60 s the masters accept no live set. They keep the
+ * segments that are listed now even after a merge. Needs data format 4. */
+struct backup_hold {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t backup_uuid_upper;
+    uint64_t backup_uuid_lower;
+    uint8_t has_ended;
+};
+
 /* Drains a worker, or lets it take tasks again. Answered by `done`. */
 struct node_drain {
     struct generic_message header;
@@ -2261,6 +2279,75 @@ struct secret_entry {
     uint64_t value_length;
 };
 
+/* Requests a piece of the list of keepers: the names and jobs with their files. Refused with
+ * `lapsed` if the master no longer has the list; the sender must then start from the beginning. */
+struct keeper_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t offset;
+};
+
+/* A piece of the list of keepers, in the encoding of `proto/src/keepers.rs`. */
+struct keeper_piece {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t total_bytes;
+    uint8_t may_report;
+    uint64_t content_length;
+};
+
+/* Replaces the findings of the last check, unless those are of a later list. Needs data format
+ * 4. */
+struct loss_report {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t checked_index;
+    uint64_t lost_count;
+    uint64_t away_count;
+    uint64_t lacking_count;
+    uint8_t is_incomplete;
+    uint64_t examples_length;
+    uint64_t ended_count;
+};
+
+/* Gives up losses, so that garbage collection goes on. Needs data format 4. */
+struct loss_give_up {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t reset_shard_count;
+    uint64_t examples_length;
+    uint64_t loss_count;
+};
+
+/* Asks for the findings of the last check, and for what holds up garbage collection. */
+struct loss_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+};
+
+/* Answers `loss_query`. */
+struct loss_state {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint32_t format;
+    uint64_t checked_index;
+    uint64_t lost_count;
+    uint64_t away_count;
+    uint64_t lacking_count;
+    uint8_t is_incomplete;
+    uint8_t is_check_due;
+    uint8_t is_backing_up;
+    uint64_t reset_shard_count;
+    uint64_t stuck_shard_count;
+    uint64_t examples_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2409,6 +2496,7 @@ enum remuda_message_type {
     REMUDA_MEMBER_QUERY = 0xba,
     REMUDA_MEMBER_ENTRY = 0xbb,
     REMUDA_MEMBER_REMOVE = 0xbc,
+    REMUDA_BACKUP_HOLD = 0xbd,
     REMUDA_NODE_DRAIN = 0xc0,
     REMUDA_HEARD_QUERY = 0xc1,
     REMUDA_HEARD_LIST = 0xc2,
@@ -2435,6 +2523,12 @@ enum remuda_message_type {
     REMUDA_SECRET_LIST = 0xe1,
     REMUDA_SECRET_QUERY = 0xe2,
     REMUDA_SECRET_ENTRY = 0xe3,
+    REMUDA_KEEPER_QUERY = 0xe8,
+    REMUDA_KEEPER_PIECE = 0xe9,
+    REMUDA_LOSS_REPORT = 0xea,
+    REMUDA_LOSS_GIVE_UP = 0xeb,
+    REMUDA_LOSS_QUERY = 0xec,
+    REMUDA_LOSS_STATE = 0xed,
 };
 
 enum remuda_role {
@@ -2534,6 +2628,14 @@ enum remuda_event_kind {
     REMUDA_EVENT_KIND_RESTORED = 33,
     /* A secret was set or removed. */
     REMUDA_EVENT_KIND_SECRET_CHANGED = 34,
+    /* A check has found names or jobs whose data is lost or away. */
+    REMUDA_EVENT_KIND_DATA_MISSING = 35,
+    /* A check has found that no data is missing any more, unless it is given up. */
+    REMUDA_EVENT_KIND_DATA_WHOLE = 36,
+    /* An admin has given up lost data. */
+    REMUDA_EVENT_KIND_LOSS_GIVEN_UP = 37,
+    /* Register shards went on without most of their replicas. */
+    REMUDA_EVENT_KIND_REGISTERS_RESET = 38,
 };
 
 enum remuda_error_code {
@@ -2681,6 +2783,8 @@ enum remuda_order {
     REMUDA_ORDER_KEEP = 0,
     /* Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded. */
     REMUDA_ORDER_KILL = 1,
+    /* Report no failure of the run's tasks for 5 s: an older attempt may still succeed. */
+    REMUDA_ORDER_WAIT = 2,
 };
 
 enum remuda_feed_kind {
@@ -2938,7 +3042,7 @@ static_assert(sizeof(struct ring_status_query) == 57, "packed");
 static_assert(sizeof(struct ring_status) == 150, "packed");
 static_assert(sizeof(struct root_query) == 97, "packed");
 static_assert(sizeof(struct root_list) == 81, "packed");
-static_assert(sizeof(struct sweep_mark) == 105, "packed");
+static_assert(sizeof(struct sweep_mark) == 106, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
 static_assert(sizeof(struct node_register) == 154, "packed");
 static_assert(sizeof(struct node_registered) == 107, "packed");
@@ -2956,7 +3060,7 @@ static_assert(sizeof(struct runs_unfinished) == 73, "packed");
 static_assert(sizeof(struct deal_mark) == 106, "packed");
 static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 93, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 195, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 196, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");
 static_assert(sizeof(struct task_free) == 82, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
@@ -2971,8 +3075,8 @@ static_assert(sizeof(struct locality_query) == 105, "packed");
 static_assert(sizeof(struct locality_reply) == 97, "packed");
 static_assert(sizeof(struct worker_resources) == 65, "packed");
 static_assert(sizeof(struct segment_copy) == 65, "packed");
-static_assert(sizeof(struct storage_report) == 98, "packed");
-static_assert(sizeof(struct storage_told) == 121, "packed");
+static_assert(sizeof(struct storage_report) == 106, "packed");
+static_assert(sizeof(struct storage_told) == 130, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
 static_assert(sizeof(struct done) == 65, "packed");
@@ -2987,11 +3091,11 @@ static_assert(sizeof(struct lock_take) == 90, "packed");
 static_assert(sizeof(struct lock_release) == 89, "packed");
 static_assert(sizeof(struct lock_renew) == 81, "packed");
 static_assert(sizeof(struct lock_state) == 74, "packed");
-static_assert(sizeof(struct block_put) == 116, "packed");
+static_assert(sizeof(struct block_put) == 117, "packed");
 static_assert(sizeof(struct block_stored) == 98, "packed");
 static_assert(sizeof(struct block_get) == 125, "packed");
 static_assert(sizeof(struct block_content) == 98, "packed");
-static_assert(sizeof(struct block_query) == 82, "packed");
+static_assert(sizeof(struct block_query) == 83, "packed");
 static_assert(sizeof(struct block_presence) == 89, "packed");
 static_assert(sizeof(struct storage_query) == 57, "packed");
 static_assert(sizeof(struct storage_space) == 81, "packed");
@@ -3043,6 +3147,7 @@ static_assert(sizeof(struct backup_piece) == 105, "packed");
 static_assert(sizeof(struct member_query) == 65, "packed");
 static_assert(sizeof(struct member_entry) == 91, "packed");
 static_assert(sizeof(struct member_remove) == 73, "packed");
+static_assert(sizeof(struct backup_hold) == 82, "packed");
 static_assert(sizeof(struct node_drain) == 90, "packed");
 static_assert(sizeof(struct heard_query) == 66, "packed");
 static_assert(sizeof(struct heard_list) == 73, "packed");
@@ -3069,5 +3174,11 @@ static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");
 static_assert(sizeof(struct secret_entry) == 82, "packed");
+static_assert(sizeof(struct keeper_query) == 73, "packed");
+static_assert(sizeof(struct keeper_piece) == 82, "packed");
+static_assert(sizeof(struct loss_report) == 114, "packed");
+static_assert(sizeof(struct loss_give_up) == 89, "packed");
+static_assert(sizeof(struct loss_query) == 65, "packed");
+static_assert(sizeof(struct loss_state) == 128, "packed");
 
 #endif

@@ -213,6 +213,7 @@ const fn senders(word: &str) -> Senders {
         b"reader" => (people | workers, None),
         b"runner" => (workers, None),
         b"upkeep" => (bit(KeyRole::Worker), None),
+        b"checker" => (admins | bit(KeyRole::Worker), None),
         b"leaver" => (admins | workers, None),
         b"joiner" => (bit(KeyRole::Admin) | bit(KeyRole::Person) | bit(KeyRole::Invitation), None),
         b"any" => (members, None),

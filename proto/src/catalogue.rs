@@ -26,6 +26,9 @@ use crate::messages::job::{
 };
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
 use crate::messages::lock::{LockRelease, LockRenew, LockState, LockTake};
+use crate::messages::loss::{
+    KeeperPiece, KeeperQuery, LossGiveUp, LossQuery, LossReport, LossState,
+};
 use crate::messages::node::{
     DealMark, DealMarkReply, DrainNotice, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew,
     LeaseReply, NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister,
@@ -35,7 +38,9 @@ use crate::messages::node::{
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
-use crate::messages::recovery::{BackupPiece, BackupQuery, MemberEntry, MemberQuery, MemberRemove};
+use crate::messages::recovery::{
+    BackupHold, BackupPiece, BackupQuery, MemberEntry, MemberQuery, MemberRemove,
+};
 use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
@@ -259,6 +264,7 @@ catalogue! {
     0xba member_query               MemberQuery              client   -> master: List => MemberEntry;
     0xbb member_entry               MemberEntry              master   -> client;
     0xbc member_remove              MemberRemove             admin    -> master: Again => Done;
+    0xbd backup_hold                BackupHold               admin    -> master: Again => Done;
     // Machines.
     0xc0 node_drain                 NodeDrain                admin    -> master: Again => Done;
     0xc1 heard_query                HeardQuery               client   -> balancer;
@@ -290,6 +296,13 @@ catalogue! {
     0xe1 secret_list                SecretList               client   -> master: List => SecretEntry;
     0xe2 secret_query               SecretQuery              runner   -> master: List => SecretEntry;
     0xe3 secret_entry               SecretEntry              master   -> any;
+    // Checks and losses.
+    0xe8 keeper_query               KeeperQuery              reader   -> master: Read => KeeperPiece;
+    0xe9 keeper_piece               KeeperPiece              master   -> client;
+    0xea loss_report                LossReport               checker  -> master: Again => Done;
+    0xeb loss_give_up               LossGiveUp               admin    -> master: Again => Done;
+    0xec loss_query                 LossQuery                client   -> master: Read => LossState;
+    0xed loss_state                 LossState                master   -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -161,6 +161,14 @@ wire_enum! {
         Restored = 33 "restored",
         /// A secret was set or removed.
         SecretChanged = 34 "secret_changed",
+        /// A check has found names or jobs whose data is lost or away.
+        DataMissing = 35 "data_missing",
+        /// A check has found that no data is missing any more, unless it is given up.
+        DataWhole = 36 "data_whole",
+        /// An admin has given up lost data.
+        LossGivenUp = 37 "loss_given_up",
+        /// Register shards went on without most of their replicas.
+        RegistersReset = 38 "registers_reset",
     }
 }
 
@@ -364,6 +372,8 @@ wire_enum! {
         Keep = 0 "keep",
         /// Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded.
         Kill = 1 "kill",
+        /// Report no failure of the run's tasks for 5 s: an older attempt may still succeed.
+        Wait = 2 "wait",
     }
 }
 

@@ -56,9 +56,10 @@ pub struct DiskLimits {
     pub volume_records: usize,
     /// The maximum number of block files in a volume's folder, which bounds the cost of listing it.
     pub volume_files: usize,
-    /// The space reserved for deletes and compaction on a full disk. Capped at 1/16 of the free
-    /// space when the reserve is created.
+    /// The space reserved for deletes and compaction on a full disk. Capped at 1/16 of the disk.
     pub reserve_bytes: u64,
+    /// The size of the disk. With 0, its free space at startup stands in.
+    pub total_bytes: u64,
     /// The bytes that one compaction step moves.
     pub step_bytes: usize,
 }
@@ -77,6 +78,7 @@ impl Default for DiskLimits {
             volume_files: 4096,
             // Half for deleting 65,536 blocks, half for one compaction step.
             reserve_bytes: 8 << 20,
+            total_bytes: 0,
             // Well below half of the reserve, even with the step's last block. A put may have to
             // wait for one step (an estimated 5 to 10 ms).
             step_bytes: 2 << 20,
@@ -172,8 +174,8 @@ impl Disk {
         let RecoveryState { space, recovery, removed, .. } = start;
         shared.damaged_count.store(recovery.damaged_count, Ordering::Relaxed);
         let free = shared.files.free_bytes(&shared.folder).unwrap_or(u64::MAX);
-        let wanted = limits.reserve_bytes.min(free / 16);
-        let reserve = Reserve::open(&*shared.files, &shared.reserve_path(), wanted);
+        let wanted = limits.reserve_bytes.min(free.max(limits.total_bytes) / 16);
+        let reserve = Reserve::open(&*shared.files, &shared.reserve_path(), wanted, free);
         let reserve = reserve.map_err(failed("keep a reserve"))?;
         Ok(Disk {
             shared: Arc::new(shared),
@@ -186,7 +188,7 @@ impl Disk {
             unlinked: BTreeSet::new(),
             recovery,
             has_failed: false,
-            is_short: false,
+            is_short: free < wanted,
             is_stalled: false,
             buffer: Vec::new(),
         })

@@ -62,6 +62,8 @@ pub enum Work {
         /// The maximum number of blocks to list.
         limit: usize,
     },
+    /// The work for [`Effect::Count`].
+    Count { ticket: Ticket, blocks: Vec<BlockId> },
     /// The work for [`Effect::Verify`].
     Verify {
         /// The ticket that identifies the result.
@@ -117,6 +119,8 @@ pub enum Done {
         /// The total number of blocks on this node.
         total: u64,
     },
+    /// The result of [`Work::Count`].
+    Counted { ticket: Ticket, held: Vec<Option<u8>> },
     /// The result of [`Work::Verify`].
     Verified {
         /// The ticket of the work.
@@ -196,6 +200,12 @@ impl Performer {
             Work::List { ticket, after, limit } => {
                 let total = self.reader.counters().block_count;
                 Done::Listed { ticket, held: self.reader.list(after, limit), total }
+            }
+            Work::Count { ticket, blocks } => {
+                let readable =
+                    |block| self.reader.held(block).filter(|_| self.reader.contains(block));
+                let held = blocks.into_iter().map(|it| Some(readable(it)?.replica_count)).collect();
+                Done::Counted { ticket, held }
             }
             Work::Verify { ticket, block } => {
                 Done::Verified { ticket, result: self.reader.read(block).map(|_| ()) }
@@ -427,6 +437,7 @@ impl ReadBuffers {
             Effect::List { ticket, after, limit } => {
                 EffectRoute::Work(Work::List { ticket, after, limit })
             }
+            Effect::Count { ticket, blocks } => EffectRoute::Work(Work::Count { ticket, blocks }),
             Effect::Verify { ticket, block } => EffectRoute::Work(Work::Verify { ticket, block }),
             Effect::Registers(job) => EffectRoute::Registers(job),
             Effect::Measure { ticket } => EffectRoute::Work(Work::Measure { ticket }),
@@ -458,6 +469,7 @@ impl ReadBuffers {
                 Event::ReadDone { ticket, result }
             }
             Done::Listed { ticket, held, total } => Event::Listed { ticket, held, total },
+            Done::Counted { ticket, held } => Event::Counted { ticket, held },
             Done::Verified { ticket, result } => Event::Verified { ticket, result },
             Done::UnusedFound { ticket, page, content, found } => {
                 self.contents.insert(page, content);

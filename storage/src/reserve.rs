@@ -12,6 +12,20 @@ use node::files::{File, Files, Open};
 /// The number of zero bytes written at once.
 const STEP_BYTES: u64 = 1 << 20;
 
+/// The room for the small files that a node writes while it starts (an estimate).
+const START_BYTES: u64 = 256 << 10;
+
+/// Shortens the reserve of a data folder if the disk is too full for a start. The node fills it again.
+pub(crate) fn make_room_for_start(files: &dyn Files, folder: &Path) {
+    let lacking = files.free_bytes(folder).map_or(0, |free| START_BYTES.saturating_sub(free));
+    if lacking > 0
+        && let Ok(file) = files.open(&folder.join("volumes/reserve"), Open::Existing)
+    {
+        // After a failure, the start reports the full disk.
+        let _ = file.len().and_then(|bytes| file.set_len(bytes.saturating_sub(lacking)));
+    }
+}
+
 /// The reserve file, with its current and target sizes.
 pub(crate) struct Reserve {
     file: Box<dyn File>,
@@ -20,14 +34,22 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Opens the reserve and fills it as far as space allows.
+    /// Opens the reserve and fills it unless that would take the room for the rest of the start.
     ///
     /// # Errors
     /// Fails on an I/O error. A full disk is an error only if the file cannot be created.
-    pub(crate) fn open(files: &dyn Files, path: &Path, wanted: u64) -> io::Result<Reserve> {
+    pub(crate) fn open(
+        files: &dyn Files,
+        path: &Path,
+        wanted: u64,
+        free: u64,
+    ) -> io::Result<Reserve> {
         let file = files.open(path, Open::Either)?;
         let bytes = file.len()?;
         let mut reserve = Reserve { file, bytes, wanted };
+        if free < wanted.saturating_sub(bytes).saturating_mul(2) {
+            return Ok(reserve);
+        }
         match reserve.fill() {
             Err(error) if !node::files::is_full(&error) => Err(error),
             _ => Ok(reserve),

@@ -26,6 +26,7 @@ use crate::edge::{Done, EffectRoute, Finished, Performer, ReadBuffers, Work, dis
 use crate::logic::{Effect, Event, FolderState, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
 use crate::registers::thread::RegisterThread;
+use crate::reserve;
 use crate::write_count::WriteCount;
 
 /// The capacity of the pool's queue. Further work waits in the loop. Admission control in the logic
@@ -63,9 +64,13 @@ fn space(path: &Path) -> io::Result<(u64, u64)> {
 /// cluster than the data folder.
 pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
     let Config { node: settings, storage } = config;
+    reserve::make_room_for_start(&RealFiles, &settings.data);
     let folder = daemon::open_folder_below_masters(&settings, Role::Storage)?;
     let path = folder.path().to_owned();
-    let disk = Disk::open(Arc::new(RealFiles), &path, DiskLimits::default());
+    let (total_bytes, _) =
+        space(&path).map_err(system("ask the file system for its free space"))?;
+    let disk =
+        Disk::open(Arc::new(RealFiles), &path, DiskLimits { total_bytes, ..DiskLimits::default() });
     let disk = disk.map_err(StorageError::Disk)?;
     tracing::info!(
         store = %folder.store(),
@@ -79,8 +84,6 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         cut_bytes = recovered.cut_bytes,
         "the registers are recovered"
     );
-    let (total_bytes, _) =
-        space(&path).map_err(system("ask the file system for its free space"))?;
     let daemon = Daemon::listen(&settings, Role::Storage, folder, &stop)?;
     let folder = &daemon.folder;
     let registration = Registration {
@@ -209,7 +212,7 @@ impl Service {
         let counters = self.reader.counters();
         let (get_count, get_bytes) = self.logic.answered();
         let status = format!(
-            r#"{{"ring_version":{},"blocks":{},"block_bytes":{},"puts":{},"gets":{},"get_bytes":{},"damaged":{}}}"#,
+            r#"{{"ring_version":{},"blocks":{},"block_bytes":{},"puts":{},"gets":{},"get_bytes":{},"damaged":{},"unrepaired":{}}}"#,
             self.logic.ring_version(),
             { counters.block_count },
             { counters.block_bytes },
@@ -217,6 +220,7 @@ impl Service {
             get_count,
             get_bytes,
             { counters.damaged_count },
+            self.logic.unrepaired_count(),
         );
         self.daemon.publish(&status, self.logic.hindrance().into_iter().collect());
     }

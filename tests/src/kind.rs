@@ -1,4 +1,4 @@
-//! The two kinds of simulated cluster.
+//! The kinds of simulated cluster.
 
 /// The kind of cluster to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,4 +7,6 @@ pub enum World {
     Bank,
     /// All tiers, running jobs.
     Pipeline,
+    /// All tiers, collecting garbage while a named folder changes and storage nodes are away.
+    Folders,
 }

@@ -10,6 +10,7 @@ mod devices;
 mod edge;
 mod events;
 pub(crate) mod files;
+mod folders;
 mod follower;
 mod gather;
 pub(crate) mod id;
@@ -22,12 +23,14 @@ mod merging;
 mod people;
 mod pid_files;
 pub(crate) mod rings;
+mod script;
 mod signals;
 mod spec;
 pub(crate) mod storage;
 pub(crate) mod storage_jobs;
 mod third_party;
 mod tier;
+mod walking;
 mod watcher;
 mod witness;
 mod worker;
@@ -41,6 +44,7 @@ use self::client::ClientProcess;
 use self::edge::Edge;
 pub(crate) use self::events::{Done, Event, Job, Observation, Queue, Request};
 use self::files::FileClient;
+use self::folders::FolderClient;
 pub(crate) use self::id::{ProcessId, START_SHIFT, name_of, node_id, place_of};
 use self::jobs::JobClient;
 use self::keys::KeyClient;
@@ -111,6 +115,7 @@ impl Process {
             ProcessSpec::Person { place } => {
                 Process::Tier(Box::new(PersonClient::start(*place, start, requests)))
             }
+            ProcessSpec::FolderClient => Process::Tier(Box::new(FolderClient::start(start))),
             ProcessSpec::LockClient { place } => {
                 Process::Tier(Box::new(LockClient::start(*place, start, requests)))
             }

@@ -168,6 +168,8 @@ happenings! {
     BlocksMoved = "blocks moved",
     /// Misplaced blocks that a storage node deleted.
     BlocksDeleted = "moved blocks deleted",
+    /// Blocks that garbage collection deleted.
+    BlocksCollected = "unused blocks deleted",
     /// Offers of blocks that another sender was about to send.
     OffersExpected = "offers expected",
     /// Offers of blocks that were refused.

@@ -14,15 +14,19 @@ use crate::trace::Print;
 use crate::world::World as Simulated;
 
 impl World {
-    /// Both kinds.
-    pub const ALL: [World; 2] = [World::Bank, World::Pipeline];
+    pub const ALL: [World; 3] = [World::Bank, World::Pipeline, World::Folders];
 
     /// Runs one seed.
     #[must_use]
     pub fn run(self, seed: u64, print: Print) -> Outcome {
+        self.draw(seed, print).run()
+    }
+
+    fn draw(self, seed: u64, print: Print) -> Simulated {
         match self {
-            World::Bank => Simulated::of_seed(seed, print).run(),
-            World::Pipeline => Simulated::pipeline_of_seed(seed, print).run(),
+            World::Bank => Simulated::of_seed(seed, print),
+            World::Pipeline => Simulated::pipeline_of_seed(seed, print),
+            World::Folders => Simulated::folders_of_seed(seed, print),
         }
     }
 }
@@ -32,6 +36,7 @@ impl std::fmt::Display for World {
         f.write_str(match self {
             World::Bank => "bank",
             World::Pipeline => "pipeline",
+            World::Folders => "folders",
         })
     }
 }
@@ -63,10 +68,7 @@ impl std::fmt::Display for Failure {
 /// Runs one seed with an injected bug that the checkers must detect.
 #[must_use]
 pub fn run_with(mistake: InjectedBug, seed: u64, print: Print) -> Outcome {
-    let mut world = match mistake.world() {
-        World::Bank => Simulated::of_seed(seed, print),
-        World::Pipeline => Simulated::pipeline_of_seed(seed, print),
-    };
+    let mut world = mistake.world().draw(seed, print);
     world.plant(mistake);
     world.run()
 }

@@ -12,6 +12,7 @@
 mod fault_injection;
 mod folders;
 mod load;
+mod outages;
 mod ring;
 mod seen;
 
@@ -34,6 +35,7 @@ use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
 use crate::checkers::locks::LockHolders;
+use crate::checkers::names::Names;
 use crate::checkers::order::Order;
 use crate::checkers::revocations::Revocation;
 use crate::checkers::transfers::Transfers;
@@ -131,6 +133,7 @@ pub(crate) struct World {
     /// The checker of jobs, or `None` for the bank.
     jobs: Option<Jobs>,
     blocks: Blocks,
+    names: Names,
     dispatches: DispatchChecker,
     order: Order,
     attempts: Attempts,
@@ -222,6 +225,7 @@ impl World {
             transfers: Transfers::default(),
             jobs: (!is_bank).then(Jobs::default),
             blocks: Blocks::default(),
+            names: Names::default(),
             dispatches: DispatchChecker::default(),
             order: Order::default(),
             attempts: Attempts::default(),
@@ -278,6 +282,7 @@ impl World {
             ProcessSpec::Client { .. }
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
+            | ProcessSpec::FolderClient
             | ProcessSpec::LockClient { .. }
             | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }
@@ -652,7 +657,18 @@ impl World {
             let disk = self.disk_of(process);
             // Deletions come first: `durable` already omits blocks that were deleted after their
             // put.
+            for &(block, is_deleted) in &done.collected {
+                self.blocks.resolved(disk, block, !is_deleted);
+                if is_deleted {
+                    self.report.add(Counter::BlocksCollected, 1);
+                    self.names.collected(block)?;
+                }
+            }
             for &(block, version) in &done.deleted {
+                if self.names.garbage.contains(&block) {
+                    self.blocks.resolved(disk, block, false);
+                    continue;
+                }
                 let was_there = self.blocks.deleted(disk, block, version)?;
                 self.report.add(Counter::BlocksDeleted, u64::from(was_there));
             }

@@ -168,6 +168,10 @@ impl Bucket {
         })
     }
 
+    pub(crate) fn delete(&self, key: &str) -> Result<()> {
+        self.ask(key, async |store, path| optional(store.delete(path).await).map(drop))
+    }
+
     /// Begins a multipart upload. Returns its ID.
     pub(crate) fn begin(&self, upload: &Upload) -> Result<String> {
         let attributes = || Attributes::from_iter([(FILE, upload.file.clone())]).into();

@@ -17,9 +17,9 @@ use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::ring;
 use super::survey::Survey;
 use super::words::{HealthState, Tier};
+use super::{losses, ring};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -150,7 +150,8 @@ pub(super) fn health(survey: &Survey) -> Health {
     });
     let is_paused = survey.nodes.iter().any(|it| is_true(survey.status(it), "deletion_paused"));
     let paused = is_paused.then(|| "deletion is paused: remuda cluster resume-deletion".to_owned());
-    Health { state, tiers, warnings: paused.into_iter().chain(of_nodes).collect() }
+    let reset = survey.losses.as_ref().and_then(losses::warning);
+    Health { state, tiers, warnings: paused.into_iter().chain(reset).chain(of_nodes).collect() }
 }
 
 fn has_only_personal_workers(client: &Client, survey: &Survey) -> bool {
@@ -203,10 +204,21 @@ fn tier(role: Role, survey: &Survey) -> (TierHealth, Vec<&NodeState>) {
 /// Says that a node does not answer, and what to do if its machine was set up again.
 fn silence(survey: &Survey, node: &NodeSummary, living_names: &BTreeSet<String>) -> String {
     let (roster, role) = (&survey.roster, node.role);
+    let on_ring = survey.ring.as_ref().and_then(|it| it.node(node.node)).map(|it| it.state);
+    let (id, has_namesake) = (node.node, living_names.contains(&roster.name(node.node)));
     let advice = match role {
-        _ if role == Role::Master || !living_names.contains(&roster.name(node.node)) => {
-            String::new()
+        Role::Storage if matches!(on_ring, Some(RingState::Drained | RingState::Spare)) => {
+            format!("; start it, or: remuda nodes forget {id}")
         }
+        Role::Storage if on_ring == Some(RingState::Removed) => {
+            format!(
+                "; start it, or if its disk is lost: remuda ring remove {id}, then remuda nodes forget {id}"
+            )
+        }
+        Role::Storage if !has_namesake => {
+            format!("; start it, or if its disk is lost: remuda ring remove {id}")
+        }
+        _ if role == Role::Master || !has_namesake => String::new(),
         Role::Storage => format!(
             ", but a namesake does; if it replaces this one: remuda ring remove {}",
             node.node
@@ -328,18 +340,19 @@ fn storage(survey: &Survey) -> TierHealth {
             states().filter(|(_, it)| it.free_bytes < LITTLE_SPACE).map(|(it, _)| it.node.node);
         if least < LITTLE_SPACE {
             let (names, least) = (survey.roster.listed(full), format_bytes(least));
-            storage.degrade(&format!("nearly full: {names}, one has {least}"));
-        }
-        let damaged: u64 = states().map(|(_, it)| it.counters.damaged_count).sum();
-        if damaged > 0 {
-            let on =
-                states().filter(|(_, it)| it.counters.damaged_count > 0).map(|it| it.0.node.node);
-            storage.degrade(&format!(
-                "{damaged} blocks were found damaged on {}",
-                survey.roster.listed(on)
-            ));
+            let advice = "add a node, or use `remuda rm`, `remuda forget` and `remuda ring sweep`";
+            storage.degrade(&format!("nearly full: {names}, one has {least}: {advice}"));
         }
     }
+    let damaged = nodes.iter().map(|it| (it.node.node, unrepaired(survey, it)));
+    let (on, counts): (Vec<NodeId>, Vec<u64>) = damaged.filter(|(_, count)| *count > 0).unzip();
+    if !on.is_empty() {
+        let (count, on) = (counts.iter().sum::<u64>(), survey.roster.listed(on));
+        storage.degrade(&format!(
+            "{count} blocks were found damaged on {on}, and await repair: `remuda check`"
+        ));
+    }
+    survey.losses.iter().flat_map(losses::faults).for_each(|text| storage.degrade(&text));
     // Every client needs every storage node.
     for node in nodes.iter().filter(|it| survey.heard.contains(&it.node.node)).take(NAMED) {
         storage.degrade(&format!("cannot reach {} from here", node.node.plain_address()));
@@ -362,6 +375,12 @@ fn storage(survey: &Survey) -> TierHealth {
         storage.degrade(&format!("{lacking} blocks have fewer replicas than they should"));
     }
     storage
+}
+
+/// Returns the damaged blocks that a node has yet to repair. One before 0.4.0 counts all that it found.
+fn unrepaired(survey: &Survey, node: &NodeState) -> u64 {
+    let status = survey.status(node);
+    status["unrepaired"].as_u64().unwrap_or_else(|| number(status, "damaged"))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use client::NodeState;
+use proto::messages::loss::LossState;
 use proto::status::{self as wire, Role};
 
 use super::health::{Health, health};
@@ -63,6 +64,7 @@ impl Cluster {
         let survey = Survey::take(self)?;
         let health = health(&survey);
         let mut metrics = [of_tiers(&survey, &health), of_nodes(&survey)].concat();
+        metrics.extend(survey.losses.iter().flat_map(|(state, _)| of_losses(state)));
         if health.tiers.iter().any(|it| it.tier == Tier::Master && it.state != HealthState::Down) {
             metrics.extend(self.totals().iter().flat_map(of_work));
             metrics.extend(of_owners(owners(self.client())));
@@ -109,6 +111,32 @@ fn of_tiers(survey: &Survey, health: &Health) -> Vec<Metric> {
         Metric::single("warnings", "The warnings of `remuda health`", health.warnings.len() as u64),
         Metric::new("nodes", "The nodes of the roster", ["tier", "state"], zeros.chain(nodes)),
         Metric::new("slots", "The slots of the workers", ["group", "state"], slots),
+    ]
+}
+
+fn of_losses(state: &LossState) -> [Metric; 3] {
+    let counts = [
+        (["lost"], state.lost_count),
+        (["away"], state.away_count),
+        (["lacking"], state.lacking_count),
+    ];
+    [
+        Metric::new(
+            "data_findings",
+            "The names and jobs that the last check has listed",
+            ["state"],
+            counts,
+        ),
+        Metric::single(
+            "collection_stopped",
+            "1 if missing data stops garbage collection",
+            state.is_incomplete.into(),
+        ),
+        Metric::single(
+            "register_shards_reset",
+            "The register shards that may have lost values",
+            state.reset_shard_count,
+        ),
     ]
 }
 

@@ -6,6 +6,7 @@ use client::logic::answers::NodeSummary;
 use client::logic::rings::RingReport;
 use client::{NodeState, Roster, survey_recent, survey_roster};
 use proto::ids::NodeId;
+use proto::messages::loss::LossState;
 use proto::status::Role;
 use serde_json::Value;
 
@@ -21,6 +22,8 @@ pub(super) struct Survey {
     pub(super) nodes: Vec<NodeState>,
     /// The leader's view of the storage nodes, if there is a leader.
     pub(super) ring: Option<RingReport>,
+    /// The findings of the last check of the stored data, if there is a leader.
+    pub(super) losses: Option<(LossState, String)>,
     /// The nodes that this machine cannot reach, although the cluster hears from them.
     pub(super) heard: BTreeSet<NodeId>,
     statuses: BTreeMap<NodeId, Value>,
@@ -41,6 +44,9 @@ impl Survey {
 
     fn complete(cluster: &Cluster, (roster, nodes): (Roster, Vec<NodeState>)) -> Result<Survey> {
         let mut survey = Survey::new(roster, nodes, ring::report_if_quick(cluster.client()));
+        if survey.ring.is_some() {
+            survey.losses = cluster.client().loss_state().ok();
+        }
         let (answering, unreached): (Vec<_>, Vec<_>) =
             survey.nodes.iter().partition(|it| it.status.is_some());
         let (workers, others): (Vec<_>, Vec<_>) =
@@ -75,7 +81,7 @@ impl Survey {
         let listed = judges.filter_map(|it| it["sick_nodes"].as_object()).flatten();
         let sick =
             listed.filter_map(|(node, text)| Some((node.parse().ok()?, text.clone()))).collect();
-        Survey { roster, nodes, ring, heard: BTreeSet::new(), statuses, sick }
+        Survey { roster, nodes, ring, losses: None, heard: BTreeSet::new(), statuses, sick }
     }
 
     /// Returns a node's status, or null if it is unresponsive or has not published one yet.

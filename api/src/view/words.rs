@@ -226,6 +226,26 @@ words! {
         SecretChanged = "secret_changed",
         /// A kind of a later version.
         Unknown = "unknown",
+        /// A check has found names or jobs whose data is lost or away.
+        DataMissing = "data_missing",
+        /// No data is missing any more, unless it is given up.
+        DataWhole = "data_whole",
+        /// `remuda check --give-up`.
+        LossGivenUp = "loss_given_up",
+        /// Register shards went on without most of their replicas.
+        RegistersReset = "registers_reset",
+    }
+
+    /// The state of the data of a name or a job that is not well.
+    DataState {
+        /// Every storage node denies having some block.
+        Lost = "lost",
+        /// Some block cannot be had now, but a storage node may still have it.
+        Away = "away",
+        /// All blocks are there, and some have too few replicas.
+        Lacking = "lacking",
+        /// Some block is lost, and an admin has accepted that.
+        GivenUp = "given_up",
     }
 
     /// The state of a key or an invitation.

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use super::feed::Feed;
 use super::group_role::GroupRole;
+use super::older_attempts::OlderAttempts;
 use super::outcome_query::OutcomeQuery;
 use super::streaks::Streaks;
 use super::tasks::Tasks;
@@ -100,6 +101,7 @@ pub struct Balancer {
     pub(super) recall_from: Instant,
     /// When tasks stop waiting for the locations of their inputs.
     pub(super) locality_due: Option<Instant>,
+    pub(super) older: OlderAttempts,
     pub(super) counters: Counters,
 }
 
@@ -162,6 +164,7 @@ impl Balancer {
             wants_recall: false,
             recall_from: Instant(0),
             locality_due: None,
+            older: OlderAttempts::default(),
             counters: Counters::default(),
         }
     }
@@ -184,7 +187,13 @@ impl Balancer {
         }
         self.update_queue();
         self.was_dispatching = may_dispatch;
+        let orders = self.older.take_orders(now, &self.tasks);
         if may_dispatch {
+            for (worker, orders) in orders.into_iter().filter(|it| self.workers.knows_group(it.0)) {
+                effects.extend(
+                    self.workers.get(worker).map(|it| it.notice(self.queue_epoch, &orders)),
+                );
+            }
             self.dispatch(now, effects);
         }
     }
@@ -322,6 +331,9 @@ impl Balancer {
                 // Treat a malformed record as lost in transit.
                 let _ = self.on_record(now, &sender, &record, effects);
             }
+            NetworkEvent::Joined { sender, version, .. } if sender.role == Role::Worker => {
+                self.workers.joined(sender.node, &version);
+            }
             NetworkEvent::Gone { sender } => self.workers.disconnected(sender.node, sender.peer),
             NetworkEvent::Overflowing { peer } => self.workers.overflowing(peer),
             NetworkEvent::Connected { .. }
@@ -373,6 +385,7 @@ impl Balancer {
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         for worker in self.workers.expire_unresponsive(now) {
             self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
+            self.older.silent(now, worker, &self.tasks);
             self.give_up(worker);
             self.queue.update(worker, None);
         }

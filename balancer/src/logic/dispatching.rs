@@ -17,6 +17,7 @@ use super::balancer::{Balancer, Replan};
 use super::job_tasks::{JobTasks, PlacementPreference};
 use super::locality::Locality;
 use super::plan::{JobView, Resources, WorkerView, plan};
+use super::tasks::run_of;
 use super::worker_queue::BATCH;
 use super::{DispatchState, DispatchedRun};
 
@@ -42,6 +43,7 @@ impl Balancer {
         }
         let replan = std::mem::replace(&mut self.replan, Replan::Nothing);
         if replan != Replan::Nothing && !self.tasks.is_drained() {
+            self.dispatch_walk(now, effects);
             self.ask_where_inputs_are(now, effects);
             match replan {
                 // When a limited task ends on one worker, any worker may get the next one.
@@ -241,7 +243,7 @@ impl Balancer {
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
         let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);
         let meant = PlacementPreference { machine, is_only_near, shunned };
-        let mut left = dispatch.task_count;
+        let (mut left, mut orders) = (dispatch.task_count, Vec::new());
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this
             // group's.
@@ -282,6 +284,10 @@ impl Balancer {
             if let Some(record) = request_of(&job.record, request) {
                 effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
             }
+            orders.extend(self.older.order_for(run_of(dispatch.job, &tasks, dispatched.attempt)));
+        }
+        if !orders.is_empty() {
+            effects.push(worker.notice(role.epoch, &orders));
         }
     }
 

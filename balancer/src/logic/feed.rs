@@ -158,6 +158,10 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let full = FullDescription::decode(description);
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let owner = full.as_ref().map_or(OwnerId::NONE, |it| OwnerId::of(&it.description.owner));
+    let format = full.as_ref().map_or(0, |it| it.settings.format());
+    if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. })) {
+        tasks.walk = Some(item.job_uuid.into());
+    }
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {
             let time = options.time_request.or(description.time_limit).unwrap_or_default();
@@ -185,6 +189,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
         duplicate_after: options.duplicate_after,
+        format,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index));

@@ -32,6 +32,7 @@ pub(super) enum Avoidance {
     /// Holds the number of failures in a row.
     Failing(u64),
     SetAside,
+    TooOld,
 }
 
 impl fmt::Display for Avoidance {
@@ -39,6 +40,7 @@ impl fmt::Display for Avoidance {
         match self {
             Avoidance::CannotStart => write!(f, "it cannot start them; its log says why"),
             Avoidance::Failing(count) => write!(f, "it failed {count} in a row, unlike the others"),
+            Avoidance::TooOld => write!(f, "its release lacks a feature of the job; upgrade it"),
             Avoidance::SetAside => write!(f, "it is set aside, because it failed several jobs"),
         }
     }
@@ -72,10 +74,10 @@ impl Balancer {
                 let streak = streaks.entry(worker).or_default();
                 (streak.count, streak.last) = (streak.count + count, now);
                 if streak.jobs.len() >= REMEMBERED_JOBS {
-                    streak.jobs.retain(|_, it| it.are_blamed);
+                    streak.jobs.retain(|_, blamed_count| *blamed_count > 0);
                 }
                 if streak.jobs.len() < REMEMBERED_JOBS {
-                    streak.jobs.entry(id).or_default().count += count;
+                    streak.jobs.entry(id).or_default();
                 }
             }
         }
@@ -85,8 +87,8 @@ impl Balancer {
         self.blame_from = now + paced(Duration::ZERO, streaks.len() as u64, STREAKS_PER_S);
         streaks.retain(|_, streak| now < streak.last + MEMORY);
         for (worker, streak) in streaks {
-            if let Some(failures) = streak.jobs.get_mut(&id) {
-                failures.are_blamed = job.trials.blames(*worker, streak.count.max(STREAK));
+            if let Some(blamed_count) = streak.jobs.get_mut(&id) {
+                *blamed_count = job.trials.blamed_count(*worker, streak.count.max(STREAK));
             }
         }
     }
@@ -115,6 +117,17 @@ impl Balancer {
 
     /// Returns the workers that get none of the job's tasks.
     pub(super) fn avoided(&self, now: Instant, job: &JobTasks) -> BTreeMap<NodeId, Avoidance> {
+        let mut avoided = self.unfit(now, job);
+        let mut old = self.workers.older_than(job.format).peekable();
+        let reads = |(worker, _)| self.workers.reads(worker, job.format);
+        if old.peek().is_some() && self.workers.fitting(now, job).any(reads) {
+            avoided.extend(old.map(|it| (it, Avoidance::TooOld)));
+        }
+        avoided
+    }
+
+    /// Returns the workers that are avoided because of their failures.
+    fn unfit(&self, now: Instant, job: &JobTasks) -> BTreeMap<NodeId, Avoidance> {
         let mut avoided: BTreeMap<NodeId, Avoidance> =
             job.trials.unable(now).map(|it| (it, Avoidance::CannotStart)).collect();
         if !avoided.is_empty() && !self.has_taker(now, job, |it| avoided.contains_key(&it)) {
@@ -173,6 +186,7 @@ impl Balancer {
     ) -> bool {
         self.workers.fitting(now, job).any(|(worker, is_present)| {
             !is_left_out(worker)
+                && self.workers.reads(worker, job.format)
                 && !job.refused_by.contains(&worker)
                 && (is_present || job.trials.has_succeeded(worker))
         })

@@ -172,6 +172,7 @@ impl Balancer {
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
             self.tasks.index.changed.insert(worker);
+            self.older.listed(now, worker, runs, &self.tasks);
             self.miss(worker, heartbeat.deal_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
             if let Some(role) = self.role.as_mut().filter(|_| is_ours) {
@@ -230,8 +231,10 @@ impl Balancer {
                 superseded.extend(rest.superseded);
                 others.extend(rest.twins.iter().map(|tasks| run_of(job, tasks, attempt)));
             }
-            // Do not kill ended tasks: the masters decide which outcome came first.
-            if may_order && stage == DispatchState::Busy && orders.len() < ORDERS {
+            // Do not kill ended tasks: the masters decide which outcome came first. But if the
+            // job has ended, the worker may drop outputs that find no room on storage.
+            let is_needless = stage == DispatchState::Busy || self.tasks.job(job).is_none();
+            if may_order && is_needless && orders.len() < ORDERS {
                 orders.extend(superseded.iter().map(|piece| TaskRun {
                     state: Order::Kill.to_wire(),
                     ..run_of(job, piece, run.attempt)
@@ -303,6 +306,7 @@ impl Balancer {
             is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
             // An attempt that was killed, or that a stop interrupted, says nothing about its worker.
             if freed > 0 && (end == RunEnd::Done || !self.workers.is_leaving(worker)) {
+                job.trials.compare(worker, end, range_of(run));
                 self.record_end(now, worker, id, end, freed);
             }
         }

@@ -41,6 +41,8 @@ pub struct GrantedJob<'a> {
     pub at_most: &'a [(String, u64)],
     /// The factor of `--duplicate-after`, or 0.
     pub duplicate_after: u32,
+    /// The data format that a worker must read.
+    pub format: u32,
 }
 
 /// The state of a job that has tasks granted to this group.
@@ -87,6 +89,8 @@ pub struct JobTasks {
     pub(super) trials: Trials,
     /// Set for a job with `--duplicate-after`.
     pub(super) stragglers: Option<Stragglers>,
+    /// The data format that a worker must read.
+    pub(super) format: u32,
 }
 
 /// The state of one task.
@@ -123,6 +127,7 @@ impl JobTasks {
             mean_us: None,
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
+            format: job.format,
             trials: Trials::default(),
             stragglers: (job.duplicate_after > 0).then(|| Stragglers::new(job.duplicate_after)),
         }

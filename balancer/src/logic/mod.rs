@@ -22,6 +22,7 @@ pub mod job_tasks;
 mod limits;
 pub mod locality;
 mod moved;
+mod older_attempts;
 mod other_group;
 mod outcome_query;
 mod owners;
@@ -35,6 +36,7 @@ mod tasks;
 pub(crate) mod tests;
 mod trials;
 mod waiting;
+mod walks;
 mod worker_queue;
 mod workers;
 

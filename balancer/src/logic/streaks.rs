@@ -21,22 +21,14 @@ pub(super) const MEMORY: Duration = Duration::from_secs(900);
 pub(super) struct Streak {
     pub(super) count: u64,
     pub(super) last: Instant,
-    /// These failures by job.
-    pub(super) jobs: BTreeMap<JobId, Failures>,
-}
-
-/// A worker's failures in one job.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Failures {
-    pub(super) count: u64,
-    /// True if the job's tasks succeed on other workers. Failures of a broken job prove nothing.
-    pub(super) are_blamed: bool,
+    /// For each job of these failures, how many are the worker's fault.
+    pub(super) jobs: BTreeMap<JobId, u64>,
 }
 
 impl Streak {
     /// Returns the jobs whose failures are the worker's fault, each with their number.
     pub(super) fn blamed(&self) -> impl Iterator<Item = (JobId, u64)> {
-        self.jobs.iter().filter(|(_, it)| it.are_blamed).map(|(job, it)| (*job, it.count))
+        self.jobs.iter().filter(|(_, it)| **it > 0).map(|(job, it)| (*job, *it))
     }
 
     pub(super) fn is_sick(&self) -> bool {

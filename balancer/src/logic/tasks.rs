@@ -121,6 +121,8 @@ pub struct Tasks {
     pub(super) recent: Recent,
     /// The jobs with `--at-most`.
     pub(super) limits: Limits,
+    /// The last job of garbage collection that was granted.
+    pub(super) walk: Option<JobId>,
 }
 
 impl Tasks {

@@ -27,6 +27,11 @@ const CROWD_PAUSE: Duration = Duration::from_secs(10);
 /// The time after which a worker that could not start a task may try again, if others could.
 const START_PAUSE: Duration = Duration::from_secs(60);
 
+/// The most failed tasks that are remembered for a job, and for one streak.
+const REMEMBERED_TASKS: usize = 4_096;
+
+const REMEMBERED_OF_STREAK: u64 = 64;
+
 /// The end of a run, as it counts for its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunEnd {
@@ -58,6 +63,10 @@ struct Trial {
     streak: u64,
     /// The time of the last failure.
     failed_at: Instant,
+    /// The end of the highest run that has failed.
+    failed_end: u64,
+    /// The tasks of the streak that have since succeeded on another worker.
+    done_elsewhere: u64,
 }
 
 /// The records of the workers that have had tasks of one job.
@@ -71,6 +80,10 @@ pub(super) struct Trials {
     of_suspects: Counts,
     /// The time at which each worker last handed a task back.
     not_started: BTreeMap<NodeId, Instant>,
+    /// The failed tasks with their workers. The value tells the streak: the worker's successes before it.
+    failures: BTreeMap<(u64, NodeId), u64>,
+    /// The end of the highest run that has succeeded.
+    done_end: u64,
     /// The waiting tasks, by the worker on which their last attempt failed.
     pub(super) failed_on: BTreeMap<NodeId, Ranges>,
 }
@@ -99,6 +112,31 @@ impl Trials {
             self.suspects.insert(worker, *trial);
             self.of_suspects.done += trial.counts.done;
             self.of_suspects.failed += trial.counts.failed;
+        }
+    }
+
+    /// Compares the end of these tasks with their earlier failures. Call it before [`Trials::record`].
+    pub(super) fn compare(&mut self, worker: NodeId, end: RunEnd, tasks: Range<u64>) {
+        let trial = self.workers.entry(worker).or_default();
+        match end {
+            RunEnd::NotStarted => {}
+            RunEnd::Failed => {
+                trial.failed_end = trial.failed_end.max(tasks.end);
+                for task in tasks.take(REMEMBERED_OF_STREAK.saturating_sub(trial.streak) as usize) {
+                    if self.failures.len() >= REMEMBERED_TASKS {
+                        self.failures.pop_first();
+                    }
+                    self.failures.insert((task, worker), trial.counts.done);
+                }
+            }
+            RunEnd::Done => {
+                (trial.done_elsewhere, self.done_end) = (0, self.done_end.max(tasks.end));
+                let same = (tasks.start, NodeId(0))..(tasks.end, NodeId(0));
+                for ((_, other), done) in self.failures.extract_if(same, |_, _| true) {
+                    let trial = self.workers.entry(other).or_default();
+                    trial.done_elsewhere += u64::from(other != worker && trial.counts.done == done);
+                }
+            }
         }
     }
 
@@ -156,12 +194,19 @@ impl Trials {
         blamed.map(|(worker, it)| (*worker, it.streak)).collect()
     }
 
-    /// Returns true if `failures` in a row on this worker cannot be put down to the job, because
-    /// its tasks succeed on other workers.
-    pub(super) fn blames(&self, worker: NodeId, failures: u64) -> bool {
+    /// Returns how many of a worker's `failures` in a row cannot be put down to this job: those whose
+    /// tasks have succeeded elsewhere.
+    ///
+    /// Without retries, no task runs twice. The streak then counts only if the worker has failed all
+    /// its tasks, and the others none of theirs, not even the later ones.
+    pub(super) fn blamed_count(&self, worker: NodeId, failures: u64) -> u64 {
         let others = self.of_others(Some(worker));
-        let is_failing = self.workers.get(&worker).is_some_and(|it| it.streak > 0);
-        is_failing && others.done > 0 && is_unlikely(others, failures)
+        let trial = self.workers.get(&worker).filter(|_| is_unlikely(others, failures));
+        trial.map_or(0, |it| {
+            let is_alone =
+                it.counts.done == 0 && others.failed == 0 && self.done_end > it.failed_end;
+            if is_alone && it.streak >= STREAK { it.streak } else { it.done_elsewhere }
+        })
     }
 
     /// Returns the counts of the workers that are neither suspect nor `worker`.
@@ -205,6 +250,27 @@ mod tests {
         assert!(!failing(50, 0, 50, &[OTHER]), "the job fails everywhere");
         assert!(!failing(6, 50, 50, &[]), "half of the job's tasks fail anyway");
         assert!(failing(10, 50, 50, &[]));
+    }
+
+    #[test]
+    fn bad_tasks_do_not_make_their_worker_sick() {
+        use RunEnd::{Done, Failed};
+        let blamed = |ends: &[(NodeId, RunEnd, Range<u64>)]| {
+            let mut trials = Trials::default();
+            for (worker, end, tasks) in [&[(OTHER, Done, 1..20)], ends].concat() {
+                trials.compare(worker, end, tasks.clone());
+                trials.record(Instant(0), worker, end, tasks.end - tasks.start);
+            }
+            trials.blamed_count(SICK, 10)
+        };
+        let (good, bad) = (|| (SICK, Done, 0..1), || (SICK, Failed, 20..30));
+        assert_eq!(blamed(&vec![(SICK, Failed, 20..21); 10]), 0, "one task with retries");
+        assert_eq!(blamed(&[bad()]), 0, "the end of an array");
+        assert_eq!(blamed(&[good(), bad(), (OTHER, Done, 30..40)]), 0, "its middle");
+        assert_eq!(blamed(&[bad(), (OTHER, Failed, 30..31), (OTHER, Done, 31..40)]), 0);
+        assert_eq!(blamed(&[bad(), good(), (OTHER, Done, 20..27)]), 0, "it has recovered");
+        assert_eq!(blamed(&[good(), bad(), (OTHER, Done, 20..27)]), 7);
+        assert_eq!(blamed(&[bad(), (OTHER, Done, 30..40)]), 10, "it alone fails, and always");
     }
 
     #[test]

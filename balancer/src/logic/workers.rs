@@ -86,6 +86,7 @@ pub(super) struct Worker {
     pub(super) owner: OwnerId,
     slot_count: u32,
     capacity: Resources,
+    proves_live_sets: bool,
     /// The number of tasks that lend their slots, and their needs.
     lent: (u32, Resources),
     /// The worker's tasks from other groups, and its attempts that have a younger twin. They occupy
@@ -112,7 +113,7 @@ impl Worker {
         self.slot_count > 0 && self.capacity.holds(&job.needs) && self.owner.serves(job.owner)
     }
 
-    /// Builds an unsolicited heartbeat reply, which carries the epoch and kill orders.
+    /// Builds an unsolicited heartbeat reply, which carries the epoch and orders.
     pub(super) fn notice(&self, epoch: Epoch, orders: &[TaskRun]) -> NetworkEffect {
         let reply = WorkerHeartbeatReply {
             epoch: epoch.0,
@@ -153,6 +154,8 @@ pub(super) struct Workers {
     unasked: BTreeSet<NodeId>,
     /// The workers that have listed foreign runs.
     with_foreign: BTreeSet<NodeId>,
+    /// The workers of releases 0.1.0 and 0.2.0 that have a session.
+    old: BTreeSet<NodeId>,
     /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
     /// The progress of reporting gone workers to the masters.
@@ -305,6 +308,7 @@ impl Workers {
                 heartbeat.lent_count,
                 Resources::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
             ),
+            proves_live_sets: heartbeat.proves_live_sets == 1,
             accepted_at: before
                 .filter(|_| heartbeat.refusing != 0)
                 .map_or(now, |it| it.accepted_at),
@@ -330,6 +334,23 @@ impl Workers {
         self.unasked.remove(&node);
         self.check_at = Some(self.check_at.map_or(unresponsive_at, |at| at.min(unresponsive_at)));
         heard
+    }
+
+    /// Records the version in a worker's `hello`. Release 0.2.0 also calls itself 0.1.0.
+    pub(super) fn joined(&mut self, node: NodeId, version: &str) {
+        if version.starts_with("0.1.") {
+            self.old.insert(node);
+        }
+    }
+
+    /// Returns the workers that cannot read the jobs of a data format.
+    pub(super) fn older_than(&self, format: u32) -> impl Iterator<Item = NodeId> {
+        let old = self.old.iter().copied().take_while(move |it| !self.reads(*it, format));
+        old.filter(|it| self.is_ours(*it))
+    }
+
+    pub(super) fn reads(&self, node: NodeId, format: u32) -> bool {
+        format < 3 || !self.old.contains(&node)
     }
 
     /// Records a worker's named resources. Returns true if they changed.
@@ -392,6 +413,7 @@ impl Workers {
     /// Records that a connection closed. The worker's next heartbeat arrives on a new one. A worker
     /// that moved away does not reconnect.
     pub(super) fn disconnected(&mut self, worker: NodeId, peer: Peer) {
+        self.old.remove(&worker);
         let is_it = |known: &Worker| Peer::Inbound(known.peer) == peer;
         let is_moved = |known: &Worker| is_it(known) && known.standing == WorkerState::Moved;
         if !self.workers.get(&worker).is_some_and(is_moved) {
@@ -532,6 +554,19 @@ impl Workers {
     /// Returns true if workers have reported different machines.
     pub(super) fn has_several_machines(&self) -> bool {
         self.has_several_machines
+    }
+
+    /// Picks a worker for the walk of garbage collection: the first one from a random UUID on.
+    pub(super) fn walker(&self, epoch: Epoch, random: u128) -> Option<NodeId> {
+        let mut in_turn = self.workers.range(NodeId(random)..).chain(&self.workers);
+        let found = in_turn.find(|(_, it)| {
+            matches!(it.standing, WorkerState::Takes | WorkerState::Full)
+                && it.proves_live_sets
+                && it.owner.serves(OwnerId::NONE)
+                && it.group == self.group
+                && it.epoch <= epoch
+        });
+        found.map(|(node, _)| *node)
     }
 
     /// Picks the worker for the next locality query, round-robin.

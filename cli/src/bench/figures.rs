@@ -114,7 +114,12 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
         Figure::Locality => "each task reads one input with cat",
         Figure::Recover => "the tasks of the load log their start and sleep for 10 ms",
         Figure::Images => "the first task runs `sh -c :`, and the others /bin/true",
-        Figure::Transfer | Figure::Files | Figure::Registers | Figure::Idle | Figure::All => {
+        Figure::Transfer
+        | Figure::Backup
+        | Figure::Files
+        | Figure::Registers
+        | Figure::Idle
+        | Figure::All => {
             return None;
         }
     })
@@ -148,6 +153,7 @@ fn run_on_new_cluster(
         Figure::Gateway => super::gateway::run(&cluster, flags, printer)?,
         Figure::Images => super::images::run(&cluster, printer)?,
         Figure::Transfer => super::transfer::run(&cluster, printer)?,
+        Figure::Backup => super::backup::run(&cluster, printer)?,
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Speedup

@@ -6,6 +6,7 @@
 //! prints no number.
 
 mod accounting;
+mod backup;
 mod cluster;
 mod dependencies;
 mod disk;

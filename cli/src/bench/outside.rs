@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use node::clock::Clock;
 use proto::time::Duration;
 
-use super::cluster::BenchCluster;
+use super::cluster::{BenchCluster, memory};
 use super::files::timed;
 use super::site::output_of;
 use crate::failure::{Context, Failure};
@@ -19,6 +19,10 @@ pub(super) struct Outside<'a> {
 }
 
 impl<'a> Outside<'a> {
+    pub(super) fn without_server(cluster: &'a BenchCluster) -> Self {
+        Outside { cluster, address: String::new(), prelude: "" }
+    }
+
     /// Starts a server that ends with the cluster.
     pub(super) fn serve(
         cluster: &'a BenchCluster,
@@ -55,6 +59,20 @@ impl<'a> Outside<'a> {
         command.env("REMUDA", std::env::current_exe().context(|| "find this program".into())?);
         command.env("HOME", &folder).env("REMUDA_CLUSTER", &folder).stdin(Stdio::null());
         Ok(command)
+    }
+
+    /// Runs a command that begins with `exec`. Returns its peak memory in bytes and its seconds.
+    pub(super) fn peak_memory(&self, line: &str) -> Result<(u64, f64), Failure> {
+        let (failed, clock, mut peak) = (|| format!("run {line}"), Clock::start(), 0);
+        let mut child = self.command(line)?.stdout(Stdio::null()).spawn().context(failed)?;
+        while let Ok(so_far) = memory(child.id(), "VmHWM:") {
+            peak = so_far;
+            super::idle::pause(clock, Duration::from_millis(10));
+        }
+        if !child.wait().context(failed)?.success() {
+            return Err(Failure::failed(format!("{line} failed")));
+        }
+        Ok((peak, Duration(clock.now().0).as_secs_f64()))
     }
 
     /// Runs a command on a quiet disk. Returns its output and its seconds.

@@ -1,17 +1,13 @@
 //! Measures imports from a local MinIO, compared with `rclone copy` and `remuda put`.
 
-use std::process::Stdio;
-
 use client::logic::jobs::JobSelector;
-use node::clock::Clock;
 use proto::status::Role;
-use proto::time::Duration;
 
 use super::cluster::{BenchCluster, memory};
 use super::outside::Outside;
 use super::report::{Line, Printer, mib};
 use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
+use crate::failure::Failure;
 
 const PRELUDE: &str = "export AWS_ACCESS_KEY_ID=bench AWS_SECRET_ACCESS_KEY=bench-secret
 export AWS_ENDPOINT_URL=http://$SERVER AWS_EC2_METADATA_DISABLED=true MINIO_UPDATE=off MINIO_BROWSER=off
@@ -71,16 +67,8 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 
 /// Runs an import. Returns the peak memory of the client, of a worker, and of a task.
 fn peak_memory(cluster: &BenchCluster, outside: &Outside<'_>) -> Result<[u64; 3], Failure> {
-    let (failed, client, mut peaks) = (|| "run an import".into(), cluster.client(), [0; 3]);
-    let mut command = outside.command(r#"exec "$REMUDA" put s3://bench/memory/ memory"#)?;
-    let mut child = command.stdout(Stdio::null()).spawn().context(failed)?;
-    while let Ok(peak) = memory(child.id(), "VmHWM:") {
-        peaks[0] = peak;
-        super::idle::pause(Clock::start(), Duration::from_millis(10));
-    }
-    if !child.wait().context(failed)?.success() {
-        return Err(Failure::failed("the import failed"));
-    }
+    let (own, _) = outside.peak_memory(r#"exec "$REMUDA" put s3://bench/memory/ memory"#)?;
+    let (client, mut peaks) = (cluster.client(), [own, 0, 0]);
     for (_, pid) in crate::dev::running(cluster.folder(), Role::Worker)? {
         peaks[1] = peaks[1].max(memory(pid, "VmHWM:")?);
     }

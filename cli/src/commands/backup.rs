@@ -1,35 +1,42 @@
-//! `remuda cluster backup`, `restore` and `resume-deletion`.
+//! `remuda cluster backup`, `restore`, `refill` and `resume-deletion`.
 
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
-
+use client::logic::check::{Harm, examples};
 use client::logic::jobs::Write;
-use client::logic::session::CallFailure;
-use client::{Client, ClientError};
+use client::{Client, ClientError, Lock, LockMode, LockStatus};
 use master::backup_file::Backup;
 use node::clock::time_of_day;
-use node::keys::{self, Credentials, KeyFile};
+use node::display::{date, format_bytes};
+use node::stop::Stop;
 use proto::access::key_of;
 use proto::ids::LogIndex;
 use proto::messages::recovery::BackupQuery;
 use proto::name::PAUSED_KEY;
-use proto::status::ErrorCode;
 use proto::time::Duration;
-use transfer::backup::Vault;
+use transfer::backup::{Archive, Copied, Tally};
 
+use super::backup_hold::with_hold;
+use super::backup_state::SavedState;
 use super::connect::{OrFail, connect};
 use crate::failure::{Context, Failure};
-use crate::flags::ClusterArgs;
+use crate::flags::{BackupPlace, ClusterArgs};
 use crate::output;
-use node::display::{date, format_bytes};
+use crate::output::progress::Progress;
 
-/// The name of the state's file in the folder of a backup.
-const STATE_FILE: &str = "state";
+/// The lock that lets backups with files take turns. One could delete packs that another counts on.
+const LOCK: &str = "remuda/backup";
+
+const UNCHANGED: &str = "the backup is not complete; an earlier one in this place stays as it was";
 
 /// How often a backup starts again because its master has failed.
 const RESTARTS: u32 = 5;
 
-fn fetch(client: &Client) -> Result<Backup, ClientError> {
+fn fetch(client: &Client) -> Result<Backup, Failure> {
+    let mut attempts = (0..RESTARTS).map(|_| fetch_once(client));
+    let fetched = attempts.find(|it| !it.as_ref().is_err_and(ClientError::is_lapsed));
+    fetched.unwrap_or_else(|| fetch_once(client)).or_fail()
+}
+
+fn fetch_once(client: &Client) -> Result<Backup, ClientError> {
     let (mut query, mut state) = (BackupQuery::default(), Vec::new());
     let taken_s = time_of_day().as_millis() / 1_000;
     loop {
@@ -46,100 +53,143 @@ fn fetch(client: &Client) -> Result<Backup, ClientError> {
     }
 }
 
-/// The files of a backup in S3, in a temporary folder.
-struct LocalCopy(Vault, tempfile::TempDir);
-
-impl LocalCopy {
-    const FILES: [&str; 2] = [STATE_FILE, keys::NODE_FILE];
-
-    /// Returns `None` if the place is a folder.
-    fn fetch(place: &Path, key: Option<&Path>) -> Result<Option<LocalCopy>, Failure> {
-        let vault = match (place.to_str().filter(|it| it.contains("://")), key) {
-            (None, None) => return Ok(None),
-            (None, Some(_)) => return Err(Failure::usage("--key is only for a backup in S3")),
-            (Some(url), Some(key)) => Vault::open(url, key)?,
-            (Some(_), None) => {
-                return Err(Failure::usage(
-                    "a backup holds all secrets, so in S3 it needs --key FILE",
-                )
-                .hint("make a key once, and keep it elsewhere: openssl rand -base64 32 >FILE"));
-            }
-        };
-        let failed = || "copy the backup to a temporary folder".into();
-        let folder = tempfile::tempdir().context(failed)?;
-        for (name, bytes) in vault.read()?.iter().filter(|it| Self::FILES.contains(&&**it.0)) {
-            keys::write_private(&folder.path().join(name), bytes).context(failed)?;
-        }
-        Ok(Some(LocalCopy(vault, folder)))
+/// Runs `remuda cluster backup`.
+pub(super) fn save(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
+    let (saved, client) = (SavedState::open(place)?, connect(cluster)?);
+    if saved.has_files() {
+        return Err(Failure::usage(format!(
+            "{} holds a backup with files",
+            place.folder.display()
+        ))
+        .hint("add --files, or choose another place"));
     }
+    let backup =
+        if has_holds(&client)? { with_hold(&client, || fetch(&client)) } else { fetch(&client) }?;
+    saved.refuse_other(&backup)?;
+    saved.replace(&client, &backup)
+}
 
-    fn send(&self) -> Result<(), Failure> {
-        let paths = Self::FILES.into_iter().map(|name| (name, self.1.path().join(name)));
-        let files =
-            paths.filter(|it| it.1.exists()).map(|it| Ok((it.0.into(), std::fs::read(it.1)?)));
-        Ok(self
-            .0
-            .write(&files.collect::<std::io::Result<_>>().context(|| "read the backup".into())?)?)
+fn has_holds(client: &Client) -> Result<bool, Failure> {
+    Ok(client.loss_state().or_fail()?.0.format >= 4)
+}
+
+/// Runs `remuda cluster backup --files`.
+pub(super) fn save_with_files(
+    place: &BackupPlace,
+    verifies: bool,
+    cluster: &ClusterArgs,
+) -> Result<(), Failure> {
+    let (saved, client) = (SavedState::open(place)?, connect(cluster)?);
+    if !has_holds(&client)? {
+        return Err(
+            Failure::failed("a backup with files needs data format 4").hint("upgrade all masters")
+        );
+    }
+    let turn = await_turn(&client)?;
+    let mut archive = Archive::open(saved.place(), verifies)?;
+    note_damaged(&archive);
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    let copied = with_hold(&client, || {
+        let backup = fetch(&client)?;
+        saved.refuse_other(&backup)?;
+        let copied = copy_files(&client, &backup, &mut archive, &stop)?;
+        Ok((backup, copied))
+    });
+    let (backup, Copied { tally, checkup }) = copied.inspect_err(|_| output::note(UNCHANGED))?;
+    saved.replace(&client, &backup)?;
+    let given_up = examples(checkup.harmed.iter().filter(|it| it.harm == Harm::GivenUp));
+    if !given_up.is_empty() {
+        output::note(&format!("the backup may lack data that was given up: {given_up}"));
+    }
+    // Behind a lost tree, the old packs may have the last copies of files.
+    let is_known = checkup.harmed.iter().all(|it| !it.hides_more);
+    if let Err(error) = archive.prune(|| is_known && turn.token().is_some()) {
+        output::note(&format!("the backup is whole, but blocks of earlier ones stay: {error}"));
+    }
+    output::print(&format!("{} were new\n", described(tally)))
+}
+
+fn await_turn(client: &Client) -> Result<Lock, Failure> {
+    let lock = client.begin_lock(LOCK, LockMode::Exclusive).or_fail()?;
+    let mut note =
+        Some(format!("waiting for another backup with files, which has the lock {LOCK}"));
+    while let LockStatus::Requested | LockStatus::Waiting =
+        lock.wait_for(Duration::from_secs(2)).or_fail()?
+    {
+        output::notes(note.take());
+    }
+    Ok(lock)
+}
+
+fn copy_files(
+    client: &Client,
+    backup: &Backup,
+    archive: &mut Archive<'_>,
+    stop: &Stop,
+) -> Result<Copied, Failure> {
+    let (keepers, bar) = (backup.keepers().map_err(Failure::failed)?, Progress::walk());
+    let copied = archive.save(client, &keepers, &mut move |it| {
+        bar.show_walk(it.block_count, it.byte_count);
+        !stop.is_requested()
+    });
+    if stop.is_requested() {
+        return Err(Failure::interrupted(stop));
+    }
+    let copied = copied.map_err(|it| {
+        Failure::from(it).hint("if a block is missing or damaged, see: remuda check --verify")
+    })?;
+    refuse_missing(&copied, "the cluster misses")?;
+    archive.complete()?;
+    Ok(copied)
+}
+
+/// Runs `remuda cluster refill`.
+pub(super) fn refill(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
+    let (saved, client) = (SavedState::open(place)?, connect(cluster)?);
+    let mut archive = Archive::open(saved.place(), false)?;
+    let (keepers, may_report) = client.keepers().or_fail()?;
+    if archive.is_empty() {
+        return Err(Failure::usage(format!("{} holds no files", place.folder.display()))
+            .hint("only `remuda cluster backup --files` saves them"));
+    } else if keepers.storage.is_empty() {
+        return Err(Failure::failed("the cluster has no storage node").hint("start them first"));
+    }
+    let bar = Progress::walk();
+    let copied = archive
+        .refill(&client, &keepers, &mut |it| bar.show_walk(it.block_count, it.byte_count))?;
+    drop(bar);
+    if may_report {
+        client.report_checkup(&keepers, &copied.checkup).or_fail()?;
+    }
+    note_damaged(&archive);
+    output::print(&format!("{} are back\n", described(copied.tally)))?;
+    refuse_missing(&copied, "this backup lacks")
+}
+
+fn refuse_missing(copied: &Copied, who: &str) -> Result<(), Failure> {
+    match examples(copied.checkup.missing()) {
+        names if names.is_empty() => Ok(()),
+        names => Err(Failure::failed(format!("{who} data of {names}")).hint("see: remuda check")),
     }
 }
 
-/// Runs `remuda cluster backup`.
-pub(super) fn save(place: &Path, key: Option<&Path>, cluster: &ClusterArgs) -> Result<(), Failure> {
-    let copy = LocalCopy::fetch(place, key)?;
-    let folder = copy.as_ref().map_or(place, |it| it.1.path());
-    let (client, path) = (connect(cluster)?, folder.join(STATE_FILE));
-    let failed = || format!("write the backup to {}", folder.display());
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).context(failed)?;
-    let is_lapsed = |it: &Result<Backup, ClientError>| {
-        matches!(it, Err(ClientError::Call(CallFailure::Refused { code: ErrorCode::Lapsed, .. })))
-    };
-    let fetched = (0..RESTARTS).map(|_| fetch(&client)).find(|it| !is_lapsed(it));
-    let backup = fetched.unwrap_or_else(|| fetch(&client)).or_fail()?;
-    let earlier = std::fs::read(&path).ok().map(|it| Backup::decode(&it).map(|it| it.cluster));
-    let has_lone_key = earlier.is_none() && folder.join(keys::NODE_FILE).exists();
-    if has_lone_key || earlier.is_some_and(|it| it != Ok(backup.cluster)) {
-        return Err(Failure::usage(format!("{} holds other data", place.display()))
-            .hint("choose an empty folder"));
-    }
-    let bytes = backup.encode();
-    keys::write_private(&path, &bytes).context(failed)?;
-    if let Some(own) = client.credentials() {
-        let nodes = client.nodes().or_fail()?;
-        if let Some(master) = nodes.iter().find(|it| key_of(&it.address) == Some(own.key.public()))
-        {
-            let file =
-                KeyFile { addresses: vec![master.address.clone()], key: Some(own.key.clone()) };
-            file.write(&folder.join(keys::NODE_FILE)).context(failed)?;
-            output::note("the backup holds a master's key: keep it secret");
-        } else {
-            // An earlier backup may have left the key of a master that is revoked by now.
-            let _ = std::fs::remove_file(folder.join(keys::NODE_FILE));
-            output::note(
-                "the backup holds no master's key, so a restore changes the masters' address for \
-                 everybody; to avoid that, run it on a master with --cluster DATA_FOLDER",
-            );
-        }
-    }
-    copy.iter().try_for_each(LocalCopy::send)?;
-    let size = format_bytes(bytes.len() as u64);
-    output::print(&format!("{}: {size}, as of log index {}\n", place.display(), backup.index))
+fn note_damaged(archive: &Archive<'_>) {
+    output::notes(archive.damaged.iter().map(|it| format!("blocks/{it} in the backup is damaged")));
+}
+
+fn described(tally: Tally) -> String {
+    format!("{} blocks ({})", tally.block_count, format_bytes(tally.byte_count))
 }
 
 /// Runs `remuda cluster restore`.
 pub(super) fn restore(
-    place: &Path,
-    key: Option<&Path>,
+    place: &BackupPlace,
+    has_new_machines: bool,
     config: &master::Config,
 ) -> Result<(), Failure> {
-    let copy = LocalCopy::fetch(place, key)?;
-    let folder = copy.as_ref().map_or(place, |it| it.1.path());
-    let path = folder.join(STATE_FILE);
-    let unusable =
-        |why: String| Failure::usage(format!("{}: {why}", place.join(STATE_FILE).display()));
-    let bytes = std::fs::read(&path).map_err(|error| unusable(error.to_string()))?;
-    let backup = Backup::decode(&bytes).map_err(|why| unusable(why.into()))?;
-    let old = Credentials::read(&folder.join(keys::NODE_FILE)).context(|| "read the key".into())?;
-    let address = master::restore(config, &backup, old.clone().map(|it| it.key))
+    let saved = SavedState::open(place)?;
+    let (backup, old) = saved.read()?;
+    let address = master::restore(config, &backup, old.clone().map(|it| it.key), has_new_machines)
         .context(|| "restore into an empty data folder".into())?;
     let taken = date(Duration::from_secs(backup.taken_s));
     output::note(&format!("the cluster is as it was at {taken}; start it: remuda serve master"));
@@ -151,6 +201,13 @@ pub(super) fn restore(
             "unless they know it, add \"{address}\" to `masters` of every node and to `addresses` \
              in people's cluster files"
         ));
+    }
+    if saved.has_files() {
+        output::note(
+            "once the storage nodes run, bring the files back: remuda cluster refill BACKUP",
+        );
+    } else if has_new_machines {
+        output::note("this backup holds no files, so `remuda check` will list them all as lost");
     }
     output::note("no file is deleted until you run: remuda cluster resume-deletion");
     output::print(&format!("{}\n", backup.cluster))

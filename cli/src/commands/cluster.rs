@@ -31,14 +31,21 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
         Cluster::Secure { yes, cluster_args } => secure::run(*yes, cluster_args),
         Cluster::Masters(cluster_args) => masters::list(cluster_args),
         Cluster::Remove { master, cluster_args } => masters::remove(master, cluster_args),
-        Cluster::Backup { folder, key, cluster_args } => {
-            backup::save(folder, key.as_deref(), cluster_args)
+        Cluster::Backup { place, files: false, cluster_args, .. } => {
+            backup::save(place, cluster_args)
         }
-        Cluster::Restore { folder, key, config } => backup::restore(
-            folder,
-            key.as_deref(),
+        Cluster::Backup { place, verify, cluster_args, .. } => {
+            backup::save_with_files(place, *verify, cluster_args)
+        }
+        Cluster::Restore { place, new_machines, config } => backup::restore(
+            place,
+            *new_machines,
             &super::serve::load(config.as_deref(), &[])?.settings,
         ),
+        Cluster::Refill { place, cluster_args } => backup::refill(place, cluster_args),
+        Cluster::Setting { setting, value, cluster_args } => {
+            super::setting::run(*setting, *value, cluster_args)
+        }
         Cluster::ResumeDeletion(cluster_args) => backup::resume_deletion(cluster_args),
     }
 }

@@ -18,6 +18,11 @@ pub(super) fn run(flags: &Kv) -> Result<(), Failure> {
         Kv::List(flags) => list(flags),
         Kv::Txn(flags) => transact(flags),
         Kv::Put(flags) => {
+            if flags.key.starts_with("setting/") {
+                output::note(
+                    "this key has no effect on the cluster; see: remuda cluster setting --help",
+                );
+            }
             let value = values::read(flags.value.as_deref(), flags.file.as_deref(), CAPACITY)?;
             Ok(cluster(&flags.cluster_args)?.set_value(&flags.key, value)?)
         }

@@ -7,7 +7,10 @@
 mod access;
 mod accounting;
 mod backup;
+mod backup_hold;
+mod backup_state;
 mod change;
+mod check;
 pub(crate) mod cluster;
 mod completion;
 mod config;
@@ -44,6 +47,7 @@ mod run;
 mod secret;
 mod secure;
 pub(crate) mod serve;
+mod setting;
 mod submit;
 mod tasks;
 mod top;

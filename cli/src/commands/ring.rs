@@ -45,12 +45,25 @@ pub(super) fn status(flags: &OutputArgs) -> Result<(), Failure> {
     output::print(&format!("{}{}\n", table.render(), ring.text.join("\n")))
 }
 
+/// Names the data that the last check has missed, and returns true if there is any. Storage nodes know
+/// only the blocks that they have.
+pub(super) fn note_missing(client: &client::Client) -> Result<bool, Failure> {
+    let (_, examples) = client.loss_state().or_fail()?;
+    if !examples.is_empty() {
+        output::note(&format!("the last check has missed data of {examples}; see: remuda check"));
+    }
+    Ok(!examples.is_empty())
+}
+
 /// Runs `remuda ring lacking`.
 pub(super) fn lacking(flags: &OutputArgs) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;
     let (lacking, roster) = (cluster.lacking_blocks()?, cluster.client().roster().or_fail()?);
+    let has_missing = note_missing(cluster.client())?;
     if flags.json {
         return json::print(&lacking.blocks);
+    } else if lacking.total == 0 && has_missing {
+        return output::print("the remaining blocks have enough replicas\n");
     } else if lacking.total == 0 {
         return output::print("all blocks have enough replicas\n");
     }

@@ -12,7 +12,7 @@ use proto::ids::RingVersion;
 use proto::status::{RingAction, Role};
 
 use super::connect::{OrFail, connect};
-use super::ring::{lacking, status};
+use super::ring::{lacking, note_missing, status};
 use super::roster::{described, named};
 use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
@@ -82,6 +82,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         return Ok(());
     }
     let after = wait_for(client, action, version, moved(&before))?;
+    note_missing(client)?;
     let moved = format_bytes(moved(&after).saturating_sub(moved(&before)));
     output::print(&match action {
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
@@ -154,7 +155,9 @@ fn wait_for(
     let mut bar = Progress::blocks();
     let asked = client.ring_status().or_fail()?;
     let mut report = asked.clone();
+    let mut obstacles = (action == RingAction::Sweep).then(Obstacles::default);
     while !report.is_done(action, version, &asked) {
+        obstacles.iter_mut().try_for_each(|it| it.watch(client))?;
         let blocks = report.progress(action);
         let moved = moved(&report).saturating_sub(moved_before);
         bar.show_blocks(blocks.done, blocks.total, &format_bytes(moved));
@@ -167,6 +170,40 @@ fn wait_for(
         report = client.ring_status().or_fail()?;
     }
     Ok(report)
+}
+
+/// Says why a sweep waits.
+#[derive(Debug, Default)]
+struct Obstacles {
+    /// The last check before the wait. Its findings may be outdated.
+    first_check: Option<u64>,
+    noted: String,
+}
+
+impl Obstacles {
+    /// Fails if only a person can let the sweep go on.
+    fn watch(&mut self, client: &Client) -> Result<(), Failure> {
+        let (state, examples) = client.loss_state().or_fail()?;
+        let is_new = state.checked_index > *self.first_check.get_or_insert(state.checked_index);
+        let awaited = if (1..4).contains(&{ state.format }) {
+            "all masters are upgraded".to_owned()
+        } else if state.is_backing_up == 1 {
+            "the running backup has ended".to_owned()
+        } else if !is_new || state.is_incomplete == 0 {
+            return Ok(());
+        } else if state.away_count > 0 {
+            format!("the data of {examples} is back; see `remuda check`")
+        } else {
+            return Err(Failure::failed(format!(
+                "nothing is deleted, because data of {examples} is lost"
+            ))
+            .hint("bring it back or give it up; see: remuda check"));
+        };
+        if std::mem::replace(&mut self.noted, awaited) != self.noted {
+            output::note(&format!("nothing is deleted until {}", self.noted));
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

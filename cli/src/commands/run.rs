@@ -1,9 +1,9 @@
 //! Runs the command that the flags select.
 
 use super::{
-    access, accounting, change, cluster, completion, config, dashboard, df, doctor, drain, events,
-    explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes, probe,
-    progress, register, report, retry, ring_change, serve, submit, tasks, top,
+    access, accounting, change, check, cluster, completion, config, dashboard, df, doctor, drain,
+    events, explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
+    probe, progress, register, report, retry, ring_change, serve, submit, tasks, top,
 };
 use crate::failure::Failure;
 use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Tier, Token};
@@ -64,6 +64,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             flags.node.map_or_else(|| health::run(&flags.listing), probe::run)
         }
         Command::Doctor(flags) => doctor::run(&flags),
+        Command::Check(flags) => check::run(&flags),
         Command::Df(flags) => df::run(&flags),
         Command::Ring(flags) => ring_change::run(&flags),
         Command::Dev(flags) => match flags.command {

@@ -1,10 +1,11 @@
-//! The subcommands of `remuda cluster`.
+//! The subcommands of `remuda cluster`, and the flags of `remuda check`.
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand, ValueEnum};
 
-use super::ClusterArgs;
+use super::{ClusterArgs, OutputArgs};
+use crate::quantity::number;
 
 /// `remuda cluster`.
 #[derive(Debug, Subcommand)]
@@ -59,30 +60,85 @@ pub(crate) enum Cluster {
     },
     /// Save jobs, results, names and the access list while the cluster works
     ///
-    /// The files stay on the storage nodes. With --cluster DATA_FOLDER of a master, the backup also
-    /// holds that master's key, so that nodes and people find the restored cluster by themselves.
+    /// Without --files, the files stay on the storage nodes. With --cluster DATA_FOLDER of a master,
+    /// the backup also holds that master's key, so that nodes and people find the restored cluster by
+    /// themselves.
     Backup {
-        /// Folder or s3://BUCKET/PREFIX to write to; an earlier backup in it is replaced
-        folder: PathBuf,
-        /// File with the key that encrypts a backup in S3
-        #[arg(long, value_name = "FILE")]
-        key: Option<PathBuf>,
+        #[command(flatten)]
+        place: BackupPlace,
+        /// Also save the files of all names and jobs; a later backup sends only new blocks
+        #[arg(long)]
+        files: bool,
+        /// Read the blocks that the backup already has, and replace the damaged ones
+        #[arg(long, requires = "files")]
+        verify: bool,
         #[command(flatten)]
         cluster_args: ClusterArgs,
     },
     /// Make the first new master from a backup, after a majority of the masters is lost for good
     ///
-    /// Delete the folders of all old masters first. Deletion of files starts paused.
+    /// Stop all old masters first, and never start them again. Deletion of files starts paused.
     Restore {
-        /// Folder or s3://BUCKET/PREFIX of the backup
-        folder: PathBuf,
-        /// File with the key of a backup in S3
-        #[arg(long, value_name = "FILE")]
-        key: Option<PathBuf>,
+        #[command(flatten)]
+        place: BackupPlace,
+        /// Forget the storage nodes, balancers and workers, because they are lost too
+        #[arg(long)]
+        new_machines: bool,
         /// Configuration file of the new master
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
+    /// Store the blocks that the cluster misses again, from a backup with files
+    Refill {
+        #[command(flatten)]
+        place: BackupPlace,
+        #[command(flatten)]
+        cluster_args: ClusterArgs,
+    },
     /// Let the cluster delete unused files again after a restore
     ResumeDeletion(ClusterArgs),
+    /// Print or change a setting that the masters keep
+    Setting {
+        setting: Setting,
+        /// The new value
+        #[arg(value_parser = number(2..=u64::from(u32::MAX), ""))]
+        value: Option<u64>,
+        #[command(flatten)]
+        cluster_args: ClusterArgs,
+    },
+}
+
+/// The place of a backup.
+#[derive(Debug, Args)]
+pub(crate) struct BackupPlace {
+    /// Folder or s3://BUCKET/PREFIX of the backup; a new backup replaces an earlier one
+    pub(crate) folder: PathBuf,
+    /// File with the key that encrypts a backup in S3
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub(crate) enum Setting {
+    /// Seconds between rounds of garbage collection; an upload must fit into one
+    SweepPeriodS,
+    /// Segments of a job that are merged into one, at most 1024
+    FoldSegments,
+}
+
+/// `remuda check`.
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    /// Let the storage nodes read every byte of every replica, and verify it
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// Accept the loss of all that is lost, so that health is ok and garbage collection goes on
+    ///
+    /// Names and jobs stay, with what can still be read. Files that only a lost folder named are
+    /// deleted. Data that is away is never given up.
+    #[arg(long)]
+    pub(crate) give_up: bool,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
 }

@@ -21,7 +21,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
-    ("Monitor the cluster", &["dashboard", "top", "events", "nodes", "health", "doctor", "df"]),
+    (
+        "Monitor the cluster",
+        &["dashboard", "top", "events", "nodes", "health", "doctor", "check", "df"],
+    ),
     ("Set up a cluster", &["up", "down", "pool", "serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "token", "secret", "revoke"]),
     ("This program", &["completion", "man", "help"]),

@@ -9,6 +9,7 @@ use remuda::Transferred;
 const DRAWN_PER_S: u8 = 10;
 
 const FILES: &str = "{spinner} {msg} files, {bytes} ({bytes_per_sec})";
+const WALK: &str = "{spinner} {msg} blocks, {bytes} ({bytes_per_sec})";
 const BYTES: &str = "[{bar:25}] {percent:>3} %  {bytes} of {total_bytes} ({bytes_per_sec})";
 const BLOCKS: &str = "[{bar:40}] {percent:>3} %  {pos} of {len} blocks{msg}";
 const TASKS: &str = "[{bar:40}] {percent:>3} %  {pos} of {len} tasks ({rate}){msg}";
@@ -28,6 +29,18 @@ impl Progress {
     /// Creates a bar for the blocks of storage nodes. The total is set later.
     pub(crate) fn blocks() -> Progress {
         Progress::new(ProgressBar::new(0), BLOCKS)
+    }
+
+    /// Creates a line for a walk over blocks, whose total is known only at its end.
+    pub(crate) fn walk() -> Progress {
+        Progress::new(ProgressBar::no_length(), WALK)
+    }
+
+    pub(crate) fn show_walk(&self, block_count: u64, byte_count: u64) {
+        if self.is_visible() {
+            self.bar.set_message(block_count.to_string());
+            self.bar.set_position(byte_count);
+        }
     }
 
     fn new(bar: ProgressBar, template: &str) -> Progress {
@@ -124,7 +137,7 @@ mod tests {
 
     #[test]
     fn the_templates_are_valid() {
-        for template in [FILES, BYTES, BLOCKS, TASKS] {
+        for template in [FILES, WALK, BYTES, BLOCKS, TASKS] {
             assert!(ProgressStyle::with_template(template).is_ok(), "{template}");
         }
         assert!(ProgressStyle::with_template("{bar:x").is_err(), "it refuses what is wrong");

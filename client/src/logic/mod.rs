@@ -5,8 +5,10 @@
 //! replies. [`transfer`] stores and fetches the blocks that [`files`] computes, and runs the
 //! operations of [`registers`], on the nodes that [`ring_view`] selects. [`client`] joins a session
 //! and a transfer. [`explain`] and [`live`] encode and decode direct queries to nodes.
+//! [`check`] finds the blocks that names and jobs need, with `references.rs`, and tells which are missing.
 
 pub mod answers;
+pub mod check;
 pub mod client;
 pub mod demand;
 pub mod explain;
@@ -15,6 +17,7 @@ pub mod files;
 pub mod jobs;
 pub mod live;
 pub mod lock;
+pub(crate) mod references;
 pub mod registers;
 pub mod ring_progress;
 pub mod ring_view;

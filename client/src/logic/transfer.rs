@@ -277,6 +277,18 @@ impl Transfer {
         length: Option<u64>,
         effects: &mut Vec<E>,
     ) -> Result<GetId, TransferError> {
+        self.get_any_block(now, block, Some(kind), length, effects)
+    }
+
+    /// Works like [`Transfer::get_block`], for a block whose kind may be unknown.
+    pub fn get_any_block<E: From<NetworkEffect>>(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        kind: Option<BlockKind>,
+        length: Option<u64>,
+        effects: &mut Vec<E>,
+    ) -> Result<GetId, TransferError> {
         let get = self.next_get()?;
         self.begin_block(now, get, block, kind, length);
         self.advance(now, effects);
@@ -464,7 +476,8 @@ impl Transfer {
     fn reach_again(&mut self, now: Instant, node: NodeId) {
         let all = self.nodes.take_all(node);
         let address = self.view.address(node).map(str::to_owned);
-        let is_reached = address.is_some_and(|address| self.nodes.reach(node, &address).is_some());
+        let is_reached =
+            address.is_some_and(|address| self.nodes.reach(now, node, &address).is_some());
         for asked in all {
             if is_reached {
                 self.ask_again(now, node, asked);

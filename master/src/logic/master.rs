@@ -68,7 +68,9 @@ pub struct Master {
     pub(super) retention_due: Instant,
     /// True while a garbage collection entry is in flight.
     pub(super) is_collecting: bool,
-    /// The roots that are being served to the worker that builds the live set.
+    /// The encoded lists of keepers that are being served, each with the time of its removal.
+    pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
+    /// The roots that are being served.
     pub(super) roots: Option<Roots>,
     /// The number of running tasks per job, as each balancer group last reported it.
     pub(super) running: Running,
@@ -149,6 +151,7 @@ impl Master {
             is_retaining: false,
             retention_due: Instant(0),
             is_collecting: false,
+            keeper_lists: BTreeMap::new(),
             roots: None,
             running: Running::default(),
             assignments: Assignments::default(),
@@ -205,9 +208,7 @@ impl Master {
         let leases = self.leases.next_deadline();
         let (member, members) = (self.member.next_deadline(), self.members.next_deadline());
         let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
-        // An overdue round is waiting for storage nodes. Their reports are events, so it needs no
-        // deadline.
-        let collection = self.next_collection().map(|(_, due)| due).filter(|due| *due > self.now);
+        let collection = self.collection_deadline();
         let questions = self.questions.next_deadline();
         let deadlines =
             [member, questions, members, register, leases, storage, retention, collection];
@@ -256,44 +257,6 @@ impl Master {
                 effects,
             );
         }
-    }
-
-    /// Returns the next garbage collection round to propose and its due time, or `None` if this
-    /// master is not the leader.
-    fn next_collection(&self) -> Option<(u64, Instant)> {
-        if !self.leads() || self.is_collecting || self.cluster().is_deletion_paused() {
-            return None;
-        }
-        let cluster = self.cluster();
-        let (round, mut due_us) = cluster.collections.next(cluster.collection_period_us())?;
-        // Only garbage collection counts the bytes of owners.
-        if round > cluster.collections.round()
-            && cluster.access.people.values().any(|it| it.byte_limit > 0)
-        {
-            due_us = due_us
-                .min(cluster.collections.begun_us.saturating_add(cluster.collection_period_us()));
-        }
-        let wait = Duration::from_micros(due_us.saturating_sub(self.log_time_us()));
-        Some((round, self.now + wait))
-    }
-
-    /// Returns true if the round may start, because all storage nodes have finished the previous
-    /// one. Without storage nodes there is nothing to collect.
-    fn may_collect(&self, round: u64) -> bool {
-        let Cluster { collections, rings, .. } = self.cluster();
-        let last = collections.round();
-        let is_over = round == last || last == 1 || self.storage.is_collected(rings, last);
-        is_over && rings.newest().0 > 0
-    }
-
-    /// Proposes the next garbage collection entry if it is due.
-    pub(super) fn collect_garbage(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let due = self.next_collection().filter(|(_, due)| now >= *due);
-        if let Some((round, _)) = due.filter(|(round, _)| self.may_collect(*round)) {
-            self.is_collecting = true;
-            self.invoke(now, Command::Collection { round }, None, ReplyTarget::Collection, effects);
-        }
-        self.drop_roots();
     }
 
     /// Returns the number of running tasks of a job, as the balancers reported it.

@@ -58,8 +58,8 @@ pub enum DataFolderError {
     },
     /// The identity file is corrupt, was edited, or comes from a later version.
     #[error(
-        "{}: {text}; put it back from a backup, or remove the whole folder, and the node joins as \
-         a new one",
+        "{}: {text}; put it back from a backup, or move the whole folder aside, and the node joins \
+         as a new one",
         path.display()
     )]
     Identity {

@@ -133,7 +133,7 @@ fn a_truncated_or_corrupt_identity_is_refused() {
     let path = folder.path().join(identity::NAME);
     let whole = fs::read(&path).unwrap();
     let torn = "HERE/identity: it is torn or was edited: its checksum does not match; \
-                put it back from a backup, or remove the whole folder, and the node joins as a \
+                put it back from a backup, or move the whole folder aside, and the node joins as a \
                 new one";
     for length in 0..whole.len() {
         fs::write(&path, &whole[..length]).unwrap();

@@ -6,7 +6,7 @@ use crate::name::Pointer;
 use crate::status::RootKind;
 
 /// A file that a description refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct NamedFile {
     pub file: FileId,
     /// The kind of file, which determines the other files that it refers to.

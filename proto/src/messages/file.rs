@@ -59,6 +59,9 @@ message! {
             /// 1 if the sender goes on with fewer replicas than the block needs. The receiver then
             /// offers the block to the other owners until they have it.
             is_short: u8,
+            /// 1 for a page of the live set of round `stamp` that found no room on the disks. The node
+            /// keeps it in memory until the next round.
+            is_page: u8,
         }
     }
     parts {
@@ -195,6 +198,11 @@ message! {
         block_count: u64,
         /// Number of replicas that the blocks' file needs; 0 for the cluster's default.
         replica_count: u8,
+        later {
+            /// 1 if the sender only counts replicas. The node then stamps nothing, needs no lease,
+            /// and answers for each block that it has with the number of replicas that the block needs.
+            is_count: u8,
+        }
     }
     parts {
         /// The blocks.

@@ -16,6 +16,7 @@ pub mod history;
 pub mod job;
 pub mod keyspace;
 pub mod lock;
+pub mod loss;
 pub mod node;
 pub mod owner;
 pub mod raft;

@@ -651,6 +651,8 @@ message! {
             write_count: u64,
             /// 1 if the node cannot write to its data folder.
             cannot_write: u8,
+            /// The round whose live set the node cannot get from any node; 0 for none.
+            unreadable_round: u64,
         }
     }
     parts {
@@ -682,6 +684,10 @@ message! {
             fewer_after_ms: u64,
             /// Bytes of `hindrance`.
             hindrance_length: u64,
+            /// 1 if `mark` had `is_proven` in its `sweep_mark`. The node ignores any other live set.
+            is_proven: u8,
+            /// Number of `given_up`.
+            given_up_count: u64,
         }
     }
     parts {
@@ -691,6 +697,8 @@ message! {
         /// The reason why the node gets no blocks, and what to do; empty if there is none. The node
         /// then registers again every second.
         hindrance: [u8; "UTF-8"] by hindrance_length,
+        /// The stores that are gone for good. A register shard moves without them.
+        given_up: [WireUuid; "uuid"] by given_up_count,
     }
 }
 

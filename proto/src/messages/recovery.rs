@@ -35,6 +35,24 @@ message! {
 }
 
 message! {
+    /// Begins, renews or ends a backup. For 60 s the masters accept no live set. They keep the
+    /// segments that are listed now even after a merge. Needs data format 4.
+    BackupHold {
+        /// `applied_index` of the session's `hello_reply`.
+        session_index: u64,
+        /// A UUID that the sender has drawn for this backup.
+        backup_uuid: WireUuid,
+        /// 1 if the backup has ended.
+        has_ended: u8,
+    }
+}
+
+impl BackupHold {
+    /// How long a hold lasts without a renewal.
+    pub const LASTS: crate::time::Duration = crate::time::Duration::from_secs(60);
+}
+
+message! {
     /// Lists the members of the Raft group. Answered by `member_entry` records, then `list_end`.
     MemberQuery {
         /// The reply must come from a state at least as new as this log index.

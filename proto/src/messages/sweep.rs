@@ -66,6 +66,10 @@ message! {
         worker_incarnation: u64,
         /// Number of `pages`.
         page_count: u64,
+        later {
+            /// 1 if the worker has read every block that may name others. The leader refuses 0.
+            is_proven: u8,
+        }
     }
     parts {
         /// The pages of the live set in order, each a file of one block.

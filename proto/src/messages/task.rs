@@ -238,6 +238,8 @@ message! {
             stretch_ms: u32,
             /// 1 if the worker takes only merges and the live sets of garbage collection.
             is_for_upkeep: u8,
+            /// 1 if the worker proves its live sets, and builds them without a slot or free space.
+            proves_live_sets: u8,
         }
     }
     parts {

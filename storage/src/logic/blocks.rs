@@ -40,6 +40,9 @@ impl Storage {
             Ok(opened) => opened,
             Err(error) => return self.malformed(requester, &error, effects),
         };
+        if put.is_page == 1 {
+            return self.hold_page(requester, &put, content, effects);
+        }
         if !self.takes_blocks(now, requester, RingVersion(put.ring_version), effects) {
             return;
         }
@@ -86,6 +89,7 @@ impl Storage {
         self.expectations.settle(held.block);
         let code = match done.result {
             Ok(stored) => {
+                self.repairs.restored(held.block);
                 self.with_reconcile(now, effects, |it, context| it.stored(context, held, others));
                 let stored = BlockStored {
                     envelope: envelope(requester),
@@ -140,6 +144,9 @@ impl Storage {
         let version = RingVersion(get.ring_version);
         self.membership.saw(now, version);
         let block = BlockId::from(get.block_uuid);
+        if let Some(page) = self.held_page(requester, block) {
+            return self.send(requester, page, effects);
+        }
         let terms =
             ReadTerms { sends_receipt: get.sends_receipt == 1, is_spare: get.is_spare == 1 };
         let holder = self.holder(&get, address, permit);
@@ -266,7 +273,9 @@ impl Storage {
             Ok(opened) => opened,
             Err(error) => return self.malformed(requester, &error, effects),
         };
-        if !self.takes_blocks(now, requester, RingVersion(query.ring_version), effects) {
+        let is_count = query.is_count == 1;
+        if !is_count && !self.takes_blocks(now, requester, RingVersion(query.ring_version), effects)
+        {
             return;
         }
         let blocks = items_of::<WireUuid>(blocks).unwrap_or_default();
@@ -280,10 +289,14 @@ impl Storage {
                 effects,
             );
         }
+        let blocks = blocks.iter().map(|&block| BlockId::from(block));
+        if is_count {
+            let ticket = self.works.begin(Pending::Count { requester });
+            return effects.push(Effect::Count { ticket, blocks: blocks.collect() });
+        }
         // A "present" reply gives the same guarantees as a put.
         let stamp = query.stamp.max(self.collection.round());
         let replica_count = self.wanted_replicas(query.replica_count);
-        let blocks = blocks.iter().map(|&block| BlockId::from(block));
         let items: Vec<Touch> = blocks.map(|block| Touch { block, stamp, replica_count }).collect();
         for item in &items {
             self.raised(now, *item, effects);
@@ -291,6 +304,22 @@ impl Storage {
         let version = RingVersion(query.ring_version);
         let ticket = self.works.begin(Pending::Query { requester, version, stamp });
         effects.push(Effect::Touch { ticket, items });
+    }
+
+    pub(super) fn counted(
+        &mut self,
+        ticket: Ticket,
+        held: &[Option<u8>],
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(Pending::Count { requester }) = self.works.end(ticket) else {
+            panic!("the edge counted blocks that nobody asked for");
+        };
+        self.reads.release(requester.peer, 0);
+        let wanted = |it: &Option<u8>| it.map_or(0, |count| self.wanted_replicas(count).max(1));
+        let counts: Vec<u8> = held.iter().map(wanted).collect();
+        let presence = BlockPresence { envelope: envelope(requester), ..BlockPresence::default() };
+        self.send(requester, record::encode(&presence, &[&counts]), effects);
     }
 
     pub(super) fn too_many_blocks(&self, requester: Requester, effects: &mut Vec<Effect>) {

@@ -10,9 +10,10 @@
 
 mod brake;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::BlockId;
+use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
 
 use self::brake::Brake;
@@ -29,6 +30,9 @@ const KEPT_ROUNDS: u64 = 2;
 
 /// The delay before retrying a failed page read or delete.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The most pages in memory. They take up to 512 MiB, and list twice as many blocks as a node holds.
+const HELD_PAGES: usize = 128;
 
 /// The current step of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,8 @@ pub(super) struct Collection {
     round: u64,
     /// The pages of the round's live set.
     live_set: Vec<BlockId>,
+    /// The pages that found no room on the disks, each with its round.
+    held_pages: BTreeMap<BlockId, (u64, Vec<u8>)>,
     /// The number of finished pages.
     done: usize,
     /// The deletable blocks that the finished pages do not list.
@@ -73,6 +79,7 @@ impl Default for Collection {
         Collection {
             round: 0,
             live_set: Vec::new(),
+            held_pages: BTreeMap::new(),
             done: 0,
             unmarked: BTreeSet::new(),
             garbage: Vec::new(),
@@ -99,8 +106,26 @@ impl Collection {
 
     /// Returns true if an offered block may be garbage that this node has deleted and the offering
     /// node has not yet. Such a block is accepted only after that node has finished the same round.
+    /// Once the next round has begun, that node cannot catch up, and repairs must not wait for it.
     pub(super) fn may_be_garbage(&self, stamp: u64, collected_round: u64) -> bool {
-        collected_round < self.collected_round && stamp + KEPT_ROUNDS <= self.collected_round
+        self.collected_round == self.round
+            && collected_round < self.collected_round
+            && stamp + KEPT_ROUNDS <= self.collected_round
+    }
+
+    /// Keeps a page in memory until its round ends. Returns false if there are too many.
+    pub(super) fn hold_page(&mut self, page: BlockId, round: u64, content: &[u8]) -> bool {
+        let has_room = self.held_pages.len() < HELD_PAGES;
+        if has_room {
+            // The worker may learn of a round before this node does.
+            self.held_pages.insert(page, (round.min(self.round + 1), content.to_vec()));
+        }
+        has_room
+    }
+
+    /// Returns a page from memory.
+    pub(super) fn held_page(&self, page: BlockId) -> Option<&[u8]> {
+        self.held_pages.get(&page).map(|(_, content)| &content[..])
     }
 
     /// Updates the round and the pages of its live set from the masters.
@@ -111,6 +136,7 @@ impl Collection {
             }
             self.abandon();
             self.round = round;
+            self.held_pages.retain(|_, (of, _)| *of >= round);
             self.live_set.clear();
         }
         if round == self.round && self.live_set.is_empty() && self.collected_round < round {
@@ -154,7 +180,12 @@ impl Collection {
         };
         let ticket = works.begin(Pending::LiveSetPage { block: page });
         self.step = Step::Reading(ticket);
-        effects.push(Effect::Read { ticket, block: page, form: Form::Kept });
+        effects.push(match self.held_page(page).map(<[u8]>::to_vec) {
+            Some(content) => {
+                Effect::Keep { ticket, block: page, kind: BlockKind::Content, content }
+            }
+            None => Effect::Read { ticket, block: page, form: Form::Kept },
+        });
         false
     }
 

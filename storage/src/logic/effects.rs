@@ -49,6 +49,11 @@ pub enum Event<'a> {
         /// The total number of blocks on this node.
         total: u64,
     },
+    /// [`Effect::Count`] is done. Each readable block has its replica count.
+    Counted {
+        ticket: Ticket,
+        held: Vec<Option<u8>>,
+    },
     /// [`Effect::Verify`] is done.
     Verified {
         /// The ticket of the effect.
@@ -223,6 +228,8 @@ pub enum Effect {
         /// The maximum number of blocks to list.
         limit: usize,
     },
+    /// Looks blocks up in the index, and writes nothing. Completed by [`Event::Counted`].
+    Count { ticket: Ticket, blocks: Vec<BlockId> },
     /// Reads a block and verifies its digest. Completed by [`Event::Verified`].
     Verify {
         /// The ticket that identifies the result.

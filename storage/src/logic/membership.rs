@@ -127,6 +127,10 @@ pub(super) struct Membership {
     rounds: Rounds,
     /// The pages of the current round's live set, as last received.
     live_set: Vec<BlockId>,
+    /// The stores that are gone for good, as last received.
+    pub(super) given_up: Vec<StoreId>,
+    /// The round whose live set this node cannot read, for the leader; 0 for none.
+    pub(super) unreadable_round: u64,
     /// The end of the lease. The node accepts blocks only before this time.
     lease_until: Instant,
     /// The state of the data folder, for the leader.
@@ -154,6 +158,8 @@ impl Membership {
             rings: None,
             rounds: Rounds::default(),
             live_set: Vec::new(),
+            given_up: Vec::new(),
+            unreadable_round: 0,
             lease_until: Instant(0),
             folder: FolderState::default(),
             fewer_after_ms: 0,
@@ -292,7 +298,10 @@ impl Membership {
     }
 
     fn reported(&mut self, now: Instant, sent: Instant, record: &Record<'_>) {
-        let Ok((reported, [live_set, hindrance])) = record.open::<StorageTold, 2>() else { return };
+        let Ok((reported, [live_set, hindrance, given_up])) = record.open::<StorageTold, 3>()
+        else {
+            return;
+        };
         (self.fewer_after_ms, self.hindrance) = (reported.fewer_after_ms, read_text(hindrance));
         self.registers_again =
             reported.lease_ms == 0 && self.registration.weight > 0 && !self.folder.is_read_only;
@@ -308,8 +317,11 @@ impl Membership {
         if reported.sweep_round >= self.rounds.collection {
             self.rounds.collection = reported.sweep_round;
             let pages = items_of::<WireUuid>(live_set).unwrap_or_default();
-            self.live_set = pages.iter().map(|&page| page.into()).collect();
+            let pages = pages.iter().filter(|_| reported.is_proven == 1);
+            self.live_set = pages.map(|&page| page.into()).collect();
         }
+        let given_up = items_of::<WireUuid>(given_up).unwrap_or_default();
+        self.given_up = given_up.iter().map(|&store| store.into()).collect();
         self.saw(now, RingVersion(reported.ring_version));
     }
 
@@ -413,6 +425,7 @@ impl Membership {
             store_uuid: self.registration.store.to_wire(),
             write_count: self.folder.write_count,
             cannot_write: self.folder.is_read_only.into(),
+            unreadable_round: self.unreadable_round,
             ..StorageReport::default()
         };
         self.last_report = now;

@@ -23,6 +23,8 @@ pub(super) enum Pending {
     Offer { requester: Requester, version: RingVersion, blocks: Vec<Offered> },
     /// Measuring the disk for a `storage_query`.
     Measure { requester: Requester },
+    /// Looking blocks up for a check.
+    Count { requester: Requester },
     /// Measuring the disk for the next report to the leader.
     MeasureForReport,
     /// Gathering a block of a whole file.
@@ -107,6 +109,7 @@ impl PendingEffects {
                     | Pending::Query { .. }
                     | Pending::Offer { .. }
                     | Pending::Measure { .. }
+                    | Pending::Count { .. }
             )
         })
     }

@@ -15,6 +15,9 @@ pub(super) const DAMAGED: usize = 4096;
 /// The maximum number of concurrent repairs.
 const CONCURRENT_REPAIRS: usize = 4;
 
+/// The delay before the first retry. It doubles with each further one.
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(1_000);
+
 /// A damaged block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Damage {
@@ -29,11 +32,23 @@ pub(super) struct Damage {
 #[derive(Debug, Default)]
 pub(super) struct BlockRepairs {
     pub(super) damaged: BTreeMap<BlockId, Damage>,
+    /// The number of blocks found damaged since startup.
+    pub(super) found_count: u64,
     /// The number of blocks repaired since startup.
     pub(super) mended_count: u64,
 }
 
 impl BlockRepairs {
+    /// Ends the repair of a block that is stored again.
+    pub(super) fn restored(&mut self, block: BlockId) {
+        self.mended_count += u64::from(self.damaged.remove(&block).is_some());
+    }
+
+    /// Returns true until each repair has succeeded or failed once.
+    pub(super) fn is_trying(&self) -> bool {
+        self.damaged.values().any(|damage| damage.pause == FIRST_PAUSE)
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         let waiting = self.damaged.values().filter(|damage| !damage.is_fetched);

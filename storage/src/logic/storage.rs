@@ -111,6 +111,7 @@ impl Storage {
             Event::PutDone(done) => self.put_done(now, done, effects),
             Event::ReadDone { ticket, result } => self.read_done(now, ticket, result, effects),
             Event::Touched { ticket, present } => self.touched(now, ticket, &present, effects),
+            Event::Counted { ticket, held } => self.counted(ticket, &held, effects),
             Event::Deleted { ticket, result } => match self.works.end(ticket) {
                 Some(Pending::Collection) => self.collection.deleted(now, ticket, result),
                 _ => {
@@ -156,7 +157,9 @@ impl Storage {
         if has_unresponsive == Some(true) {
             self.membership.refresh_ring_soon(now);
         }
-        let has_ended = self.scrub.tick(now, rounds.scrub, &mut self.works, effects);
+        // A scrub that ends before its repairs would report too few of them.
+        let has_ended = !self.repairs.is_trying()
+            && self.scrub.tick(now, rounds.scrub, &mut self.works, effects);
         self.collection.reported(rounds.collection, self.membership.live_set());
         let has_collected = self.collection.tick(now, &mut self.works, effects);
         if self.reconcile.take_report_request() || has_ended || has_collected {
@@ -202,7 +205,7 @@ impl Storage {
             self.fetches.next_deadline(),
             self.membership.next_deadline(),
             self.reconcile.next_deadline(),
-            self.scrub.next_deadline(),
+            self.scrub.next_deadline().filter(|_| !self.repairs.is_trying()),
             self.collection.next_deadline(),
             self.registers.next_deadline(),
             self.repairs.next_deadline().filter(|_| self.membership.rings().is_some()),
@@ -259,7 +262,8 @@ impl Storage {
             moved_bytes: pass.moved_bytes,
             scrub_done: scrub.done,
             scrub_total: scrub.total,
-            damaged_count: space.counters.damaged_count,
+            // The measurement is up to a second old.
+            damaged_count: self.repairs.found_count.max(space.counters.damaged_count),
             mended_count: self.repairs.mended_count,
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
@@ -270,8 +274,15 @@ impl Storage {
 
     pub(super) fn measured_for_report(&mut self, now: Instant, space: DiskUsage) {
         if self.space.replace(space).is_none() {
+            self.repairs.found_count = self.repairs.found_count.max(space.counters.damaged_count);
             self.membership.report_soon(now);
         }
+    }
+
+    /// Returns the number of damaged blocks that this node is trying to repair.
+    #[must_use]
+    pub fn unrepaired_count(&self) -> usize {
+        self.repairs.damaged.len()
     }
 
     /// Sets the state of the data folder, which the next requests to the masters carry.

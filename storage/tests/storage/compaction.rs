@@ -38,6 +38,7 @@ fn delete_all(disk: &mut Disk, puts: &[Put]) {
 }
 
 const LONG: DiskLimits = DiskLimits {
+    total_bytes: 0,
     volume_bytes: 20_000,
     volume_records: 1000,
     volume_files: 1000,
@@ -264,6 +265,7 @@ fn used_bytes(folder: &Path) -> u64 {
 }
 
 const REAL: DiskLimits = DiskLimits {
+    total_bytes: 0,
     inline_bytes: 64 << 10,
     prepared_bytes: 64 << 10,
     file_threads: 2,

@@ -16,6 +16,7 @@ use storage::logic::Ticket;
 use storage::logic::writes::{Put, PutError, Stored, Touch};
 
 pub(crate) const LIMITS: DiskLimits = DiskLimits {
+    total_bytes: 0,
     inline_bytes: 1000,
     prepared_bytes: 700,
     file_threads: 1,

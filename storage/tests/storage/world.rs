@@ -340,6 +340,7 @@ impl World {
         }
         let is_member = waited.contains(&at);
         let reported = StorageTold {
+            is_proven: 1,
             ring_version: newest,
             lease_ms: if is_member { self.lease_ms } else { 0 },
             pass_round: self.pass_round,

@@ -11,7 +11,7 @@ use cluster_tests::report::{Outcome, Summary};
 use cluster_tests::runs::{Failure, run_while, run_with};
 use cluster_tests::trace::Print;
 
-const USAGE: &str = "usage: simulate [--bank | --pipeline | --planted MISTAKE] \
+const USAGE: &str = "usage: simulate [--bank | --pipeline | --folders | --planted MISTAKE] \
                      (--seeds N [--first S] | --seed N [--trace] | --minutes M)";
 
 /// A kind of cluster and the bug injected into it, if any.
@@ -37,6 +37,7 @@ fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, 
             "--minutes" => minutes = Some(number()?),
             "--bank" => clusters.push((World::Bank, None)),
             "--pipeline" => clusters.push((World::Pipeline, None)),
+            "--folders" => clusters.push((World::Folders, None)),
             "--planted" => {
                 let name = arguments.next()?;
                 let Some(mistake) = InjectedBug::named(&name) else {

@@ -146,7 +146,7 @@ impl Jobs {
         check(known == digest, "invariant 10: equal applied index, equal state", || {
             format!("the state of master {master} at {applied} differs from that of others")
         })?;
-        let is_asked = |job: &JobId| self.jobs.contains_key(job) || cluster.merges.is_task(*job);
+        let is_asked = |job: &JobId| self.jobs.contains_key(job) || cluster.is_internal(*job);
         check(
             cluster.jobs.keys().all(is_asked),
             "the masters have only jobs that were submitted",

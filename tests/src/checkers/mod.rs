@@ -14,6 +14,7 @@ pub(crate) mod jobs;
 pub(crate) mod leaders;
 pub mod linear;
 pub(crate) mod locks;
+pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod revocations;
 pub(crate) mod secrets;

@@ -68,6 +68,8 @@ pub(crate) enum Request {
 /// An observation for the checkers.
 #[derive(Debug)]
 pub(crate) enum Observation {
+    /// A client has stored a folder with these blocks, and is about to name it.
+    Folder { tree: FileId, blocks: Vec<BlockId> },
     /// A member applied an entry.
     Applied(Applied),
     /// A member restored its state from a snapshot.

@@ -4,6 +4,7 @@
 //! A merge reads the segments that the masters list and keeps the accepted result of each task. It
 //! stores these as one segment and reports that segment to the masters.
 //! The merging itself is the production code in `worker/src/logic/merger.rs`.
+//! The walk of garbage collection shares the client and its queue; see `walking.rs`.
 
 use std::collections::VecDeque;
 use std::io::Cursor;
@@ -29,7 +30,10 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
 use super::jobs::{deliver_to_client, edge_of};
+use super::script::{Driver, Script, Stop};
 use super::spec::{Start, masters};
+use super::walking::walk;
+use crate::injected_bugs::InjectedBug;
 use crate::report::Counter;
 
 /// The client's links. The worker's own logic uses none of them.
@@ -53,6 +57,8 @@ enum Step {
     Store(Option<PutId>, Vec<u8>, FilePlan),
     /// Reporting the new segment, or a merge without a result, to the masters.
     Tell(Option<CallId>, FileId, u64, i32),
+    /// Walking for garbage collection, in place of a merge.
+    Walk(Script, Option<InjectedBug>),
     /// Ended with this exit code.
     Ended(i32),
 }
@@ -90,6 +96,7 @@ pub(super) struct SimulatedMerger {
     /// The number of node identities that this process has used.
     nodes: u64,
     merges: VecDeque<Merge>,
+    planted: Option<InjectedBug>,
     now: Instant,
 }
 
@@ -109,6 +116,7 @@ impl SimulatedMerger {
             limits: start.limits,
             nodes: 1,
             merges: VecDeque::new(),
+            planted: start.planted,
             now: start.now,
         }
     }
@@ -134,6 +142,12 @@ impl SimulatedMerger {
             step: Step::List(None),
             is_listed: false,
         });
+    }
+
+    pub(super) fn begin_walk(&mut self, slot: u32, task: CrashedTask) {
+        self.begin(slot, task, (task.job, 0));
+        self.merges.back_mut().expect("it is queued").step =
+            Step::Walk(Script::default(), self.planted);
     }
 
     pub(super) fn cancel(&mut self, slot: u32) {
@@ -167,6 +181,9 @@ impl SimulatedMerger {
                 self.logic.transfer_mut().consumed(now, *get, count, &mut effects);
             }
             let Some(merge) = self.merges.front_mut() else { continue };
+            if let Step::Walk(script, _) = &mut merge.step {
+                script.take(Driver { now, logic: &mut self.logic, effects: &mut effects }, &done);
+            }
             match done {
                 Done::Call(ended) => merge.answered(ended.call, ended.result),
                 Done::Transfer(output) => {
@@ -235,6 +252,7 @@ impl Merge {
             Step::List(call) | Step::Tell(call, ..) => call.is_some(),
             Step::Read(get, _) => get.is_some(),
             Step::Store(put, ..) => put.is_some(),
+            Step::Walk(script, _) => script.is_waiting(),
             Step::Ended(_) => false,
         }
     }
@@ -370,6 +388,12 @@ impl Merge {
 
     /// Starts the request of the current step, unless it is pending.
     fn advance(&mut self, now: Instant, logic: &mut Client, effects: &mut Vec<NetworkEffect>) {
+        if let Step::Walk(script, planted) = &mut self.step {
+            match script.run(Driver { now, logic, effects }, |it| walk(it, self.worker, *planted)) {
+                Err(Stop::Waits) => {}
+                result => self.step = Step::Ended(result.is_err().into()),
+            }
+        }
         if self.is_waiting() {
             return;
         }
@@ -406,7 +430,7 @@ impl Merge {
                 *storing = logic.transfer_mut().put(now, blocks, PutTerms::default(), effects).ok();
                 storing.is_some()
             }
-            Step::Ended(_) => true,
+            Step::Walk(..) | Step::Ended(_) => true,
         };
         if !is_asked {
             self.step = Step::Ended(1);

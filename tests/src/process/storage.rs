@@ -279,6 +279,7 @@ impl Tier for StorageProcess {
             works: Vec::new(),
             durable: Vec::new(),
             deleted: Vec::new(),
+            collected: Vec::new(),
         };
         let (mut puts, mut changes) = (Vec::new(), Vec::new());
         for job in jobs {
@@ -299,7 +300,10 @@ impl Tier for StorageProcess {
                 )) => {
                     self.store(std::mem::take(&mut puts), &mut done);
                     let result = self.disk.delete_stamped(&blocks, below);
-                    if result.is_ok() {
+                    if result.is_ok() && below != u64::MAX {
+                        let reader = self.disk.reader();
+                        done.collected.extend(blocks.iter().map(|it| (*it, !reader.contains(*it))));
+                    } else if result.is_ok() {
                         done.deleted.extend(blocks.iter().map(|&block| (block, version)));
                     }
                     done.disk.push(DiskDone::Deleted { ticket, result });

@@ -37,4 +37,6 @@ pub(crate) struct StorageDone {
     pub(crate) durable: Vec<(BlockId, RingVersion)>,
     /// The blocks that were durably deleted, with the ring version under which that was decided.
     pub(crate) deleted: Vec<(BlockId, RingVersion)>,
+    /// The blocks that garbage collection chose, each with false if a new stamp has saved it.
+    pub(crate) collected: Vec<(BlockId, bool)>,
 }

@@ -248,9 +248,12 @@ impl WorkerProcess {
                     let begins =
                         Observation::Begins { job: spec.job, tasks: tasks.clone(), attempt };
                     requests.push(Request::Note(begins));
+                    let task = CrashedTask { job: spec.job, task: TaskIndex(0), attempt };
                     if let Runtime::Fold { job, fold: merge } = spec.description.runtime {
-                        let task = CrashedTask { job: spec.job, task: TaskIndex(0), attempt };
                         self.folder.begin(slot, task, (job, merge));
+                        continue;
+                    } else if let Runtime::Mark { .. } = spec.description.runtime {
+                        self.folder.begin_walk(slot, task);
                         continue;
                     }
                     let is_faulty = self.is_faulty;

@@ -172,6 +172,7 @@ impl World {
                 });
                 self.report.add(Counter::States, 1);
                 self.order.state(&cluster);
+                self.names.state(&cluster);
                 self.events.state(&cluster)?;
                 self.follow_rings(&cluster);
                 self.seat(&cluster);
@@ -219,6 +220,7 @@ impl World {
                 self.report.add(Counter::Revocations, u64::from(is_revocation));
                 self.revocation.saw(index, is_revocation)?;
             }
+            Observation::Folder { tree, blocks } => _ = self.names.folders.insert(tree, blocks),
             Observation::Broken(violation) => return Err(violation),
             Observation::Asked { file } => self.blocks.asked(file),
             Observation::NotFound { file } => self.blocks.not_found(file)?,

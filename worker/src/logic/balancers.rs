@@ -396,6 +396,7 @@ impl Heartbeat {
             left_us: self.left_us,
             stretch_ms: balancer.stretch.to_wire(),
             is_for_upkeep: self.is_for_upkeep.into(),
+            proves_live_sets: 1,
             lent_count: self.loans.count,
             lent_cpu_milli: self.loans.cpu_milli,
             lent_memory_bytes: self.loans.memory_bytes,

@@ -159,7 +159,12 @@ impl Capacity {
             && self.cpu_used + self.cpu_of(job) <= self.cpu_milli
             && self.memory_used.saturating_add(job.memory_bytes) <= self.memory_bytes
             && job.resources.iter().all(is_left);
-        fits.then(|| self.spare.first().copied().unwrap_or(self.shares.len() as u32))
+        fits.then(|| self.unused_slot())
+    }
+
+    /// Returns the lowest slot number without a task.
+    pub(super) fn unused_slot(&self) -> u32 {
+        self.spare.first().copied().unwrap_or(self.shares.len() as u32)
     }
 
     /// Books the slot that [`Capacity::slot_for`] returned, and picks the task's devices.

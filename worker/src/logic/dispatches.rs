@@ -2,7 +2,7 @@
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::refusal::Refusal;
-use proto::description::DEFAULT_GRACE;
+use proto::description::{DEFAULT_GRACE, Runtime};
 use proto::ids::{Epoch, FileId, JobId};
 use proto::limits;
 use proto::messages::task::{TaskReturned, TaskRun, WorkerRequest};
@@ -14,6 +14,7 @@ use proto::wire::bytes_of;
 use super::inventory::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::results::Outcome;
+use super::storing::SegmentKind;
 use super::worker::{Effect, STOP_TIMEOUT, Worker};
 
 /// The exit code of a task whose program could not be started, as in shells.
@@ -61,13 +62,20 @@ impl Worker {
             return Ok(());
         }
         self.membership.epoch = Epoch(request.epoch);
-        if self.is_refusing() || self.held.holds(job, &tasks, request.attempt) {
+        let spec = JobSpec::of(&request, parts);
+        let is_walk =
+            spec.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. }));
+        let is_refusing = if is_walk { self.is_leaving() } else { self.is_refusing() };
+        if is_refusing || self.held.holds(job, &tasks, request.attempt) {
             self.send_returned(link, &[run], network);
             return Ok(());
         }
-        match JobSpec::of(&request, parts) {
+        let (attempt, assignment) = (request.attempt, request.assignment);
+        match spec {
+            Ok(spec) if is_walk => {
+                self.start_walk(now, WaitingRun { spec, tasks, attempt, assignment }, effects);
+            }
             Ok(spec) if self.capacity.holds(&spec.description) => {
-                let (attempt, assignment) = (request.attempt, request.assignment);
                 self.held.wait(WaitingRun { spec, tasks, attempt, assignment });
             }
             Ok(_) => self.send_returned(link, &[run], network),
@@ -75,7 +83,6 @@ impl Worker {
                 // Dispatching the tasks again would not help, so they all fail now.
                 effects.push(Effect::Warn(format!("job {job} cannot be executed here: {error}")));
                 let state = TaskState::Failed;
-                let (attempt, assignment) = (request.attempt, request.assignment);
                 self.held.add_ended(job, tasks.clone(), attempt, assignment);
                 let freed = TaskRun { state: state.to_wire(), ..run };
                 self.freed.entry(job).or_default().runs.push(freed);
@@ -142,10 +149,25 @@ impl Worker {
         self.send_returned(link, &returned, network);
     }
 
-    /// Executes the kill orders of a heartbeat reply. Finished tasks that await acknowledgement
-    /// stay, because their outcome may be the first.
-    pub(super) fn obey(&mut self, orders: &[TaskRun], effects: &mut Vec<Effect>) {
-        for run in orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill)) {
+    /// Executes the orders of a heartbeat reply. Finished tasks that await acknowledgement
+    /// stay, because their outcome may be the first. They go only if their outputs cannot be stored.
+    pub(super) fn obey(&mut self, now: Instant, orders: &[TaskRun], effects: &mut Vec<Effect>) {
+        self.interruptions
+            .order_wait(now, orders.iter().filter(|it| it.state == Order::Wait.to_wire()));
+        let kills = orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill));
+        if self.storing.trouble().is_some() && !orders.is_empty() {
+            let dropped = self.packing.drop_outputs(|it| {
+                kills.clone().any(|run| {
+                    (run.job_uuid, run.attempt) == (it.job.to_wire(), it.attempt)
+                        && tasks_of(run).contains(&it.tasks.start)
+                })
+            });
+            dropped.into_iter().for_each(|outcome| self.results.add(outcome));
+            if !self.packing.is_storing() {
+                self.storing.abandon(SegmentKind::Outputs);
+            }
+        }
+        for run in kills {
             let (job, tasks) = (run.job_uuid.into(), tasks_of(run));
             self.held.recall(job, &tasks, run.attempt);
             let slots = self.held.kill(job, &tasks, run.attempt);

@@ -115,6 +115,9 @@ impl Worker {
         freed.cannot_start |= cannot_start;
         extend_runs(&mut freed.runs, job, task, attempt, end.state);
         if self.held.end(end.slot) {
+            if self.capacity.set_lent(end.slot, false) {
+                self.balancers.flush_at_once(now);
+            }
             self.capacity.release(end.slot);
         }
     }
@@ -203,6 +206,18 @@ impl Worker {
             let assignment = started.assignment;
             self.held.wait_first(WaitingRun { spec, tasks, attempt, assignment });
         }
+    }
+
+    /// Starts the walk of garbage collection at once. Its slot counts as lent from the start, so it
+    /// takes nothing from the tasks.
+    pub(super) fn start_walk(&mut self, now: Instant, run: WaitingRun, effects: &mut Vec<Effect>) {
+        let slot = self.capacity.unused_slot();
+        self.held.wait_first(run);
+        let Some(Started { spec, tasks, attempt, .. }) = self.held.start(slot, 1) else { return };
+        let devices = self.capacity.book(slot, &spec.description);
+        self.capacity.set_lent(slot, true);
+        self.balancers.flush_at_once(now);
+        effects.push(Effect::Start { slot, spec, tasks, attempt, devices });
     }
 
     /// Fills the free slots with waiting tasks, in dispatch order.

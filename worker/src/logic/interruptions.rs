@@ -4,12 +4,17 @@
 //! may therefore exit, with any code, before the worker gets its own signal. The worker waits a
 //! moment before it reports an outcome. If its signal comes meanwhile, the attempt is lost. The slot
 //! is free at once, so the wait costs no throughput.
+//!
+//! A failure also waits here while the balancer orders that, because an older attempt may succeed.
 
 use std::collections::BTreeMap;
 
+use proto::ids::JobId;
+use proto::messages::task::TaskRun;
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 
+use super::inventory::tasks_of;
 use super::packing::Written;
 
 /// The exit codes of a process killed by SIGTERM, and of a shell that reports such a child.
@@ -26,12 +31,20 @@ const LONGEST_PART: Duration = Duration::from_millis(500);
 /// Shorter waits are skipped.
 const SHORTEST_WAIT: Duration = Duration::from_millis(5);
 
+/// How long an order to wait holds. The balancer repeats it every second.
+const ORDERED_WAIT: Duration = Duration::from_secs(5);
+
+/// The most orders that are kept, and the most failures that wait for one.
+const ORDERS: usize = 1_024;
+
 /// The outcomes that are not reported yet.
 #[derive(Debug, Default)]
 pub(super) struct Interruptions {
     /// The outcomes by the end of their wait, and by a serial number.
     waiting: BTreeMap<(Instant, u64), Written>,
     serial: u64,
+    /// The end of each order to wait, by job, attempt, and the bounds of its tasks.
+    orders: BTreeMap<(JobId, u64, u64, u64), Instant>,
     /// True once the worker has got a stop signal.
     is_signalled: bool,
 }
@@ -61,12 +74,34 @@ impl Interruptions {
             Tenure::Allocation => wall.min(LONG_WAIT),
             Tenure::Own => Duration(wall.0 / PART).min(LONGEST_PART),
         };
+        let ordered = self.ordered_until(now, &written).filter(|_| self.waiting.len() < ORDERS);
+        let wait = ordered.map_or(wait, |until| wait.max(until.since(now)));
         if wait < SHORTEST_WAIT {
             return Some(self.judged(written));
         }
         self.serial += 1;
         self.waiting.insert((now + wait, self.serial), written);
         None
+    }
+
+    /// Makes the failures of these runs wait.
+    pub(super) fn order_wait<'a>(&mut self, now: Instant, runs: impl Iterator<Item = &'a TaskRun>) {
+        self.orders.retain(|_, until| now < *until);
+        for run in runs {
+            let key = (run.job_uuid.into(), run.attempt, run.first_task, tasks_of(run).end);
+            if self.orders.len() < ORDERS || self.orders.contains_key(&key) {
+                self.orders.insert(key, now + ORDERED_WAIT);
+            }
+        }
+    }
+
+    fn ordered_until(&self, now: Instant, Written { outcome, .. }: &Written) -> Option<Instant> {
+        if outcome.state != TaskState::Failed || self.is_signalled {
+            return None;
+        }
+        let (job, attempt, task) = (outcome.job, outcome.attempt, outcome.tasks.start);
+        let orders = self.orders.range((job, attempt, 0, 0)..=(job, attempt, task, u64::MAX));
+        orders.filter(|(key, until)| task < key.3 && now < **until).map(|it| *it.1).max()
     }
 
     /// Records that the worker has got a stop signal.
@@ -76,9 +111,15 @@ impl Interruptions {
 
     /// Takes the next outcome whose wait has ended.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Written> {
-        let due = self.waiting.first_entry().filter(|it| self.is_signalled || it.key().0 <= now)?;
-        let written = due.remove();
-        Some(self.judged(written))
+        loop {
+            let due =
+                self.waiting.first_entry().filter(|it| self.is_signalled || it.key().0 <= now)?;
+            let ((_, serial), written) = due.remove_entry();
+            let Some(until) = self.ordered_until(now, &written) else {
+                return Some(self.judged(written));
+            };
+            self.waiting.insert((until, serial), written);
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

@@ -21,12 +21,12 @@ use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use proto::digest::Digest;
-use proto::ids::JobId;
+use proto::ids::{FileId, JobId};
 use proto::limits::SEGMENT_BYTES;
 use proto::segment::{
     self, AccountingEntry, MAGIC, NewSection, Output, SegmentSection, TAIL_BYTES, TaskOutputs,
 };
-use proto::status::BlockKind;
+use proto::status::{BlockKind, Cause, TaskState};
 use proto::time::{Duration, Instant};
 
 use super::results::Outcome;
@@ -101,6 +101,26 @@ impl OutputPacker {
             self.call_interval = Some(self.call_interval.map_or(interval, |it| it.min(interval)));
         }
         self.waiting.push_back(written);
+    }
+
+    /// Drops the outputs of the selected tasks, and returns their attempts as lost. The segment that
+    /// is being stored goes only if all its tasks are selected.
+    pub fn drop_outputs(&mut self, is_selected: impl Fn(&Outcome) -> bool) -> Vec<Outcome> {
+        let dropped: VecDeque<Written>;
+        (dropped, self.waiting) = self.waiting.drain(..).partition(|it| is_selected(&it.outcome));
+        self.waiting_bytes -= dropped.iter().map(Written::bytes).sum::<usize>();
+        let count = if self.storing.iter().all(is_selected) { self.storing.len() } else { 0 };
+        let outcomes = self.storing.drain(..count).chain(dropped.into_iter().map(|it| it.outcome));
+        let (state, cause) = (TaskState::Lost, Cause::Cancelled);
+        outcomes
+            .map(|it| Outcome { state, cause, exit_code: 0, segment: FileId(0), ..it })
+            .collect()
+    }
+
+    /// Returns true while a segment is being stored.
+    #[must_use]
+    pub fn is_storing(&self) -> bool {
+        !self.storing.is_empty()
     }
 
     /// Stops waiting for more tasks from now on, because the worker is shutting down.
@@ -245,9 +265,9 @@ impl OutputPacker {
 
 #[cfg(test)]
 mod tests {
-    use proto::ids::{FileId, TaskIndex};
+    use proto::ids::TaskIndex;
     use proto::segment::{OutputContent, Segment};
-    use proto::status::{Cause, OutputKind, TaskState};
+    use proto::status::OutputKind;
 
     use super::*;
 

@@ -107,6 +107,13 @@ impl SegmentUploads {
         self.begin(now, network);
     }
 
+    /// Gives up the segment of this kind, if there is one.
+    pub(super) fn abandon(&mut self, kind: SegmentKind) {
+        let abandoned = self.pending.extract_if(.., |pending| pending.kind == kind);
+        abandoned.filter_map(|it| it.put).for_each(|put| self.transfer.cancel_put(put));
+        self.trouble.take_if(|_| self.pending.is_empty());
+    }
+
     /// Starts the uploads that are due.
     fn begin(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         for pending in &mut self.pending {

@@ -586,7 +586,7 @@ impl Worker {
                 membership.epoch = membership.epoch.max(Epoch(reply.epoch));
                 if Epoch(reply.epoch) == membership.epoch {
                     // Ignore orders from a balancer that was replaced or holds no lease.
-                    self.obey(items_of(runs).unwrap_or_default(), effects);
+                    self.obey(now, items_of(runs).unwrap_or_default(), effects);
                 }
                 if is_news {
                     // The next inventory is the barrier: after it, older epochs are refused.

@@ -1,9 +1,8 @@
-//! The runtime that builds the live set for a round of garbage collection.
+//! The runtime that checks the stored data, and builds the live set if a round waits for one.
 //!
-//! It reads the roots from the masters, walks all blocks reachable from them, and stores the sorted
-//! block prefixes before reporting them. To bound memory, it spills sorted runs to the worker's
-//! disk and merges them. After any failure, nothing is deleted and the masters retry. The masters
-//! decide when a round begins, and the storage nodes delete the blocks.
+//! It walks all blocks that the keepers need, and reports what is missing. Only after a complete walk
+//! does it store the sorted block prefixes. To bound memory, it spills sorted runs to the worker's
+//! disk and merges them. After any failure, nothing is deleted and the masters retry.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,13 +12,14 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::logic::jobs::Request;
-use client::{Client, ClientError, ReferencedBlocks};
-use proto::description::Runtime as RuntimeKind;
-use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
+use client::logic::check::Checkup;
+use client::{Client, ClientError, Depth};
+use proto::ids::{Incarnation, NodeId};
 use proto::live_set::{LiveSetWriter, prefix};
 use proto::messages::owner::OwnerBytes;
+use proto::messages::sweep::SweepMark;
 use proto::status::{Cause, TaskState};
+use proto::wire::bytes_of;
 
 use super::cancel::Cancel;
 use super::merge::unnamed_file;
@@ -61,11 +61,11 @@ impl LiveSetRuntime {
         LiveSetRuntime { client, worker, place }
     }
 
-    /// Counts the bytes of each person, and reports those that have changed.
-    fn count_bytes(&self, cancel: &Cancel) -> Result<(), ClientError> {
+    /// Reports the bytes of each person, if they have changed.
+    fn report_bytes(&self, checkup: &Checkup) -> Result<(), ClientError> {
         for person in self.client.owners()?.iter().filter(|it| it.entry.is_person == 1) {
-            let counted = self.client.count_bytes(&person.name, &|| cancel.is_cancelled())?;
-            if let Some(byte_count) = counted.filter(|it| *it != person.entry.byte_count) {
+            let byte_count = checkup.owner_bytes.get(&person.name).copied().unwrap_or(0);
+            if byte_count != person.entry.byte_count {
                 let report = OwnerBytes { byte_count, ..OwnerBytes::default() };
                 self.client.ask(&report, &[person.name.as_bytes()])?;
             }
@@ -73,54 +73,51 @@ impl LiveSetRuntime {
         Ok(())
     }
 
-    fn live_set(&self, round: u64, cancel: &Cancel) -> Result<(), LiveSetError> {
+    fn walk(&self, cancel: &Cancel) -> Result<(), LiveSetError> {
+        let go_on = || if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) };
+        let (keepers, may_report) = self.client.keepers()?;
         let mut live = PrefixSorter::new(self.place.clone());
-        let mut visit = |block| live.add(prefix(block));
-        let mut referred = ReferencedBlocks::new(&self.client, &mut visit);
-        let (mut known, mut index) = (0, LogIndex(0));
-        loop {
-            let page = self.client.roots(round, known, index)?;
-            for root in &page.roots {
-                if cancel.is_cancelled() {
-                    return Err(LiveSetError::Cancelled);
-                }
-                referred.walk(root)?;
+        let checkup = self.client.check_keepers(&keepers, Depth::LiveSet, &mut |blocks| {
+            if keepers.open_round.is_some() {
+                blocks.iter().for_each(|(it, _)| live.add(prefix(it.block)));
             }
-            known += page.roots.len() as u64;
-            index = page.index;
-            if page.roots.is_empty() || known >= page.total {
-                break;
-            }
-        }
-        let mut pages: Vec<FileId> = Vec::new();
-        let count = live.write(&mut |page| {
-            pages.push(self.client.put_bytes(page)?);
-            if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) }
+            go_on()
         })?;
+        if may_report {
+            self.client.report_checkup(&keepers, &checkup)?;
+        }
         if self.client.credentials().is_some()
-            && let Err(error) = self.count_bytes(cancel)
+            && let Err(error) = self.report_bytes(&checkup)
         {
             tracing::warn!(error = node::log::chain(&error), "the bytes of owners are not counted");
         }
-        let (worker, incarnation) = self.worker;
-        let live_set = Request::Mark { round, pages, worker, incarnation };
-        self.client.begin(live_set).wait().map_err(ClientError::from)??;
-        tracing::info!(round, roots = known, blocks = count, "built the live set");
+        let Some(round) = checkup.proven_round else { return Ok(()) };
+        let mut pages = Vec::new();
+        let count = live.write(&mut |page| {
+            pages.push(self.client.put_live_set_page(round, page)?.to_wire());
+            go_on()
+        })?;
+        let live_set = SweepMark {
+            sweep_round: round,
+            worker_uuid: self.worker.0.to_wire(),
+            worker_incarnation: self.worker.1.0,
+            is_proven: 1,
+            ..SweepMark::default()
+        };
+        self.client.ask(&live_set, &[bytes_of(&pages)])?;
+        tracing::info!(round, blocks = count, "built the live set");
         Ok(())
     }
 }
 
 impl Runtime for LiveSetRuntime {
-    fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
-        let RuntimeKind::Mark { round } = task.spec.description.runtime else {
-            unreachable!("the description selects the runtime");
-        };
-        match self.live_set(round, cancel) {
+    fn execute(&mut self, _: &Task<'_>, cancel: &Cancel) -> Ending {
+        match self.walk(cancel) {
             Ok(()) => Ending::exit(0),
             Err(LiveSetError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
             Err(error) => {
                 let error = node::log::chain(&error);
-                tracing::warn!(round, %error, "cannot build the live set; will try again");
+                tracing::warn!(%error, "cannot build the live set; will try again");
                 Ending::exit(1)
             }
         }
@@ -134,26 +131,24 @@ struct PrefixSorter {
     newest: Vec<u64>,
     /// The sorted runs on disk, each with its number of prefixes.
     runs: Vec<(File, usize)>,
-    /// The first error from writing a run, which `write` returns.
-    failure: Option<io::Error>,
+    /// The number of prefixes in memory at which they are spilled.
+    limit: usize,
 }
 
 impl PrefixSorter {
     fn new(place: PathBuf) -> PrefixSorter {
-        PrefixSorter { place, newest: Vec::new(), runs: Vec::new(), failure: None }
+        PrefixSorter { place, newest: Vec::new(), runs: Vec::new(), limit: RUN_PREFIXES }
     }
 
     fn add(&mut self, prefix: u64) {
         self.newest.push(prefix);
-        if self.newest.len() >= RUN_PREFIXES {
+        if self.newest.len() >= self.limit {
             self.sort();
             // Many files are referenced several times, so spill only if many prefixes remain after
             // deduplication.
-            if self.newest.len() >= RUN_PREFIXES / 2
-                && let Err(error) = self.keep()
-            {
-                self.newest.clear();
-                self.failure.get_or_insert(error);
+            if self.newest.len() >= self.limit / 2 && self.keep().is_err() {
+                // The worker may share a full disk with the storage node that waits for this walk.
+                self.limit *= 2;
             }
         }
     }
@@ -179,9 +174,6 @@ impl PrefixSorter {
         mut self,
         each: &mut dyn FnMut(Vec<u8>) -> Result<(), LiveSetError>,
     ) -> Result<u64, LiveSetError> {
-        if let Some(error) = self.failure.take() {
-            return Err(error.into());
-        }
         self.sort();
         let mut runs: Vec<Box<dyn Iterator<Item = io::Result<u64>>>> = Vec::new();
         for (file, count) in self.runs {

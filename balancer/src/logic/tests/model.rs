@@ -201,7 +201,7 @@ impl World {
             }
         }
         if record[0] == WorkerHeartbeatReply::TYPE {
-            for order in runs_in::<WorkerHeartbeatReply>(record) {
+            for order in kill_orders(record) {
                 assert_eq!(order.state, Order::Kill.to_wire());
                 for task in order.first_task..order.first_task + order.task_count {
                     let is_final = self.done.contains(&task);
@@ -395,7 +395,7 @@ impl World {
         } else if let Some((_, reply)) = read::<WorkerHeartbeatReply>(&record) {
             worker.epoch = worker.epoch.max(reply.epoch);
             worker.echo = reply.last_deal;
-            for order in runs_in::<WorkerHeartbeatReply>(&record) {
+            for order in kill_orders(&record) {
                 let is_it = |&(task, attempt): &(u64, u64)| {
                     let tasks = order.first_task..order.first_task + order.task_count;
                     attempt == order.attempt && tasks.contains(&task)
@@ -632,4 +632,11 @@ fn without_faults_each_task_is_dispatched_once() {
     let dispatched: u64 = world.attempts.values().map(|attempts| attempts.len() as u64).sum();
     assert_eq!(dispatched, TASKS + recalled);
     assert_eq!(world.balancer.counters().asked, 0);
+}
+
+/// Returns the orders of a reply, without those that only delay a failure.
+fn kill_orders(record: &[u8]) -> impl Iterator<Item = TaskRun> {
+    runs_in::<WorkerHeartbeatReply>(record)
+        .into_iter()
+        .filter(|it| it.state != Order::Wait.to_wire())
 }

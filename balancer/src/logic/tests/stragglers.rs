@@ -1,4 +1,4 @@
-//! Tests the second attempts of `--duplicate-after`.
+//! Tests the second attempts of `--duplicate-after`, and those after silence.
 
 use proto::description::{FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::messages::job::JobSubmit;
@@ -65,4 +65,31 @@ fn without_the_option_a_straggler_runs_alone() {
     let (mut scene, workers, first) = with_straggler(0);
     run_for(&mut scene, 20, &workers, [Some(first), None, None]);
     assert_eq!(scene.dispatches(), []);
+}
+
+#[test]
+fn a_second_attempt_waits_for_the_first_unless_its_worker_stays_silent() {
+    for returns in [false, true] {
+        let (mut scene, [first, second, _], attempt) = with_straggler(0);
+        let (mut held, mut seconds) = (Vec::new(), Vec::new());
+        for at in 0..50 {
+            if returns && (10..45).contains(&at) {
+                scene.heartbeat(&first, 1, 0, &[run(JOB, 0..1, attempt)]);
+            } else if returns && at >= 45 {
+                scene.heartbeat(&first, 1, 0, &[]);
+            }
+            scene.heartbeat(&second, 1, 0, &held);
+            scene.wait_renewing(Duration::from_secs(1));
+            if let Some((request, _, runs)) =
+                scene.asked_with_runs::<proto::messages::node::RunsLost>()
+            {
+                scene.outcomes(request, &runs);
+            }
+            held.extend(scene.dispatches().iter().map(|it| run(JOB, 0..1, it.attempt)));
+            if scene.orders(&second).iter().any(|it| it.state == Order::Wait.to_wire()) {
+                seconds.push(at);
+            }
+        }
+        assert_eq!(seconds, Vec::from_iter(2..if returns { 45 } else { 32 }));
+    }
 }

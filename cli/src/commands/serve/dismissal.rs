@@ -23,17 +23,25 @@ fn marker(data: &Path, tier: Role) -> PathBuf {
 
 /// Fails if the node was dismissed, and nobody has followed the advice.
 pub(super) fn refuse_marked(data: &Path, tier: Role) -> Result<(), Failure> {
-    let Ok(reason) = fs::read_to_string(marker(data, tier)) else { return Ok(()) };
+    if !marker(data, tier).exists() {
+        return Ok(());
+    }
+    let reason = fs::read_to_string(marker(data, tier)).unwrap_or_else(|error| error.to_string());
     let [folder, log, marker] = [data, &data.join("consensus"), &marker(data, tier)]
         .map(|path| quoted(&path.display().to_string()));
     let otherwise = match tier {
-        Role::Master => format!("let it fetch the log from the other masters: rm -r {log}"),
+        Role::Master => format!(
+            "and `remuda cluster masters` shows that most masters answer, let it fetch their log: \
+             rm -r {log}\n      otherwise keep the log, which may be the last one: stop all copies \
+             of the cluster, and start the masters again after: rm {marker}"
+        ),
         _ => format!("make sure that no copy of it runs, and start it again after: rm {marker}"),
     };
     Err(Failure::usage(format!("the cluster has dismissed this {tier}: {}", reason.trim())).hint(
         format!(
-            "if this machine is a clone, let it join as a new node: rm -r {folder}, and start it \
-             with an invitation\n      if it is the original, or was restored, {otherwise}"
+            "if this machine is a clone, and `remuda nodes` shows that its original answers, let it \
+             join as a new node: rm -r {folder}, and start it with an invitation\n      if it is \
+             the original, or was restored, {otherwise}"
         ),
     ))
 }

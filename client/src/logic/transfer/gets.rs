@@ -50,12 +50,13 @@ impl Transfer {
         now: Instant,
         get: GetId,
         block: BlockId,
-        kind: BlockKind,
+        kind: Option<BlockKind>,
         length: Option<u64>,
     ) {
         self.gets.gets.insert(get, Get::new(Target::Block));
         let length = length.unwrap_or(UNKNOWN_LENGTH);
-        self.begin_fetch(now, FetchKey { get, index: HEAD }, block, Expected::Kind(kind), length);
+        let expected = kind.map_or(Expected::Either, Expected::Kind);
+        self.begin_fetch(now, FetchKey { get, index: HEAD }, block, expected, length);
     }
 
     pub(super) fn begin_file(
@@ -161,7 +162,7 @@ impl Transfer {
                 return self.retry_or_fail_get(now, key, &why);
             };
             let address = self.view.address(node).map(str::to_owned);
-            let state = address.and_then(|address| self.nodes.reach(node, &address));
+            let state = address.and_then(|address| self.nodes.reach(now, node, &address));
             let is_reached = state.is_some_and(|it| !it.may_be_sending(now, key));
             let tried = if is_reached { Tried::Asked } else { Tried::Failed };
             if let Some(place) = fetch.places.get_mut(at) {

@@ -417,7 +417,7 @@ impl Nodes {
 
     /// Opens a link to the node at `address` unless one is open. Returns `None` if no link number
     /// is free.
-    pub(super) fn reach(&mut self, node: NodeId, address: &str) -> Option<&mut Node> {
+    pub(super) fn reach(&mut self, now: Instant, node: NodeId, address: &str) -> Option<&mut Node> {
         let state = self.nodes.entry(node).or_insert_with(|| Node::new(address.to_owned()));
         if state.address != address {
             address.clone_into(&mut state.address);
@@ -432,7 +432,8 @@ impl Nodes {
             let address = address.to_owned();
             self.effects.push(NetworkEffect::Open { link, address });
             self.links.insert(link, node);
-            state.link = Some(link);
+            // A link whose first request has to wait must not count as idle at once.
+            (state.link, state.last_asked) = (Some(link), now);
         }
         Some(state)
     }

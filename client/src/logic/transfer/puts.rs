@@ -134,8 +134,8 @@ impl Transfer {
     fn add_place(&mut self, now: Instant, key: BlockKey, node: NodeId, hand_off: NodeId) {
         let is_down = self.nodes.get(node).is_some_and(|it| it.is_down(now));
         let address = self.view.address(node).map(str::to_owned);
-        let is_reached =
-            !is_down && address.is_some_and(|address| self.nodes.reach(node, &address).is_some());
+        let is_reached = !is_down
+            && address.is_some_and(|address| self.nodes.reach(now, node, &address).is_some());
         let Some(block) = self.puts.active.get_mut(&key) else { return };
         let is_new = self.expects_new_blocks
             && block.source.length <= UNASKED_BYTES
@@ -426,7 +426,7 @@ impl Transfer {
             && !self.gives_up_put(now, key, "its storage nodes are busy")
         {
             let address = self.view.address(node).map(str::to_owned);
-            if address.is_some_and(|address| self.nodes.reach(node, &address).is_some()) {
+            if address.is_some_and(|address| self.nodes.reach(now, node, &address).is_some()) {
                 self.nodes.queue_query(node, key);
             } else {
                 self.put_failed(now, node, key, "it has no address");
@@ -498,7 +498,7 @@ impl Transfer {
             // This node's link may have been closed as idle while the block waited for another
             // node.
             if let (None, Some(address)) = (self.nodes.get(*node), self.view.address(*node)) {
-                self.nodes.reach(*node, address);
+                self.nodes.reach(now, *node, address);
             }
             let state = self.nodes.get(*node);
             if state.is_none_or(|it| it.is_down(now) || it.link.is_none()) {

@@ -47,7 +47,7 @@ impl Transfer {
         let is_usable = self.view.address(holder).is_none()
             && self.nodes.get(holder).is_none_or(|it| !it.is_down(now));
         let address = std::str::from_utf8(address).ok().filter(|_| is_usable);
-        match address.and_then(|address| self.nodes.reach(holder, address)) {
+        match address.and_then(|address| self.nodes.reach(now, holder, address)) {
             Some(state) => {
                 let timeout =
                     Duration::from_millis(referral.timeout_ms.into()).min(LONGEST_TIMEOUT);

@@ -37,7 +37,7 @@ impl Transfer {
     pub(super) fn send_registers(&mut self, now: Instant) {
         while let Some(Ask { to, key, record }) = self.registers.next_ask() {
             let address = self.view.address(to).map(str::to_owned);
-            let reached = address.and_then(|address| self.nodes.reach(to, &address));
+            let reached = address.and_then(|address| self.nodes.reach(now, to, &address));
             match reached.map(|node| node.has_capacity_for_register(now)) {
                 None => self.registers.failed(now, to, key, "its address is not known"),
                 Some(false) => self.registers.not_sent(now, to, key),

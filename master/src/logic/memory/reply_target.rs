@@ -70,6 +70,8 @@ pub(crate) enum ExpectedReply {
     Members,
     /// The first piece of a backup.
     Backup,
+    /// The first piece of the list of keepers.
+    Keepers { may_report: bool },
 }
 
 /// A balancer's request for a lease.

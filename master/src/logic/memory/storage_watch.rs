@@ -73,6 +73,12 @@ pub(crate) struct StorageWatch {
     under_way: BTreeSet<StorageProposal>,
     /// The members whose removal is in flight.
     removing: BTreeSet<NodeId>,
+    /// True if a node has reported more damaged blocks than it has repaired.
+    has_new_damage: bool,
+    /// The last round whose live set some nodes cannot read, and those nodes.
+    unreadable: (u64, BTreeSet<NodeId>),
+    /// The number of such rounds right before that one.
+    unreadable_before: u32,
 }
 
 impl StorageWatch {
@@ -93,6 +99,9 @@ impl StorageWatch {
             returns: BTreeMap::new(),
             under_way: BTreeSet::new(),
             removing: BTreeSet::new(),
+            has_new_damage: false,
+            unreadable: (0, BTreeSet::new()),
+            unreadable_before: 0,
         }
     }
 
@@ -120,6 +129,8 @@ impl StorageWatch {
         if rings.standing(node).is_none_or(|standing| standing.place.store != store) {
             return;
         }
+        let unrepaired = |it: StorageProgress| it.damaged_count.saturating_sub(it.mended_count);
+        self.has_new_damage |= unrepaired(progress) > unrepaired(self.progress(node, store));
         self.heard.insert(node, LastReport { at: now, report: Some((store, progress)) });
         let passed = RingVersion(progress.passed_version);
         if rings.needs_replica_check(node, store, passed) {
@@ -128,6 +139,38 @@ impl StorageWatch {
         if rings.should_readmit(node, store) {
             self.returns.insert(node, store);
         }
+    }
+
+    /// Returns true once after a report of new damage.
+    pub(crate) fn take_new_damage(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_damage)
+    }
+
+    /// Records the `unreadable_round` of a report.
+    pub(crate) fn note_unreadable(&mut self, node: NodeId, round: u64) {
+        let (last, nodes) = &mut self.unreadable;
+        if round > *last {
+            let is_next = round - 1 == *last;
+            self.unreadable_before = if is_next { self.unreadable_before + 1 } else { 0 };
+            (*last, *nodes) = (round, BTreeSet::new());
+        }
+        if round == *last && round > 0 {
+            nodes.insert(node);
+        } else {
+            nodes.remove(&node);
+        }
+    }
+
+    /// If a node cannot read this round's live set, returns the number of such rounds right before.
+    pub(crate) fn unreadable_streak(&self, round: u64) -> Option<u32> {
+        let (last, nodes) = &self.unreadable;
+        (*last == round && !nodes.is_empty()).then_some(self.unreadable_before)
+    }
+
+    /// Returns true if this store has certainly sent no report for a whole lease.
+    pub(crate) fn is_gone(&self, node: NodeId, store: StoreId) -> bool {
+        let reporter = self.heard.get(&node).and_then(|it| it.report).map(|(store, _)| store);
+        self.knows_all_leases() && !(self.has_lease(node) && reporter == Some(store))
     }
 
     /// Records the `write_count` of a report.
@@ -255,10 +298,11 @@ impl StorageWatch {
         self.progress(node, store).swept_round >= round
     }
 
-    /// Returns true if every member reported that it has finished the garbage collection round.
+    /// Returns true if every member has finished the round, or cannot read its live set.
     pub(crate) fn is_collected(&self, rings: &Rings, round: u64) -> bool {
         let mut members = rings.members(rings.newest()).iter();
-        members.all(|place| self.has_collected(place.node, place.store, round))
+        let cannot_read = |node| self.unreadable.0 == round && self.unreadable.1.contains(&node);
+        members.all(|it| self.has_collected(it.node, it.store, round) || cannot_read(it.node))
     }
 
     /// Returns all that `remuda ring status` shows of a node's reports.

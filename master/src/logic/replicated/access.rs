@@ -110,7 +110,7 @@ pub struct Access {
     pub(crate) shares_index: LogIndex,
 }
 
-/// The end of each token in microseconds since 1970. A revoked one stays until the next is added.
+/// The end of each token in microseconds since 1970. An expired one stays, in case the date is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Tokens(
     #[serde(deserialize_with = "super::maps::read")] pub(crate) OrdMap<PublicKey, u64>,

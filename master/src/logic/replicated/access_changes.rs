@@ -126,7 +126,7 @@ impl Cluster {
         }
         match used.invitation {
             Some((0, _)) => return Err(not_allowed("this invitation was used: ask for a new one")),
-            Some((_, until_us)) if at.log_time_us >= until_us => {
+            Some(_) if self.invitation_left_us(&used, at.log_time_us) == 0 => {
                 return Err(not_allowed("this invitation has expired: ask for a new one"));
             }
             _ if is_person => checked_name(name)?,
@@ -180,6 +180,12 @@ pub(crate) fn revoke(record: &Record<'_>) -> Result<Change, RecordError> {
             } else if it.role == KeyRole::Master && cluster.nodes.nodes.contains_key(&it.node) {
                 let text = format!("this master votes: run `remuda cluster remove {}`", it.node);
                 return Err(not_allowed(text));
+            }
+        }
+        if cluster.format >= 4 {
+            // Without its end, a token cannot return after a wrong date.
+            for (key, _) in access.keys.iter().filter(|(key, it)| is_meant(**key, it)) {
+                cluster.tokens.0.remove(key);
             }
         }
         access.revoke(is_meant, at);

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{Access, Actor, Tokens};
 use super::attempt_logs::AttemptLogs;
+use super::backups::Backups;
 use super::collections::Collections;
 use super::commands::{
     ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
@@ -36,6 +37,7 @@ use super::jobs::Job;
 use super::keyspace::Keyspace;
 use super::limited::Limited;
 use super::locks::Locks;
+use super::losses::Losses;
 use super::merges::SegmentMerges;
 use super::nodes::Nodes;
 use super::open_jobs::OpenJobs;
@@ -52,9 +54,9 @@ use super::submissions::{Submission, digest};
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
 
-/// The newest data format that this version reads. Formats 1 and 2 are released, in 0.1.0 and
-/// 0.2.0, and never change. Format 3 is open until the next release.
-pub const FORMAT: u32 = 3;
+/// The newest data format that this version reads. Formats 1 to 3 are released, in 0.1.0 to 0.3.0,
+/// and never change. Format 4 is open until the next release.
+pub const FORMAT: u32 = 4;
 
 /// The replicated state of the masters.
 ///
@@ -140,6 +142,12 @@ pub struct Cluster {
     /// The secrets of all people.
     #[serde(skip)]
     pub(crate) secrets: Secrets,
+    /// The findings of the last check of the stored data.
+    #[serde(skip)]
+    pub losses: Losses,
+    /// The data that backups need.
+    #[serde(skip)]
+    pub(crate) backups: Backups,
     /// The jobs that the current entry has ended. Empty between entries.
     #[serde(skip)]
     pub(crate) just_ended: Vec<JobId>,
@@ -165,7 +173,11 @@ impl Cluster {
     pub fn apply(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
         self.applied = index;
         let standings = self.standings_before(&command);
+        let ring = self.rings.newest_members();
         let output = self.carry_out(index, log_time_us, command);
+        if self.format >= 4 && self.rings.has_dropped_any(ring.as_ref()) {
+            self.losses.doubt(index, log_time_us);
+        }
         self.add_consequences(standings, log_time_us);
         output
     }
@@ -265,6 +277,9 @@ impl Cluster {
                 Output::Noted
             }
             Command::RegistersActivated { moves } => {
+                if self.format >= 4 {
+                    self.note_resets(&moves, log_time_us);
+                }
                 self.rings.activate(&moves);
                 Output::RegistersActivated { index }
             }
@@ -275,6 +290,14 @@ impl Cluster {
             }
             Command::Collection { round } => {
                 self.collect_garbage(round, index, log_time_us);
+                Output::Noted
+            }
+            Command::Damaged => {
+                self.losses.doubt(index, log_time_us);
+                Output::Noted
+            }
+            Command::Check => {
+                self.begin_check(index, log_time_us);
                 Output::Noted
             }
             Command::Upgrade { format } => {
@@ -374,7 +397,9 @@ impl Cluster {
                 self.begin_merges(&[job], index, log_time_us);
                 output
             }
-            ClientChange::LiveSet { round, pages, .. } => self.store_live_set(round, pages, index),
+            ClientChange::LiveSet { round, pages, .. } => {
+                self.store_live_set(round, pages, index, log_time_us)
+            }
             ClientChange::ForgetNode { node, incarnation } => {
                 let removal_blocker = self.rings.removal_blocker(node);
                 let output = self.nodes.forget(node, incarnation, removal_blocker, index);
@@ -396,6 +421,9 @@ impl Cluster {
             }
             ClientChange::Ring { change: RingChange::Collection, .. } => {
                 self.collections.ask();
+                if self.format >= 4 {
+                    self.collections.backoff_until_us = 0;
+                }
                 Output::RingChanged { version: self.rings.newest(), index }
             }
             ClientChange::Ring { change, is_forced } => {

@@ -6,7 +6,7 @@
 //!
 //! A request that refers to files states their lowest stamp, and is refused if that stamp is too
 //! old. A block is therefore never deleted after an entry has started to refer to it. See
-//! `docs/decisions/storage/garbage-collection.md` for the full argument, `roots.rs` for the roots,
+//! `docs/decisions/storage/garbage-collection.md` for the full argument, `keepers.rs` for the roots,
 //! and `storage_watch.rs` for which nodes a round waits for.
 
 use std::sync::Arc;
@@ -77,6 +77,11 @@ impl Collections {
         self.task.is_some() && round == self.round()
     }
 
+    /// Returns true if a round has begun, and has no live set yet.
+    pub(crate) fn lacks_live_set(&self) -> bool {
+        self.begun > 0 && self.live_set.is_empty()
+    }
+
     /// Returns the pages of this round's live set. The list is empty until it is built.
     #[must_use]
     pub fn live_set(&self) -> &[FileId] {
@@ -118,7 +123,7 @@ impl Collections {
         if self.task.is_some() {
             return None;
         }
-        if self.begun > 0 && self.live_set.is_empty() {
+        if self.lacks_live_set() {
             return Some((round, self.backoff_until_us));
         }
         let due_us = if self.target() > round {

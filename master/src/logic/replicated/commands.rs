@@ -283,6 +283,10 @@ pub enum Command {
         leader: NodeId,
         term: u64,
     },
+    /// Notes that a storage node has damaged blocks that it has not repaired. Format 4.
+    Damaged,
+    /// Starts a check of the stored data, without a new round of garbage collection. Format 4.
+    Check,
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.

@@ -181,7 +181,11 @@ impl Nodes {
         for (&number, group) in &self.groups {
             assert!((FIRST_GROUP..=self.last_group).contains(&number), "groups are counted from 1");
             assert!(group.epoch <= self.last_epoch, "an epoch that was never given");
-            assert!(group.primary.is_some(), "a group begins with its primary");
+            // A restore on new machines leaves a group that has not begun.
+            assert!(
+                group.primary.is_some() || group.epoch == Epoch(0),
+                "a group begins with its primary"
+            );
             assert_eq!(group.slot_count, slots.get(&number).copied().unwrap_or(0), "its slots");
             let counted = workers.get(&number).copied().unwrap_or(0);
             assert_eq!(group.worker_count, counted, "its workers");

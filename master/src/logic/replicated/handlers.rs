@@ -8,9 +8,10 @@ use proto::ids::JobId;
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToken, ClusterSecure};
 use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
+use proto::messages::loss::{LossGiveUp, LossReport};
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
-use proto::messages::recovery::MemberRemove;
+use proto::messages::recovery::{BackupHold, MemberRemove};
 use proto::messages::secret::SecretSet;
 use proto::record::{Message, Record, RecordError};
 use proto::status::{KeyRole, Role};
@@ -19,7 +20,7 @@ use super::cluster::{Change, Cluster};
 use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
-use super::{access_changes, arrivals, secret_changes, tokens};
+use super::{access_changes, arrivals, loss_changes, secret_changes, tokens};
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -45,6 +46,9 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         SecretSet::TYPE => (3, secret_changes::set(record)?),
         // Raft removes the member. The entry is only for the audit trail.
         MemberRemove::TYPE => (3, Box::new(|_, entry| Output::done(entry.index))),
+        LossReport::TYPE => (4, loss_changes::report(record)?),
+        LossGiveUp::TYPE => (4, loss_changes::give_up(record)?),
+        BackupHold::TYPE => (4, loss_changes::hold(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

@@ -5,6 +5,7 @@
 use proto::access::PublicKey;
 use proto::ids::{JobId, LogIndex, NodeId};
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToken, ClusterSecure};
+use proto::messages::loss::LossGiveUp;
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerSet};
 use proto::messages::recovery::MemberRemove;
@@ -319,6 +320,10 @@ impl Cluster {
                 (self.profiles.drain(node) != new.as_deref())
                     .then(|| self.of_node(kind, node, &text(reason)))?
             }
+            LossGiveUp::TYPE => {
+                let (_, [examples, _]) = record.open::<LossGiveUp, 2>().ok()?;
+                Event::new(EventKind::LossGivenUp, "", text(examples))
+            }
             MemberRemove::TYPE => {
                 let member = record.read::<MemberRemove>().ok()?.member;
                 let node = self.nodes.masters().find(|it| it.member == member).map(|it| it.node);
@@ -348,6 +353,7 @@ impl Cluster {
             let event = self.of_node(EventKind::Takeover, leader, "");
             self.history.add(Event { detail: format!("master, term {term}"), ..event }, at.1);
         }
+        self.reinstate_tokens(at);
         self.revoke_expired_tokens(at);
     }
 }

@@ -28,6 +28,10 @@ pub(crate) const FIRST_BACKOFF_US: u64 = 10_000_000;
 /// The maximum backoff.
 pub(crate) const MAX_BACKOFF_US: u64 = 600_000_000;
 
+/// The number of segments of one job and level that triggers a merge. A worker reads them once, 4
+/// MiB at a time. A job of 10^7 tasks that each print a line produces about two thousand segments.
+pub const MERGE_AT: u64 = 1_024;
+
 /// The key whose value overrides [`MERGE_AT`], as a decimal number.
 pub const MERGE_AT_KEY: &[u8] = b"setting/fold_segments";
 

@@ -171,10 +171,10 @@ impl Cluster {
     }
 
     pub(crate) fn access_entry(&self, key: PublicKey, it: &Key, log_time_us: u64) -> Vec<u8> {
-        let (use_count, until_us) = it.invitation.unwrap_or_default();
+        let (use_count, _) = it.invitation.unwrap_or_default();
         let left_us = match self.tokens.0.get(&key) {
             Some(end_us) => end_us.saturating_sub(self.history.unix_us(log_time_us)),
-            None => until_us.saturating_sub(log_time_us),
+            None => self.invitation_left_us(it, log_time_us),
         };
         let entry = AccessEntry {
             public_key: key.0,

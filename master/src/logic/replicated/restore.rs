@@ -9,8 +9,9 @@ use proto::name::PAUSED_KEY;
 use proto::status::{EventKind, KeyRole, Role};
 
 use super::access::Key;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, FORMAT};
 use super::commands::Write;
+use super::groups::Group;
 use super::history::Event;
 
 /// An upper bound on the log entries of one second. Each other counter grows by at most one.
@@ -57,6 +58,11 @@ impl Cluster {
         }
         self.collections.begun += leap;
         self.collections.live_set = [].into();
+        // The new master is the only one, so it need not wait for others to read its format.
+        self.format = FORMAT;
+        self.losses.doubt(index, log_time_us);
+        self.backups.holds.clear();
+        self.note_backup();
         let pause = Write { key: PAUSED_KEY.to_vec(), value: Some(b"1".to_vec()) };
         self.keyspace.transact(&[], vec![pause], index);
         if let Some((key, node)) = master {
@@ -69,6 +75,22 @@ impl Cluster {
             self.access.index = index;
         }
         index
+    }
+
+    /// Forgets the storage nodes, workers and balancers of a revived state, because their machines
+    /// are lost too. One balancer group stays, with all grants, for the first new balancer.
+    pub fn forget_machines(&mut self) {
+        let mut groups = self.nodes.groups.clone().into_iter();
+        if let Some((first, _)) = groups.next() {
+            groups.for_each(|(number, it)| {
+                self.dissolve_group(number, it.epoch, first, self.applied)
+            });
+            self.nodes.groups.insert(first, Group::default());
+        }
+        for id in std::mem::take(&mut self.nodes.nodes).keys() {
+            self.profiles.forget(*id);
+            self.rings.forget(*id);
+        }
     }
 
     /// Returns true while garbage collection is paused after a restore.

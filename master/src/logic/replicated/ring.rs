@@ -94,6 +94,11 @@ impl NodeRingState {
         }
     }
 
+    /// Returns true if the node has neither handed over its data nor been given up.
+    pub(crate) fn may_hold_data(&self) -> bool {
+        self.is_member() || self.membership == Membership::Unresponsive
+    }
+
     /// Returns true if the node is a member or is draining.
     pub(crate) fn is_member(&self) -> bool {
         matches!(self.membership, Membership::Member | Membership::Draining)
@@ -150,6 +155,23 @@ impl Rings {
     #[must_use]
     pub fn members(&self, version: RingVersion) -> &[VersionMember] {
         self.versions.get(&version).map_or(&[], |members| members.as_slice())
+    }
+
+    /// Returns the members of the newest version, for [`Rings::has_dropped_any`].
+    pub(crate) fn newest_members(&self) -> Option<Arc<Vec<VersionMember>>> {
+        self.versions.get(&self.newest).cloned()
+    }
+
+    /// Returns true if one of these members has left the ring without handing over its data.
+    pub(crate) fn has_dropped_any(&self, before: Option<&Arc<Vec<VersionMember>>>) -> bool {
+        before.zip(self.versions.get(&self.newest)).is_some_and(|(before, now)| {
+            !Arc::ptr_eq(before, now) && before.iter().any(|place| !self.has_stayed(place))
+        })
+    }
+
+    /// Makes every node check the replicas of its blocks.
+    pub(crate) fn request_replica_check(&mut self) {
+        self.pass_round += 1;
     }
 
     /// Iterates over the state of every storage node in the roster, in UUID order.

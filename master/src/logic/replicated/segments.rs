@@ -58,6 +58,11 @@ impl SegmentList {
         self.segments.is_empty()
     }
 
+    /// Returns the position of the segment that was added last.
+    pub(crate) fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
     /// Iterates over the segments in order of position.
     pub fn iter(&self) -> impl Iterator<Item = &Segment> {
         self.segments.iter()

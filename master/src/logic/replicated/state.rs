@@ -6,6 +6,8 @@
 
 use consensus::{Applied, RestoreError, StateMachine};
 use proto::messages::access::AccessRevoke;
+use proto::messages::loss::{LossGiveUp, LossReport};
+use proto::messages::recovery::BackupHold;
 use proto::record::Message;
 use proto::status::ErrorCode;
 use serde::Serialize;
@@ -39,15 +41,17 @@ impl StateMachine for Cluster {
             // These commands make the log grow with the workload. Workers keep their outcomes until
             // there is room.
             Some(Command::Complete { .. }) | None => false,
-            Some(Command::Keyed(_, _, ClientChange::Message { record })) => {
-                record.first() == Some(&AccessRevoke::TYPE)
+            Some(
+                Command::Client(_, ClientChange::Message { record })
+                | Command::Keyed(_, _, ClientChange::Message { record }),
+            ) => {
+                let urgent =
+                    [AccessRevoke::TYPE, BackupHold::TYPE, LossReport::TYPE, LossGiveUp::TYPE];
+                record.first().is_some_and(|it| urgent.contains(it))
             }
-            Some(Command::Client(_, change) | Command::Keyed(_, _, change)) => !matches!(
-                change,
-                ClientChange::Submit { .. }
-                    | ClientChange::Transaction { .. }
-                    | ClientChange::Message { .. }
-            ),
+            Some(Command::Client(_, change) | Command::Keyed(_, _, change)) => {
+                !matches!(change, ClientChange::Submit { .. } | ClientChange::Transaction { .. })
+            }
             Some(_) => true,
         }
     }
@@ -70,6 +74,8 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.history, &mut bytes, &mut end);
         write_piece(&snapshot.tokens, &mut bytes, &mut end);
         write_piece(&snapshot.secrets, &mut bytes, &mut end);
+        write_piece(&snapshot.losses, &mut bytes, &mut end);
+        write_piece(&snapshot.backups, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -90,6 +96,8 @@ impl StateMachine for Cluster {
         cluster.history = read_piece(&mut bytes)?;
         cluster.tokens = read_piece(&mut bytes)?;
         cluster.secrets = read_piece(&mut bytes)?;
+        cluster.losses = read_piece(&mut bytes)?;
+        cluster.backups = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -17,7 +17,7 @@ use crate::logic::replicated::output::Output;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// How long a master keeps an encoded state after the last request for it.
-const KEPT: Duration = Duration::from_secs(30);
+pub(super) const KEPT: Duration = Duration::from_secs(30);
 
 impl Master {
     pub(crate) fn on_backup_query(
@@ -60,8 +60,6 @@ impl Master {
     ) {
         let Some(backup) = &mut self.backup else { return };
         backup.until = self.now + KEPT;
-        let rest =
-            backup.state.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
         let piece = BackupPiece {
             index: backup.index.0,
             cluster_uuid: self.cluster_uuid.to_wire(),
@@ -69,6 +67,12 @@ impl Master {
             total_bytes: backup.state.len() as u64,
             ..BackupPiece::default()
         };
-        send(peer, request, encode(&piece, &[&rest[..rest.len().min(PIECE_BYTES)]]), effects);
+        send(peer, request, encode(&piece, &[piece_of(&backup.state, offset)]), effects);
     }
+}
+
+/// Returns the piece that begins at `offset`.
+pub(super) fn piece_of(bytes: &[u8], offset: u64) -> &[u8] {
+    let rest = bytes.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
+    &rest[..rest.len().min(PIECE_BYTES)]
 }

@@ -5,7 +5,9 @@
 
 mod backups;
 mod clock_upkeep;
+mod collection_upkeep;
 pub mod explain;
+mod keeper_requests;
 mod lock_requests;
 mod member_requests;
 pub mod queries;

@@ -19,6 +19,7 @@ use proto::messages::job::{
     TaskQuery,
 };
 use proto::messages::keyspace::{KeyEntry, KeyRange};
+use proto::messages::loss::LossQuery;
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::messages::owner::OwnerQuery;
 use proto::messages::summary::{FailureQuery, JobSearch, TaskMapQuery};
@@ -106,6 +107,7 @@ pub(crate) fn answer(
         EventQuery::TYPE => vec![history::events(record, cluster)?],
         TotalsQuery::TYPE => vec![history::totals(cluster, around)],
         OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
+        LossQuery::TYPE => vec![cluster.loss_state(around.log_time_us)],
         NodeList::TYPE => nodes(cluster, around),
         RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.collections.round())],
         RingStatusQuery::TYPE => {

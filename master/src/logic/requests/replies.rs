@@ -271,6 +271,9 @@ impl Master {
                 return self.reply_to_lock_renewal(peer, request, &wanted, effects);
             }
             ExpectedReply::Members => return self.list_members(peer, request, effects),
+            ExpectedReply::Keepers { may_report } => {
+                return self.begin_keepers((peer, request), may_report, effects);
+            }
             ExpectedReply::Backup => return self.begin_backup(peer, request, effects),
             ExpectedReply::Lease(wanted) => wanted,
             _ => return,

@@ -58,6 +58,7 @@ impl Master {
         self.storage.note_writes(sender.node, store, report.write_count);
         if is_of_use {
             self.storage.reported(now, (sender.node, store), *progress, &self.member.state().rings);
+            self.storage.note_unreadable(sender.node, report.unreadable_round);
         }
         let wanted = PendingStorageReport {
             node: sender.node,
@@ -109,16 +110,26 @@ impl Master {
             pass_round,
             scrub_round,
             sweep_round: cluster.collections.round(),
+            is_proven: 1,
             ..StorageTold::default()
         };
         let has_collected =
             self.storage.has_collected(wanted.node, wanted.store, cluster.collections.round());
-        let live_set = if has_collected { &[] } else { cluster.collections.live_set() };
+        let is_withheld =
+            has_collected || cluster.has_unproven_live_set() || cluster.is_deletion_paused();
+        let live_set = if is_withheld { &[] } else { cluster.collections.live_set() };
+        // A removed node that still answers hands its registers over. Only format 4 records a loss.
+        let is_gone = |&(node, store): &_| cluster.format >= 4 && self.storage.is_gone(node, store);
+        let given_up = cluster.rings.given_up_stores().into_iter().filter(is_gone);
+        let given_up: Vec<WireUuid> = given_up.map(|(_, store)| store.to_wire()).collect();
         let live_set: Vec<WireUuid> = live_set.iter().map(|page| page.to_wire()).collect();
         send(
             peer,
             request,
-            encode(&reported, &[bytes_of(&live_set), wanted.hindrance.as_bytes()]),
+            encode(
+                &reported,
+                &[bytes_of(&live_set), wanted.hindrance.as_bytes(), bytes_of(&given_up)],
+            ),
             effects,
         );
     }

@@ -1,4 +1,4 @@
-//! Answers the worker that collects the live set with the files that the masters refer to.
+//! Answers `root_query`, which programs of earlier releases send. See `keeper_requests.rs` for today's.
 
 use node::logic::network::Peer;
 use proto::access::OwnerId;

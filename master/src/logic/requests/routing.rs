@@ -11,6 +11,7 @@ use proto::limits::{self, CLIENT_WINDOW};
 use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
 use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
 use proto::messages::lock::{LockRenew, LockTake};
+use proto::messages::loss::KeeperQuery;
 use proto::messages::node::{
     FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
     SilentWorker, StorageReport, WorkersSilent,
@@ -92,6 +93,7 @@ impl Master {
                 let query = record.read::<RootQuery>()?;
                 self.list_roots(sender.peer, record.request_id(), &query, effects);
             }
+            KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
             RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
             StorageReport::TYPE => self.on_storage_report(now, sender, record, effects)?,
@@ -244,6 +246,9 @@ impl Master {
             self.refuse_follower(sender.peer, record.request_id(), SweepMark::TYPE, effects);
         } else if !self.cluster().collections.is_building_live_set(round) {
             let text = format!("no task builds the live set of round {round}");
+            self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
+        } else if live_set.is_proven != 1 {
+            let text = "a live set of a release before 0.4.0 proves nothing: upgrade this worker";
             self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
         } else {
             let change = ClientChange::LiveSet {

@@ -44,13 +44,19 @@ impl Storage {
         }
     }
 
-    /// Passes the current ring to the registers if `record` is a `ring_reply`.
+    /// Passes a master's news to the registers: the stores that are given up, and the ring.
     pub(in crate::logic) fn registers_learn(
         &mut self,
         now: Instant,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
+        let Registers { parts, mover, .. } = &mut self.registers;
+        let has_more = self.membership.given_up.iter().any(|it| !parts.given_up.contains(it));
+        parts.given_up.clone_from(&self.membership.given_up);
+        if has_more {
+            mover.restart(now, parts);
+        }
         if record.message_type() != RingReply::TYPE {
             return;
         }

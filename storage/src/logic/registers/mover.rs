@@ -161,6 +161,14 @@ impl Mover {
         }
     }
 
+    /// Begins the moves anew that may wait for a replica that is given up now.
+    pub(super) fn restart(&mut self, now: Instant, parts: &Shards) {
+        self.moves.clear();
+        self.asked.clear();
+        self.waiting.clear();
+        self.learn(now, parts);
+    }
+
     /// Starts the moves that are due, and repeats unanswered requests.
     pub(super) fn tick(&mut self, now: Instant, parts: &Shards) {
         let late = self.moves.iter().filter(|(_, it)| it.give_up <= now);
@@ -223,8 +231,8 @@ impl Mover {
         let give_up = now + TIMEOUT;
         let it = Move { from, to, failures, first_address: 0, step, again: now, give_up };
         self.moves.insert(part, it);
-        if parts.knows(from) && parts.replicas(from, part).is_empty() {
-            // A shard without replicas has no acknowledged writes.
+        if parts.knows(from) && parts.survivors(from, part).next().is_none() {
+            // No value is left to copy.
             self.finish(part);
         } else {
             self.ask(now, part, parts);
@@ -282,7 +290,9 @@ impl Mover {
         pages.insert(node, page);
         // The sealed replicas must share a node with every majority. Of two, one is enough.
         let count = parts.replicas(it.from, part).len();
-        if pages.len() + majority(count) <= count {
+        // If too many are given up, the survivors must do. The masters report the possible loss.
+        let awaits_more = parts.survivors(it.from, part).any(|node| !pages.contains_key(&node));
+        if pages.len() + majority(count) <= count && awaits_more {
             return;
         }
         let (registers, next) = merge(std::mem::take(pages));

@@ -13,9 +13,9 @@ use proto::ring::Ring;
 struct Version {
     /// The replica nodes, indexed by shard.
     replicas: Vec<Vec<NodeId>>,
-    /// True if the ring lists this node with its current data folder. With a different folder, the
-    /// node has lost its data and must not act as that replica.
-    has_own_store: bool,
+    /// The data folder of each member. A node with another folder has lost its data, and must not
+    /// act as that replica.
+    stores: BTreeMap<NodeId, StoreId>,
 }
 
 /// This node's view of the register shards.
@@ -28,6 +28,8 @@ pub(super) struct Shards {
     /// The active version of each shard. Empty until a ring is known.
     active: Vec<RingVersion>,
     versions: BTreeMap<RingVersion, Version>,
+    /// The stores that are gone for good.
+    pub(super) given_up: Vec<StoreId>,
 }
 
 impl Shards {
@@ -39,6 +41,7 @@ impl Shards {
             newest: RingVersion(0),
             active: Vec::new(),
             versions: BTreeMap::new(),
+            given_up: Vec::new(),
         }
     }
 
@@ -62,10 +65,7 @@ impl Shards {
                 replicas: (0..part_count)
                     .map(|part| register::replicas(ring, Part(part)))
                     .collect(),
-                has_own_store: ring
-                    .members()
-                    .iter()
-                    .any(|member| member.node == self.node && member.store == self.store),
+                stores: ring.members().iter().map(|it| (it.node, it.store)).collect(),
             });
         }
     }
@@ -110,10 +110,25 @@ impl Shards {
         replicas.map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Returns a shard's replicas in a version, without those that are gone for good.
+    pub(super) fn survivors(
+        &self,
+        version: RingVersion,
+        part: Part,
+    ) -> impl Iterator<Item = NodeId> {
+        let is_gone =
+            move |node| self.store_of(version, node).is_some_and(|it| self.given_up.contains(&it));
+        self.replicas(version, part).iter().copied().filter(move |node| !is_gone(*node))
+    }
+
+    fn store_of(&self, version: RingVersion, node: NodeId) -> Option<StoreId> {
+        self.versions.get(&version)?.stores.get(&node).copied()
+    }
+
     /// Returns this node's position among a shard's replicas in a version, or `None` if it is not a
     /// replica.
     pub(super) fn rank(&self, version: RingVersion, part: Part) -> Option<usize> {
-        self.versions.get(&version).filter(|known| known.has_own_store)?;
+        self.store_of(version, self.node).filter(|store| *store == self.store)?;
         self.replicas(version, part).iter().position(|&node| node == self.node)
     }
 

@@ -9,12 +9,13 @@ use super::Storage;
 use crate::disk::{BlockMetadata, ReadError};
 use crate::logic::fetches::{FetchError, Sources};
 use crate::logic::pending_effects::Pending;
-use crate::logic::repair::{DAMAGED, Damage};
+use crate::logic::repair::{DAMAGED, Damage, FIRST_PAUSE};
 use crate::logic::writes::{Put, PutError, Stored};
 use crate::logic::{Effect, Ticket};
 
-/// The delay before the first retry. It doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(1_000);
+/// The delay from which a repair ends if no other node has the block. The leader has ordered a check
+/// by then, which reports the loss if somebody needs the block.
+const HOPELESS_PAUSE: Duration = Duration::from_millis(4_000);
 
 /// The maximum delay before a retry.
 const LONGEST_PAUSE: Duration = Duration::from_millis(60_000);
@@ -40,6 +41,7 @@ impl Storage {
         if error == ReadError::Damaged {
             self.reconcile.lost(block);
         }
+        self.repairs.found_count += u64::from(error == ReadError::Damaged);
         if self.repairs.damaged.len() >= DAMAGED {
             return;
         }
@@ -117,8 +119,7 @@ impl Storage {
         match result {
             Ok(_) => {
                 tracing::info!(%block, "a damaged block was repaired");
-                self.repairs.damaged.remove(&block);
-                self.repairs.mended_count += 1;
+                self.repairs.restored(block);
                 self.expectations.settle(block);
                 self.membership.report_soon(now);
             }
@@ -139,8 +140,10 @@ impl Storage {
         error: FetchError,
     ) {
         let Some(damage) = self.repairs.damaged.get_mut(&block) else { return };
-        if error == FetchError::NotFound {
+        if error == FetchError::NotFound && damage.pause >= HOPELESS_PAUSE {
             tracing::error!(%block, "a block is damaged here and no other node has it");
+            self.repairs.damaged.remove(&block);
+            return;
         }
         damage.is_fetched = false;
         damage.due = now + damage.pause;

@@ -76,6 +76,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "silent nodes removed",
         "blocks moved",
         "moved blocks deleted",
+        "unused blocks deleted",
         "offers expected",
         "offers refused",
         "stale ring refusals",
@@ -105,6 +106,8 @@ fn the_pipeline_simulation_keeps_every_invariant() {
         "duplicate requests",
         // A full disk makes a storage node refuse, not stop.
         "stopped by a disk",
+        // The world of folders collects garbage.
+        "unused blocks deleted",
         // All candidate nodes would have to be full at once, which a separate scenario covers.
         "files refused",
         // Only about one seed in 200 repairs a block, so the disk corruption scenario covers this.
@@ -113,6 +116,17 @@ fn the_pipeline_simulation_keeps_every_invariant() {
     let missing: Vec<&str> =
         summary.missing().into_iter().filter(|name| !of_the_bank.contains(name)).collect();
     assert!(missing.is_empty(), "what never happened was not tested: {missing:?}");
+}
+
+#[test]
+fn garbage_collection_spares_a_named_folder_while_nodes_are_away_in_turn() {
+    let world = World::Folders;
+    let (summary, failures) =
+        run_while(world, 1, |seed| seed <= 30, |seed| world.run(seed, Print::Nothing));
+    assert!(failures.is_empty(), "{}", failures[0]);
+    for happening in ["unused blocks deleted", "silent nodes removed"] {
+        assert!(!summary.missing().contains(&happening), "{summary}");
+    }
 }
 
 /// The message types whose loss the cluster must recover from: all that the pipeline's processes

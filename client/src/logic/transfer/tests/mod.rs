@@ -675,3 +675,23 @@ fn idle_links_are_closed_and_opened_again_when_they_are_needed() {
     cluster.run();
     assert_eq!(cluster.content(get), content);
 }
+
+#[test]
+fn a_new_link_stays_open_while_its_block_waits_for_a_busy_node() {
+    for busy in [1, 2] {
+        let mut cluster = Cluster::new(2, 2);
+        cluster.now += Duration::from_secs(3_600);
+        cluster.transfer.expect_new_blocks();
+        cluster.put(b"x");
+        cluster.run();
+        // The other node's link has long been idle.
+        cluster.transfer.nodes.close_idle(cluster.now + Duration::from_secs(3_600));
+        let address = cluster.transfer.view.address(id(busy)).unwrap().to_owned();
+        let node = cluster.transfer.nodes.reach(cluster.now, id(busy), &address).unwrap();
+        node.held_until = Some(cluster.now + Duration::from_millis(50));
+        let (_, put) = cluster.put(b"y");
+        assert!(cluster.transfer.next_deadline(cluster.now) > Some(cluster.now));
+        cluster.run();
+        assert!(cluster.stored[&put].is_ok());
+    }
+}

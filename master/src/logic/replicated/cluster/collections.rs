@@ -27,7 +27,8 @@ impl Cluster {
     }
 
     /// Returns true for an internal job, which users cannot see.
-    pub(crate) fn is_internal(&self, job: JobId) -> bool {
+    #[must_use]
+    pub fn is_internal(&self, job: JobId) -> bool {
         self.merges.is_task(job) || self.collections.is_task(job)
     }
 
@@ -43,11 +44,28 @@ impl Cluster {
             self.collections =
                 Collections { begun, begun_us, target, released, ..Collections::default() };
         }
-        let name = format!("mark for sweep round {round}");
-        let failures = self.collections.failures;
+        self.begin_walk(&format!("mark for sweep round {round}"), index, log_time_us);
+    }
+
+    /// Starts a check between rounds. It also builds the live set, if the round still lacks one.
+    pub(crate) fn begin_check(&mut self, index: LogIndex, log_time_us: u64) {
+        if self.collections.task.is_none() {
+            self.begin_walk(&format!("check at index {index}"), index, log_time_us);
+        }
+    }
+
+    /// Returns true if the live set of this round comes from an earlier data format.
+    pub(crate) fn has_unproven_live_set(&self) -> bool {
+        let collections = &self.collections;
+        !collections.live_set.is_empty() && self.losses.proven_round != collections.round()
+    }
+
+    /// Creates the internal job that walks all keepers.
+    fn begin_walk(&mut self, name: &str, index: LogIndex, log_time_us: u64) {
+        let (round, failures) = (self.collections.round(), self.collections.failures);
         let mut options = Options::default();
         options.follows_output_trees = self.format >= 2;
-        let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
+        let (task, resolved) = internal_job(name, failures, Runtime::Mark { round }, &options);
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
             return self.back_off_live_set(log_time_us);
@@ -67,7 +85,9 @@ impl Cluster {
     /// Removes the internal job that has finished. If it produced no live set, the round backs off
     /// and retries.
     pub(crate) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
-        self.jobs.remove(&task);
+        if let Some(job) = self.jobs.remove(&task).filter(|_| self.format >= 4) {
+            self.losses.pause(job.submitted_us, log_time_us);
+        }
         self.collections.task = None;
         if self.collections.live_set.is_empty() {
             self.back_off_live_set(log_time_us);
@@ -80,14 +100,18 @@ impl Cluster {
         round: u64,
         pages: Vec<FileId>,
         index: LogIndex,
+        log_time_us: u64,
     ) -> Output {
         if pages.is_empty() {
             return Output::refused(ErrorCode::Invalid, "a mark has one page at least");
         }
         if round == self.collections.round()
-            && self.collections.begun > 0
-            && self.collections.live_set.is_empty()
+            && self.collections.lacks_live_set()
+            && !self.backups.is_running(log_time_us)
         {
+            if self.format >= 4 {
+                self.losses.proven_round = round;
+            }
             self.collections.live_set = pages.into();
         }
         Output::LiveSetPublished { index }

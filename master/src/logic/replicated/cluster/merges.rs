@@ -9,15 +9,11 @@ use proto::status::ErrorCode;
 use super::Cluster;
 use crate::logic::replicated::jobs::Job;
 use crate::logic::replicated::merges::{
-    FIRST_BACKOFF_US, LISTED_KEY, MAX_BACKOFF_US, MERGE_AT_KEY, Merge, internal_job,
+    FIRST_BACKOFF_US, LISTED_KEY, MAX_BACKOFF_US, MERGE_AT, MERGE_AT_KEY, Merge, internal_job,
 };
 use crate::logic::replicated::output::Output;
 use crate::logic::replicated::segments::FULL;
 use crate::logic::replicated::submissions::digest;
-
-/// The number of segments of one job and level that triggers a merge. A worker reads them once, 4
-/// MiB at a time. A job of 10^7 tasks that each print a line produces about two thousand segments.
-const MERGE_AT: u64 = 1_024;
 
 /// The total number of listed segments at which workers are slowed down while a merge is running. A
 /// segment and its ranges take a few hundred bytes on each master, so this is about 20 MiB.
@@ -194,6 +190,8 @@ impl Cluster {
         }
         self.merges.merges.remove(&(id, number));
         self.merges.remove(id, job);
+        let merged = job.segments.behind(0, number).take(segment_count as usize);
+        self.backups.keep((id, job), merged, log_time_us);
         let job = Arc::make_mut(job);
         job.segments.end_merge(number, segment_count, file, level);
         self.merges.add(id, job);
@@ -206,6 +204,7 @@ impl Cluster {
     pub(crate) fn forget_merges(&mut self, id: JobId, index: LogIndex) {
         let Some(job) = self.jobs.get(&id) else { return };
         self.merges.remove(id, job);
+        self.backups.replaced.remove(&id);
         let of_job = self.merges.merges.range((id, 0)..=(id, u64::MAX));
         let over: Vec<(u64, Merge)> = of_job.map(|((_, it), merge)| (*it, merge.clone())).collect();
         for (number, merge) in over {

@@ -22,7 +22,7 @@ impl Rings {
     pub(crate) fn change(&mut self, change: &RingChange, is_forced: bool) -> Result<(), Refusal> {
         let standing = match change {
             RingChange::Rebalance => {
-                self.pass_round += 1;
+                self.request_replica_check();
                 return Ok(());
             }
             RingChange::Scrub => {

@@ -34,6 +34,44 @@ impl Rings {
         elsewhere.map(|run| u64::from(run.count)).sum()
     }
 
+    /// Returns the stores that unmoved shards use, and that are gone for good: an admin has removed
+    /// them, or their node has another store.
+    pub(crate) fn given_up_stores(&self) -> Replicas {
+        self.stores_of_unmoved(|place| !self.has_stayed(place) && !self.is_unresponsive(place))
+    }
+
+    /// Returns the shards that these moves take away from too few surviving replicas.
+    pub(crate) fn resets_among(&self, moves: &[ShardMove]) -> Vec<u32> {
+        let broken = self.shards_without(&self.given_up_stores());
+        let resets = moves.iter().filter(|it| broken.get(&it.part) == Some(&it.from));
+        resets.map(|it| it.part).collect()
+    }
+
+    /// Returns the number of shards that cannot move until unresponsive nodes return or are given up.
+    pub(crate) fn stuck_shard_count(&self) -> u64 {
+        if self.stores_of_unmoved(|place| self.is_unresponsive(place)).is_empty() {
+            return 0;
+        }
+        self.shards_without(&self.stores_of_unmoved(|place| !self.has_stayed(place))).len() as u64
+    }
+
+    fn stores_of_unmoved(&self, is_wanted: impl Fn(&VersionMember) -> bool) -> Replicas {
+        let older = self.active_versions().into_iter().filter(|it| *it != self.newest);
+        let places = older.flat_map(|version| self.members(version));
+        places.filter(|it| is_wanted(it)).map(|it| (it.node, it.store)).collect()
+    }
+
+    /// Returns the shards that have a majority of their replicas in `gone`, with their versions.
+    fn shards_without(&self, gone: &Replicas) -> BTreeMap<u32, RingVersion> {
+        let versions = self.active_versions().into_iter().filter(|_| !gone.is_empty());
+        let rings: BTreeMap<_, _> = versions.filter_map(|it| Some((it, self.ring(it)?))).collect();
+        let is_broken = |(part, version): &(u32, RingVersion)| {
+            let replicas = rings.get(version).map(|ring| self.replicas(ring, Part(*part)));
+            replicas.is_some_and(|it| it.intersection(gone).count() >= register::majority(it.len()))
+        };
+        (0..).zip(self.active()).filter(is_broken).collect()
+    }
+
     /// Activates new versions for moved shards. Ignores a move unless it starts at the active
     /// version and leads to a newer, existing one.
     pub(crate) fn activate(&mut self, moves: &[ShardMove]) {

@@ -57,12 +57,12 @@ impl Rings {
         self.standing(place.node).filter(|standing| standing.place.store == place.store)
     }
 
-    fn is_unresponsive(&self, place: &VersionMember) -> bool {
+    pub(super) fn is_unresponsive(&self, place: &VersionMember) -> bool {
         self.standing_of(place).is_some_and(|it| it.membership == Membership::Unresponsive)
     }
 
     /// Returns true if the member's data is still in the ring, on this node or handed over.
-    fn has_stayed(&self, place: &VersionMember) -> bool {
+    pub(super) fn has_stayed(&self, place: &VersionMember) -> bool {
         let has_stayed =
             |it: &NodeRingState| it.is_member() || it.membership == Membership::Drained;
         self.standing_of(place).is_some_and(has_stayed)

@@ -1,0 +1,88 @@
+//! Lets the leader begin the rounds of garbage collection, and the checks between them.
+
+use proto::time::{Duration, Instant};
+
+use crate::logic::effects::Effect;
+use crate::logic::master::Master;
+use crate::logic::memory::reply_target::ReplyTarget;
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::collections::FIRST_BACKOFF_US;
+use crate::logic::replicated::commands::Command;
+
+impl Master {
+    /// Proposes the entry that is due, if there is one.
+    pub(crate) fn collect_garbage(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.drop_roots();
+        self.keeper_lists.retain(|_, (_, until)| now < *until);
+        if !self.may_propose_upkeep() {
+            return;
+        }
+        let log_time_us = self.log_time_us();
+        let round = self.next_round().filter(|(_, due_us)| *due_us <= log_time_us);
+        let command = if self.storage.take_new_damage() {
+            Command::Damaged
+        } else if let Some((round, _)) = round.filter(|(round, _)| self.may_begin(*round)) {
+            Command::Collection { round }
+        } else if self.next_check_us().is_some_and(|due_us| due_us <= log_time_us) {
+            Command::Check
+        } else {
+            return;
+        };
+        self.is_collecting = true;
+        self.invoke(now, command, None, ReplyTarget::Collection, effects);
+    }
+
+    /// Returns the time of the next round or check. An overdue round is waiting for storage nodes.
+    /// Their reports are events, so it needs no deadline.
+    pub(crate) fn collection_deadline(&self) -> Option<Instant> {
+        self.may_propose_upkeep().then_some(())?;
+        let times = self.next_round().map(|it| it.1).into_iter().chain(self.next_check_us());
+        let waits = times.map(|due_us| due_us.saturating_sub(self.log_time_us()));
+        waits.filter(|wait| *wait > 0).min().map(|wait| self.now + Duration::from_micros(wait))
+    }
+
+    /// Before format 4, the masters cannot record that a live set is proven.
+    fn may_propose_upkeep(&self) -> bool {
+        let cluster = self.cluster();
+        self.leads() && !self.is_collecting && cluster.format >= 4 && cluster.rings.newest().0 > 0
+    }
+
+    fn next_check_us(&self) -> Option<u64> {
+        let Cluster { losses, collections, .. } = self.cluster();
+        losses.check_due_us().filter(|_| collections.task.is_none())
+    }
+
+    /// Returns the next round to propose, and the log time at which it is due.
+    fn next_round(&self) -> Option<(u64, u64)> {
+        let cluster = self.cluster();
+        if cluster.is_deletion_paused() || cluster.backups.is_running(self.log_time_us()) {
+            return None;
+        }
+        let (collections, period_us) = (&cluster.collections, cluster.collection_period_us());
+        let (round, due_us) = collections.next(period_us)?;
+        let pause_us = if round == collections.round() {
+            u64::MAX
+        } else if cluster.has_unproven_live_set() {
+            0
+        } else if let Some(count) = self.storage.unreadable_streak(collections.round()) {
+            // Rounds in quick succession would let every long upload lapse.
+            (FIRST_BACKOFF_US << count.min(16)).min(period_us)
+        } else if cluster.access.people.values().any(|it| it.byte_limit > 0) {
+            // Only garbage collection counts the bytes of owners.
+            period_us
+        } else {
+            u64::MAX
+        };
+        Some((round, due_us.min(collections.begun_us.saturating_add(pause_us))))
+    }
+
+    /// Returns true if no storage node still works on the previous round.
+    fn may_begin(&self, round: u64) -> bool {
+        let cluster = self.cluster();
+        let last = cluster.collections.round();
+        round == last
+            || last == 1
+            || cluster.has_unproven_live_set()
+            || self.storage.is_collected(&cluster.rings, last)
+    }
+}

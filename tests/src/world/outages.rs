@@ -1,0 +1,43 @@
+//! Draws the world in which garbage collection runs while storage nodes are away in turn.
+
+use proto::time::{Duration, Instant};
+
+use crate::faults::{Death, Fault, Swarm};
+use crate::pipeline::worker;
+use crate::process::ProcessSpec;
+use crate::random::{Stream, span, stream};
+use crate::trace::Print;
+use crate::world::World;
+
+impl World {
+    pub(crate) fn folders_of_seed(seed: u64, print: Print) -> World {
+        let (mut rng, second) = (stream(seed, Stream::Workload), Duration::from_secs(1));
+        let mut specs: Vec<ProcessSpec> =
+            (0..3).map(|place| ProcessSpec::Master { place }).collect();
+        specs.extend(
+            (0..rng.usize(2..=3))
+                .map(|place| ProcessSpec::Storage { place, after: Duration::ZERO }),
+        );
+        specs.extend([ProcessSpec::Balancer { place: 0 }, worker(0, 1), ProcessSpec::FolderClient]);
+        let mut swarm = Swarm::calm();
+        (swarm.grace, swarm.fewer_after) = (second.times(rng.u64(4..12)), Some(second));
+        let mut world = World::of(seed, swarm, print, specs);
+        let (mut at, end) = (Instant(0) + second.times(6), Instant(0) + second.times(55));
+        for process in world.storage().into_iter().cycle() {
+            let (death, down) = (Death::Killed, span(&mut rng, second.times(2), second.times(25)));
+            world.enter(at, Fault::Crash { process, death, down });
+            // The next outage may begin before this one has ended.
+            at += span(&mut rng, Duration(down.0 * 3 / 4), down + second);
+            if at >= end {
+                break;
+            }
+        }
+        let others = [world.members(), world.balancers.clone(), world.workers.clone()].concat();
+        let (process, death) = (others[rng.usize(..others.len())], Death::Killed);
+        world.enter(
+            Instant(rng.u64(5 * second.0..end.0)),
+            Fault::Crash { process, death, down: second },
+        );
+        world
+    }
+}

@@ -1,0 +1,215 @@
+//! The blocks of a backup, in packs that never change.
+//!
+//! A pack has [`MAGIC`], the bytes of its blocks, the list of its [`Entry`]s, and the length of that
+//! list. An index repeats the lists of some packs, so that nobody has to read those. It is only a
+//! cache: a pack without an index, as after an interruption, is read instead. The name of an index is
+//! its digest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::digest::{Digest, verify};
+use proto::ids::BlockId;
+use proto::status::BlockKind;
+use serde::{Deserialize, Serialize};
+
+use super::place::Place;
+use crate::error::{Result, fail};
+
+const MAGIC: &[u8] = b"RmdPack\x01";
+
+/// The size at which a pack is closed. A refill reads a whole pack for one block.
+const PACK_BYTES: usize = 16 << 20;
+
+/// The blocks at which an index is closed. It then has about 25 MB.
+const INDEX_ENTRIES: usize = 1 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) block: BlockId,
+    pub(super) kind: BlockKind,
+    pub(super) length: u32,
+    pub(super) replica_count: u8,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Pack {
+    pub(super) name: String,
+    length: u64,
+    pub(super) entries: Vec<Entry>,
+    /// The name of an index that lists the pack.
+    #[serde(skip)]
+    index: Option<String>,
+    /// True if the new backup needs one of its blocks.
+    #[serde(skip)]
+    is_needed: bool,
+}
+
+/// The packs in one place.
+pub struct Archive<'a> {
+    pub(super) place: Place<'a>,
+    /// The names that were there at the start.
+    found: BTreeSet<String>,
+    pub(super) packs: Vec<Pack>,
+    /// The position of each block's pack. That of the open pack is past the end.
+    pub(super) blocks: BTreeMap<BlockId, usize>,
+    open: (Vec<Entry>, Vec<u8>),
+    /// The packs that are gone, cut off or damaged, as far as they were looked at.
+    pub damaged: BTreeSet<String>,
+}
+
+impl<'a> Archive<'a> {
+    /// Returns true if a backup with files was completed in this place.
+    pub fn exists(place: Place<'_>) -> Result<bool> {
+        Ok(place.list()?.keys().any(|name| ending(name) == Some("index")))
+    }
+
+    /// Finds the packs. If `verifies` is set, reads them all, and leaves out those with any damage.
+    pub fn open(place: Place<'a>, verifies: bool) -> Result<Archive<'a>> {
+        let mut lengths = place.list()?;
+        lengths.retain(|name, _| ending(name).is_some());
+        let named = |wanted| lengths.keys().filter(move |name| ending(name) == Some(wanted));
+        let mut listed: BTreeMap<String, Pack> = BTreeMap::new();
+        for name in named("index") {
+            let bytes = place.get(name)?.filter(|bytes| index_name(bytes) == *name);
+            let packs: Vec<Pack> =
+                bytes.and_then(|it| postcard::from_bytes(&it).ok()).unwrap_or_default();
+            listed.extend(
+                packs
+                    .into_iter()
+                    .map(|it| (it.name.clone(), Pack { index: Some(name.clone()), ..it })),
+            );
+        }
+        let (packs, blocks, open, damaged) = Default::default();
+        let mut archive = Archive {
+            place,
+            found: lengths.keys().cloned().collect(),
+            packs,
+            blocks,
+            open,
+            damaged,
+        };
+        for name in named("pack") {
+            let mut pack = match listed.remove(name) {
+                Some(pack) => pack,
+                None => Pack { name: name.clone(), length: lengths[name], ..Pack::default() },
+            };
+            let mut is_whole = pack.length == lengths[name];
+            if verifies || pack.index.is_none() {
+                let bytes = place.get(name)?.unwrap_or_default();
+                pack.entries = entries_of(&bytes).unwrap_or_default();
+                is_whole &=
+                    !pack.entries.is_empty() && pack.sound(&bytes).count() == pack.entries.len();
+            }
+            if !is_whole {
+                archive.damaged.insert(name.clone());
+            }
+            let trusted = pack.entries.iter().filter(|_| is_whole);
+            archive.blocks.extend(trusted.map(|it| (it.block, archive.packs.len())));
+            archive.packs.push(pack);
+        }
+        Ok(archive)
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.packs.is_empty()
+    }
+
+    /// Returns true if the archive has a block, and then keeps it for the new backup.
+    pub(super) fn keep(&mut self, block: BlockId) -> bool {
+        let Some(&at) = self.blocks.get(&block) else { return false };
+        self.packs.get_mut(at).into_iter().for_each(|pack| pack.is_needed = true);
+        true
+    }
+
+    /// Adds a block to the open pack. Returns true if that is full.
+    pub(super) fn add(&mut self, entry: Entry, content: &[u8]) -> bool {
+        let (entries, bytes) = &mut self.open;
+        if entries.is_empty() {
+            bytes.reserve(PACK_BYTES + proto::limits::BLOCK_BYTES);
+            bytes.extend_from_slice(MAGIC);
+        }
+        self.blocks.insert(entry.block, self.packs.len());
+        entries.push(entry);
+        bytes.extend_from_slice(content);
+        bytes.len() + size_of_val(&entries[..]) >= PACK_BYTES
+    }
+
+    /// Closes the open pack, unless it is empty. The caller writes the bytes under the name.
+    pub(super) fn close_pack(&mut self) -> Result<Option<(String, Vec<u8>)>> {
+        let (entries, mut bytes) = std::mem::take(&mut self.open);
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        let list = postcard::to_stdvec(&entries)?;
+        bytes.extend_from_slice(&list);
+        bytes.extend_from_slice(&(list.len() as u32).to_le_bytes());
+        let (name, length) = (format!("{:032x}.pack", node::random::bits()?), bytes.len() as u64);
+        self.packs.push(Pack { name: name.clone(), length, entries, index: None, is_needed: true });
+        Ok(Some((name, bytes)))
+    }
+
+    /// Makes sure that every needed pack is there, and has an index. The new state may follow.
+    pub fn complete(&mut self) -> Result<()> {
+        let lengths = self.place.list()?;
+        let needed = self.packs.iter().filter(|it| it.is_needed);
+        if let Some(gone) = needed.into_iter().find(|it| lengths.get(&it.name) != Some(&it.length))
+        {
+            fail!("the pack {} was removed or changed during the backup", gone.name);
+        }
+        let mut rest =
+            self.packs.iter_mut().filter(|it| it.is_needed && it.index.is_none()).peekable();
+        while rest.peek().is_some() {
+            let (mut packs, mut count) = (Vec::new(), 0);
+            while let Some(pack) = rest.next_if(|_| count < INDEX_ENTRIES) {
+                count += pack.entries.len();
+                packs.push(pack);
+            }
+            let bytes = postcard::to_stdvec(&packs)?;
+            let name = index_name(&bytes);
+            self.place.put(&name, bytes)?;
+            packs.into_iter().for_each(|pack| pack.index = Some(name.clone()));
+        }
+        Ok(())
+    }
+
+    /// Deletes what only earlier backups needed, while `is_alone` holds. The new state must be durable.
+    pub fn prune(mut self, is_alone: impl Fn() -> bool) -> Result<()> {
+        for pack in self.packs.iter().filter(|it| it.is_needed) {
+            pack.index.iter().chain([&pack.name]).for_each(|name| _ = self.found.remove(name));
+        }
+        self.found.iter().take_while(|_| is_alone()).try_for_each(|name| self.place.remove(name))
+    }
+}
+
+impl Pack {
+    /// Returns those blocks in the pack's bytes that match their digests.
+    pub(super) fn sound<'b>(&self, bytes: &'b [u8]) -> impl Iterator<Item = (Entry, &'b [u8])> {
+        let mut rest = bytes.get(MAGIC.len()..).unwrap_or_default();
+        let all = self
+            .entries
+            .iter()
+            .map_while(move |it| Some((*it, rest.split_off(..it.length as usize)?)));
+        all.filter(|(entry, content)| verify(entry.kind, entry.block, content).is_ok())
+    }
+}
+
+fn entries_of(pack: &[u8]) -> Option<Vec<Entry>> {
+    let (rest, length) = pack.strip_prefix(MAGIC)?.split_last_chunk()?;
+    let begin = rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?;
+    postcard::from_bytes(&rest[begin..]).ok()
+}
+
+fn index_name(bytes: &[u8]) -> String {
+    format!("{:032x}.index", Digest::of(BlockKind::Content, bytes).to_uuid())
+}
+
+/// Returns the ending of a pack, an index or an unfinished one. Any other file is not of the backup.
+fn ending(name: &str) -> Option<&str> {
+    let (stem, ending) = name.split_once('.')?;
+    let is_own = matches!(
+        ending.split('.').collect::<Vec<_>>()[..],
+        ["pack" | "index"] | ["pack" | "index", _, "new"]
+    );
+    (is_own && stem.len() == 32 && stem.bytes().all(|it| it.is_ascii_hexdigit())).then_some(ending)
+}

@@ -1,0 +1,177 @@
+//! Copies the blocks of all names and jobs into an archive, and missing ones back.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::thread::{Scope, ScopedJoinHandle};
+
+use client::logic::check::{Checkup, Replicas};
+use client::logic::transfer::SourceBlock;
+use client::{Client, Depth};
+use proto::ids::BlockId;
+use proto::keepers::Keepers;
+
+use super::archive::{Archive, Entry};
+use crate::error::{Error, Result};
+
+/// The limits of the blocks in flight.
+const WINDOW_BLOCKS: usize = 1_024;
+const WINDOW_BYTES: u64 = 32 << 20;
+
+/// The packs that are written at once.
+const WRITERS: usize = 4;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tally {
+    pub block_count: u64,
+    pub byte_count: u64,
+}
+
+/// The blocks that were copied, and the state of the cluster's data.
+#[derive(Debug)]
+pub struct Copied {
+    pub tally: Tally,
+    pub checkup: Checkup,
+}
+
+impl Tally {
+    fn add(&mut self, content: &[u8]) {
+        self.block_count += 1;
+        self.byte_count += content.len() as u64;
+    }
+}
+
+type Writers<'s> = VecDeque<ScopedJoinHandle<'s, Result<()>>>;
+
+impl<'a> Archive<'a> {
+    /// Copies the blocks that the keepers need and that the archive lacks. Fails as soon as `progress`
+    /// returns false.
+    pub fn save(
+        &mut self,
+        client: &Client,
+        keepers: &Keepers,
+        progress: &mut dyn FnMut(Tally) -> bool,
+    ) -> Result<Copied> {
+        let mut go_on = |tally| {
+            progress(tally).then_some(()).ok_or_else(|| Error::Failed("interrupted".into()))
+        };
+        std::thread::scope(|scope| {
+            let (mut tally, mut writers) = (Tally::default(), Writers::new());
+            let checkup = client.check_keepers(keepers, Depth::Count, &mut |blocks| {
+                go_on(tally)?;
+                let new = blocks
+                    .iter()
+                    .filter(|(it, replicas)| !self.keep(it.block) && replicas.found > 0);
+                fetch(client, &new.copied().collect::<Vec<_>>(), &mut |entry, content| {
+                    tally.add(content);
+                    go_on(tally)?;
+                    if self.add(entry, content) {
+                        self.write_pack(scope, &mut writers, WRITERS)
+                    } else {
+                        Ok(())
+                    }
+                })
+            })?;
+            self.write_pack(scope, &mut writers, 0)?;
+            Ok(Copied { tally, checkup })
+        })
+    }
+
+    /// Starts to write the open pack, and waits until at most `most` packs are being written.
+    fn write_pack<'s>(
+        &mut self,
+        scope: &'s Scope<'s, '_>,
+        writers: &mut Writers<'s>,
+        most: usize,
+    ) -> Result<()>
+    where
+        'a: 's,
+    {
+        let place = self.place;
+        writers.extend(
+            self.close_pack()?.map(|(name, bytes)| scope.spawn(move || place.put(&name, bytes))),
+        );
+        let mut oldest = writers.drain(..writers.len().saturating_sub(most));
+        oldest.try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    }
+
+    /// Stores the blocks that the keepers miss. A tree that is back shows further ones, so this walks
+    /// until nothing more comes back.
+    pub fn refill(
+        &mut self,
+        client: &Client,
+        keepers: &Keepers,
+        progress: &mut dyn FnMut(Tally),
+    ) -> Result<Copied> {
+        let (mut tally, mut tried) = (Tally::default(), BTreeSet::new());
+        loop {
+            let (mut missing, before) = (BTreeSet::new(), tally.block_count);
+            let checkup = client.check_keepers::<Error>(keepers, Depth::Count, &mut |blocks| {
+                let absent = blocks.iter().filter(|(_, it)| it.found == 0).map(|(it, _)| it.block);
+                missing.extend(absent.filter(|block| tried.insert(*block)));
+                Ok(())
+            })?;
+            for at in 0..self.packs.len() {
+                self.refill_from(client, at, &mut missing, &mut tally)?;
+                progress(tally);
+            }
+            if tally.block_count == before {
+                return Ok(Copied { tally, checkup });
+            }
+        }
+    }
+
+    fn refill_from(
+        &mut self,
+        client: &Client,
+        at: usize,
+        missing: &mut BTreeSet<BlockId>,
+        tally: &mut Tally,
+    ) -> Result<()> {
+        let pack = &self.packs[at];
+        let has_any =
+            |missing: &BTreeSet<BlockId>| pack.entries.iter().any(|it| missing.contains(&it.block));
+        if !has_any(missing) {
+            return Ok(());
+        }
+        let (bytes, mut puts) = (self.place.get(&pack.name)?.unwrap_or_default(), VecDeque::new());
+        for (entry, content) in pack.sound(&bytes).filter(|(it, _)| missing.remove(&it.block)) {
+            puts.push_back(client.with_replicas(entry.replica_count).begin_put_block(
+                entry.block,
+                entry.kind,
+                content,
+            ));
+            tally.add(content);
+            for put in puts.drain(..puts.len().saturating_sub(WINDOW_BLOCKS)) {
+                put.wait()??;
+            }
+        }
+        self.damaged.extend(has_any(missing).then(|| pack.name.clone()));
+        puts.into_iter().try_for_each(|put| Ok(put.wait()?.map(drop)?))
+    }
+}
+
+/// Fetches blocks, many at once, and passes them on in order.
+fn fetch(
+    client: &Client,
+    blocks: &[(SourceBlock, Replicas)],
+    each: &mut dyn FnMut(Entry, &[u8]) -> Result<()>,
+) -> Result<()> {
+    let (mut rest, mut window, mut window_bytes) = (blocks.iter(), VecDeque::new(), 0);
+    loop {
+        while window.len() < WINDOW_BLOCKS
+            && window_bytes < WINDOW_BYTES
+            && let Some((it, replicas)) = rest.next()
+        {
+            window_bytes += it.length;
+            window.push_back((
+                it,
+                replicas,
+                client.begin_block(it.block, Some(it.kind), Some(it.length)),
+            ));
+        }
+        let Some((it, replicas, pending)) = window.pop_front() else { return Ok(()) };
+        let content = pending.wait()??;
+        window_bytes -= it.length;
+        let (length, replica_count) = (content.len() as u32, replicas.wanted);
+        each(Entry { block: it.block, kind: it.kind, length, replica_count }, &content)?;
+    }
+}
