@@ -1,4 +1,4 @@
-"""Programs and data of release 0.2.0 work with this version."""
+"""Programs and data of releases 0.2.0 and 0.3.0 work with this version."""
 
 import json
 import os
@@ -8,6 +8,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from outside import require
 
 import remuda
 from remuda._connection import find_program
@@ -15,15 +16,23 @@ from remuda._connection import find_program
 ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests" / "released"
 
+# The version that the package of each data format reports.
+VERSIONS = {2: "0.1.0", 3: "0.3.0"}
+
+
+@pytest.fixture(scope="session", params=VERSIONS)
+def release(request):
+    return request.param
+
 
 @pytest.fixture(scope="session")
-def old_package(tmp_path_factory):
+def old_package(release, tmp_path_factory):
     """The folder of the released package; see `released_program` in tests/src/needs.rs."""
     named = os.environ.get("REMUDA_RELEASED")
     folders = [Path(named)] if named else [ROOT / "../shared/released", ROOT / "target/released"]
-    wheels = [wheel for folder in folders for wheel in folder.glob("2/*.whl")]
+    wheels = [wheel for folder in folders for wheel in folder.glob(f"{release}/*.whl")]
     if not wheels:
-        pytest.skip("no wheel of release 0.2.0 (make released)")
+        pytest.skip(f"no wheel of release 0.{release}.0 (make released)")
     folder = tmp_path_factory.mktemp("old")
     with zipfile.ZipFile(wheels[0]) as wheel:
         wheel.extractall(folder)
@@ -31,7 +40,7 @@ def old_package(tmp_path_factory):
 
 
 @pytest.fixture
-def old_python(old_package, tmp_path_factory):
+def old_python(release, old_package, tmp_path_factory):
     """An interpreter that has the released package and cloudpickle, also when a worker starts it."""
     folder = tmp_path_factory.mktemp("venv")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder], check=True, timeout=60)
@@ -39,7 +48,7 @@ def old_python(old_package, tmp_path_factory):
     (site / "remuda").symlink_to(old_package / "remuda")
     (site / "cloudpickle").symlink_to(Path(pytest.importorskip("cloudpickle").__file__).parent)
     python = folder / "bin" / "python"
-    assert run([python, "-c", "import remuda; print(remuda.__version__)"]) == "0.1.0"
+    assert run([python, "-c", "import remuda; print(remuda.__version__)"]) == VERSIONS[release]
     return python
 
 
@@ -82,8 +91,8 @@ def broken_calls(old, new):
         yield "a new parameter has no default"
 
 
-def test_the_names_and_parameters_of_the_release_are_still_there():
-    old = json.loads((RELEASED / "2" / "python-names.json").read_text())
+def test_the_names_and_parameters_of_the_release_are_still_there(release):
+    old = json.loads((RELEASED / str(release) / "python-names.json").read_text())
     new = json.loads(run([sys.executable, RELEASED / "python-names.py"]))
     assert len(old) > 150 and old["remuda.Client.map"]
     assert old.keys() - new.keys() == set()
@@ -100,10 +109,13 @@ def test_a_changed_signature_is_noticed():
 
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the stored calls need Python 3.11")
 @pytest.mark.parametrize("package", ["new", "old"])
-def test_a_closed_cluster_of_the_release_opens_without_loss(package, request):
+def test_a_closed_cluster_of_the_release_opens_without_loss(release, package, request):
     python = sys.executable if package == "new" else request.getfixturevalue("old_python")
-    said = run([RELEASED / "open-data-2", find_program(), python, RELEASED / "2"])
+    has_images = release < 3 or subprocess.run(["unshare", "-rm", "true"], timeout=10).returncode == 0
+    command = [RELEASED / f"open-data-{release}", find_program(), python, RELEASED / str(release)]
+    said = run(command, env={**os.environ, "WITHOUT_IMAGE": "" if has_images else "yes"})
     assert said.endswith("\n0 differences"), said
+    require("userns", has_images)
 
 
 OLD_PROGRAM = """
@@ -115,7 +127,7 @@ assert client.submit(lambda n: n + 1, client.submit(abs, -1)).result() == 2
 assert isinstance(client.submit(lambda: 1 // 0).exception(), ZeroDivisionError)
 large = client.scatter(bytes(3 << 20))
 assert client.submit(lambda data: data + b"x", large).result() == bytes(3 << 20) + b"x"
-assert client.submit(lambda: remuda.__version__).result() == "0.1.0"
+assert client.submit(lambda: remuda.__version__).result() == remuda.__version__
 nested = client.submit(lambda: remuda.Client().submit(abs, -3).result())
 assert nested.result() == 3
 with remuda.Executor(client) as executor:
@@ -199,7 +211,7 @@ def test_the_new_package_resumes_a_map_that_the_old_one_began(
     assert good_count == "5", "old and new results belong to the script's classes"
 
 
-def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(old_package, tmp_path):
+def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(release, old_package, tmp_path):
     (program,) = old_package.glob("*.data/scripts/remuda")
     program.chmod(0o755)
     sizes = ["--masters=1", "--storage=1", "--workers=1", "--balancers=1"]
@@ -209,6 +221,9 @@ def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(old_pa
         job = client.map(abs, [-1])
         assert list(job) == [1]
         for lacking in (client.map(abs, job), client.options(max_calls=2).map(abs, [1])):
+            if release > 2:
+                assert lacking[0] == 1
+                continue
             with pytest.raises(remuda.ClusterError, match="release 0.2.0, which lacks"):
                 lacking[0]
     finally:

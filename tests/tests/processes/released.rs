@@ -9,17 +9,20 @@ use std::process::Command;
 use client::logic::jobs::Submission;
 use cluster_tests::needs::{Need, has, released_program};
 use cluster_tests::wait::until;
-use master::logic::replicated::cluster::FORMAT;
 use proto::description::{Calls, JobDescription, PYTHON, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;
+use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
+use crate::http::Dashboard;
+use crate::lab::{Equipment, Lab};
 use crate::third_party::repository;
 use crate::work::{ended, until_it_goes_on};
 
-/// The data formats of the releases, 0.1.0 and 0.2.0.
-const RELEASED: [u32; 2] = [1, 2];
+/// The data formats of the releases, 0.1.0 to 0.3.0.
+const RELEASED: [u32; 3] = [1, 2, 3];
 
 /// Unpacks the C header, clients, configurations, help and JSON fields of the release that
 /// introduced a data format.
@@ -74,7 +77,7 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
 
 #[test]
 fn commands_flags_and_json_fields_of_every_release_are_still_there() {
-    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table"]) {
+    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table", "--image"]) {
         let released = flags_and_fields(interfaces(format).path());
         let flag = format!("$ remuda submit --help {newest_flag}");
         assert!(released.contains(&flag) && released.len() > 400, "{released:?}");
@@ -82,11 +85,68 @@ fn commands_flags_and_json_fields_of_every_release_are_still_there() {
     }
 }
 
+/// Returns the path to each value of an OpenAPI document, without its prose.
+fn leaves(path: &str, value: &Value) -> BTreeSet<String> {
+    let is_prose = |key: &str, it: &Value| {
+        it.is_string() && ["description", "summary", "title", "version"].contains(&key)
+    };
+    let inner: Vec<(&str, &Value)> = match value {
+        Value::Object(fields) => fields.iter().map(|(key, it)| (&**key, it)).collect(),
+        Value::Array(items) => {
+            items.iter().map(|it| (it["name"].as_str().unwrap_or(""), it)).collect()
+        }
+        _ => return [format!("{path} = {value}")].into(),
+    };
+    let inner = inner.into_iter().filter(|(key, it)| !is_prose(key, it));
+    inner.flat_map(|(key, it)| leaves(&format!("{path} {key}"), it)).chain([path.into()]).collect()
+}
+
+/// Returns the type of each metric, and its name with those of its labels.
+fn metrics(text: &str) -> BTreeSet<String> {
+    let series =
+        text.lines().filter(|it| !it.starts_with('#')).filter_map(|it| it.rsplit_once(' '));
+    let types = text.lines().filter(|it| it.starts_with("# TYPE")).map(str::to_owned);
+    series.map(|it| it.0.split('"').step_by(2).collect()).chain(types).collect()
+}
+
+/// Returns the keys of the chart's values, also those in the example of a pool.
+fn chart_values(root: &Path) -> BTreeSet<String> {
+    let text = fs::read_to_string(root.join("deploy/helm/values.yaml")).expect("a file");
+    let lines = text.lines().filter(|it| it.starts_with("#  ") || !it.trim().starts_with('#'));
+    let (mut found, mut table) = (BTreeSet::new(), "");
+    for (key, _) in lines.filter_map(|it| it.split_once(':')) {
+        table = if key.starts_with([' ', '#']) { table } else { key };
+        found.insert(format!("{table} {key}"));
+    }
+    found
+}
+
+#[test]
+fn routes_metrics_and_chart_values_of_every_release_are_still_there() {
+    let cluster =
+        Cluster::start(&["--closed", "--masters", "1", "--storage", "1", "--workers", "1"]);
+    let dashboard = Dashboard::of(&cluster, &[]);
+    let mut today = leaves("", &dashboard.ask("GET /openapi.json", "").json());
+    today.extend(chart_values(&repository("")));
+    for root in RELEASED.into_iter().filter(|format| *format >= 3).map(interfaces) {
+        let read = |name| fs::read_to_string(root.path().join(name)).unwrap();
+        let routes = leaves("", &serde_json::from_str(&read("openapi.json")).unwrap());
+        let (values, series) = (chart_values(root.path()), metrics(&read("metrics.txt")));
+        assert!(routes.len() > 1_000 && values.len() > 30 && series.len() > 45);
+        assert_eq!(&(&routes | &values) - &today, BTreeSet::new());
+        // Some metrics appear only with a node's first report.
+        until(&format!("all of {series:?}"), LONG, || {
+            series.is_subset(&metrics(&dashboard.ask("GET /metrics", "").body)).then_some(())
+        });
+    }
+}
+
 #[test]
 fn configurations_of_every_release_are_still_accepted() {
     let home = Cluster::home();
-    for root in RELEASED.map(interfaces) {
-        for tier in ["master", "balancer", "storage", "worker"] {
+    for format in RELEASED {
+        let (root, gateway) = (interfaces(format), (format >= 3).then_some("gateway"));
+        for tier in ["master", "balancer", "storage", "worker"].into_iter().chain(gateway) {
             let config = root.path().join(format!("deploy/{tier}.toml"));
             home.run(&["serve", tier, "--show-config", "--config", config.to_str().unwrap()]).ok();
         }
@@ -95,7 +155,7 @@ fn configurations_of_every_release_are_still_accepted() {
 
 #[test]
 fn the_data_folder_of_every_format_opens_without_loss() {
-    for format in 1..=FORMAT {
+    for format in RELEASED {
         let home = Cluster::home();
         let data = repository(&format!("tests/released/{format}"));
         let mut check = home.command_of(&repository("tests/released/open-data"), &[]);
@@ -114,6 +174,56 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node_while_a_job_runs() {
     upgrade_from(2);
 }
 
+#[test]
+fn a_cluster_of_the_third_release_is_upgraded_node_by_node_while_a_job_runs() {
+    upgrade_from(3);
+}
+
+#[test]
+fn a_worker_of_an_earlier_release_gets_only_the_jobs_that_it_can_read() {
+    if !has(Need::Released(2)) {
+        return;
+    }
+    let cluster = Cluster::small();
+    unpack_program(&cluster, 2);
+    let script = "TMPDIR=$PWD REMUDA_WORKER_USER=$(id -u) ./old serve worker --cluster .remuda >log 2>&1 &
+        trap 'kill $!; wait' EXIT
+        used() { submit --array 1-12 \"$@\" -- sh -c 'sleep 0.1; pwd'; remuda logs last | grep -c remuda-worker-; }
+        until used >&2; do :; done
+        used --duplicate-after 100 || remuda wait last";
+    cluster.prints(script, "0\n");
+}
+
+#[test]
+fn nothing_is_deleted_on_the_word_of_a_released_worker() {
+    if !has(Need::Released(3)) {
+        return;
+    }
+    let mut lab = Lab::start(1, Equipment::default());
+    unpack_program(&lab.site.home, 3);
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    let file = lab.site.ok("run -- true; echo a >a; remuda put a");
+    lab.site.says("timeout 6 remuda ring sweep --wait", 124, "");
+    lab.site.prints(&format!("remuda cat {file}"), "a\n");
+    lab.site.restart("worker-1");
+    lab.site.says(
+        &format!("remuda ring sweep --wait; remuda cat {file}"),
+        1,
+        "no storage node has",
+    );
+}
+
+/// Puts the program of a release into the file `old`.
+fn unpack_program(cluster: &Cluster, format: u32) {
+    let file = released_program(format).expect("it is there");
+    let unpack = match format {
+        1 => format!("zstd -qdc {file:?} >old"),
+        _ => format!("python3 -m zipfile -e {file:?} wheel; mv wheel/*.data/scripts/remuda old"),
+    };
+    cluster.shell(&format!("{unpack}; chmod +x old")).ok();
+}
+
 fn upgrade_from(format: u32) {
     const TASKS: u64 = 1_500;
     if !has(Need::Released(format)) {
@@ -121,19 +231,8 @@ fn upgrade_from(format: u32) {
     }
     let cluster = Cluster::home();
     let [old, installed, hurry] = ["old", "installed", "hurry"].map(|it| cluster.place().join(it));
-    let unpack = match format {
-        1 => r#"zstd -qdc "$0" >old"#,
-        _ => r#"python3 -m zipfile -e "$0" wheel && mv wheel/*.data/scripts/remuda old"#,
-    };
-    let script = format!("{unpack} && chmod +x old && cp old installed");
-    let mut unpack = cluster.command_of(Path::new("sh"), &["-c", &script]);
-    assert!(
-        unpack
-            .arg(released_program(format).expect("it is there"))
-            .status()
-            .expect("sh runs")
-            .success()
-    );
+    unpack_program(&cluster, format);
+    cluster.shell("cp old installed").ok();
     let run = |program, arguments: &[&str]| {
         CommandOutput::of(cluster.command_of(program, arguments).output().expect("it runs")).ok()
     };
@@ -193,8 +292,8 @@ fn upgrade_from(format: u32) {
     cluster.run(&["wait", job]).ok();
     let events = cluster.run(&["events", "--job", job, "--json"]).ok();
     assert!(
-        events.lines().count() == 1 && events.contains("job_ended"),
-        "history begins with the upgrade: {events}"
+        events.lines().count() == 1 + usize::from(format >= 3) && events.contains("job_ended"),
+        "history begins with format 3: {events}"
     );
     let wanted: String = (1..=TASKS).map(|index| format!("task {index}\n")).collect();
     assert!(cluster.run(&["logs", job]).ok() == wanted && run(&old, &["logs", job]) == wanted);
