@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-semver test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -80,13 +80,16 @@ test: setup ## run setup, all checks and all tests, then list the skipped tests
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-closed test-web test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
+FURTHER := test-workflows test-semver test-closed test-web test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
 
 test-workflows: ## check the workflows for GitHub; needs actionlint
 	timeout 120 actionlint
+
+test-semver: setup ## compare the crates client and remuda with the last release; needs cargo-semver-checks
+	@timeout 3600 scripts/test-semver 83e9502c9e10
 
 test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
@@ -162,7 +165,7 @@ else
 simulate := timeout 3600 cargo run --quiet $(simulator) -- $(world) --seeds $(SEEDS)
 endif
 
-sim: setup ## simulate clusters under faults: SEED=n, MINUTES=n, or a short run; WORLD=bank or pipeline, or PLANTED=mistake
+sim: setup ## simulate clusters under faults: SEED=n, MINUTES=n, or a short run; WORLD=bank, pipeline or folders, or PLANTED=mistake
 	timeout $(BUILD_TIMEOUT) cargo build $(simulator)
 	$(simulate)
 
@@ -177,6 +180,11 @@ chaos: setup-tests ## disturb a closed cluster of real processes for MINUTES=10,
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@REMUDA_REQUIRE=root,netns,nft,faketime CHAOS_MINUTES=$(or $(MINUTES),10) CHAOS_SEED=$(or $(SEED),1) \
 	  timeout $$(( $(or $(MINUTES),10) * 90 + 600 )) cargo test --locked --workspace --test processes -- --nocapture chaos::
+
+life: setup-tests ## live with a cluster for MINUTES=10, with SEED=1, and compare it with a model; needs root
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@REMUDA_REQUIRE=root,faketime LIFE_MINUTES=$(or $(MINUTES),10) LIFE_SEED=$(or $(SEED),1) \
+	  timeout $$(( $(or $(MINUTES),10) * 60 + 600 )) cargo test --locked --workspace --test processes -- --nocapture life::
 
 # The benchmarks that `make bench` runs in turn. BENCH="noop" selects one.
 BENCH := noop spawn latency submit speedup files registers idle recover scale

@@ -217,6 +217,17 @@ class TestS3:
         assert "another key" in site.stderr
         site.run(f"{restore} s3://lab/backup --key windows; grep -rq planted-secret new")
 
+    def test_a_backup_with_files_is_encrypted_and_refills_a_lost_block(self, site):
+        place = "s3://lab/whole --key key"
+        site.run("openssl rand -base64 32 >key; (echo rare-word; seq 4000000) >long")
+        site.run(f"remuda put long long; remuda cluster backup --files {place}")
+        assert "\n0 blocks" in site.run(f"remuda cluster backup --files --verify {place}")
+        assert site.run("rclone cat :s3:lab/whole | grep -ac rare-word || true") == "0"
+        site.run("grep -rl rare-word $REMUDA_CLUSTER/storage-* | xargs rm")
+        site.run("remuda check --verify", fails=True)
+        assert site.run(f"remuda cluster refill {place}").startswith("1 blocks")
+        site.run("remuda cat name:long | cmp - long")
+
     def test_a_worker_lends_its_own_keys_if_it_may(self, site):
         site.run("echo lent | rclone rcat :s3:lab/lent")
         with Site() as other:

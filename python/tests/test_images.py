@@ -115,9 +115,14 @@ def test_a_missing_program_and_a_name_that_is_no_image_are_explained(site):
 )
 def test_workers_with_fewer_rights(before, settings, printed):
     with without_routes(), Site() as site:
+        # A container's /proc/sys is read-only, but a new mount of /proc is not.
+        limit = "echo 0 >proc/sys/user/max_user_namespaces"
+        if "confined" in before:
+            trial = f"mkdir proc; unshare -m sh -ec 'mount -t proc proc proc; unshare -r sh -c \"{limit}\"'"
+            require("userns", site.start(trial).wait(30) == 0)
+            before = f"unshare -m sh -ec 'mount -t proc proc proc; exec \"$@\"' - {before}"
         (site.folder / "confined").write_text(
-            "#!/bin/sh\necho 0 >/proc/sys/user/max_user_namespaces\n"
-            'exec setpriv --bounding-set -sys_admin "$@"'
+            f'#!/bin/sh -e\n{limit}\nexec setpriv --bounding-set -sys_admin "$@"'
         )
         site.run("mkdir bin; cp $(which remuda) bin; chmod +x confined")
         site.start_closed(before, **settings)

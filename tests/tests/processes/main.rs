@@ -6,6 +6,7 @@
 
 mod addresses;
 mod arguments;
+mod backups;
 mod bad_files;
 mod both_ways;
 mod changes;
@@ -44,11 +45,14 @@ mod inputs;
 mod islands;
 mod jobs;
 mod joining;
+mod lab;
 mod large_clusters;
+mod life;
 mod lifecycle;
 mod live;
 mod load;
 mod locality;
+mod losses;
 mod machines;
 mod manual;
 mod merging;

@@ -71,8 +71,6 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
     const TASKS: u64 = 240;
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
-    // Every tenth task fails, and one worker may get five of their retries in a row.
-    cluster.allow_warning("keeps failing tasks");
     // Task 3 fails once and is retried. Only the outputs of its second attempt count.
     let script = r#"
         umask 022; i=$REMUDA_TASK

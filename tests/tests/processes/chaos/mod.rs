@@ -21,7 +21,7 @@ use self::users::{KnownJob, Users};
 use crate::namespaces::Network;
 use crate::register_history::{Ends, check_history};
 
-fn number(variable: &str, default: u64) -> u64 {
+pub(crate) fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |it| it.parse().expect("a whole number"))
 }
 

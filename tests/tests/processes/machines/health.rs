@@ -48,12 +48,13 @@ fn health_is_never_ok_while_a_node_harms_work() {
     drop(frozen);
     site.await_ok("remuda health");
 
-    // A file system with open files cannot be remounted, but this also refuses root.
-    site.ok("chattr +i worker-2 storage-2 balancer-2");
+    // A file system with open files cannot be remounted, so this covers the file that nodes try.
+    let each = |command| format!("for it in {}; do {command}; done", names.join(" "));
+    site.ok(&each("mount --bind -o ro $it/lock $it/lock"));
     names.iter().for_each(|name| site.await_named(name, "cannot write to"));
     site.ok("submit --array 1-20 -- sh -c 'echo $REMUDA_TASK; sleep 0.1'");
     site.prints("remuda accounting last | grep -c ' worker-1$'", "20\n");
-    site.ok("chattr -i worker-2 storage-2 balancer-2");
+    site.ok(&each("umount --lazy $it/lock"));
     site.await_ok("remuda health");
 
     let fillers = [&disks[0], &disks[1]].map(|disk| {

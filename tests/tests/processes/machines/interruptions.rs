@@ -142,3 +142,18 @@ fn a_temporary_worker_is_forgotten_with_its_key() {
     }
     assert!(!site.log("worker-own").contains("still list"), "{}", site.log("worker-own"));
 }
+
+#[test]
+fn a_second_attempt_that_fails_on_the_lock_of_the_first_does_not_fail_the_task() {
+    let mut site = Site::closed();
+    let task = "-- sh -c 'exec 3>>$MARKS; flock -n 3 || { echo locked >&3; exit 1; }; echo start >&3; \
+                until test -e $MARKS.go; do sleep 0.1; done'";
+    site.ok(&format!("remuda submit {} {task}", site.marks()));
+    site.await_ok("grep start marks");
+    site.invite("worker-2", "");
+    let frozen = Frozen::freeze(site.pid("worker-1"));
+    site.await_ok("grep locked marks");
+    drop(frozen);
+    // This is longer than one order to wait.
+    site.prints("sleep 6; touch marks.go; remuda wait last; cat marks", "start\nlocked\n");
+}

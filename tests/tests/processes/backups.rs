@@ -1,0 +1,68 @@
+//! Tests backups with files. See `recovery.rs` for those of the masters alone.
+
+use crate::lab::{Equipment, Lab};
+
+const BACKUP: &str = "remuda cluster backup --files saved";
+
+#[test]
+fn a_cluster_comes_back_on_empty_machines_from_its_last_whole_backup() {
+    let mut lab = Lab::start(2, Equipment::default());
+    lab.site.ok(&format!(
+        "mkdir data; head -c 9M /dev/urandom >data/large; touch data/empty; remuda put data data
+         submit --name early --array 1-3 -- sh -c 'echo {{index}}; seq {{index}}00000 >$REMUDA_OUTPUTS/o'
+         remuda submit --name held --hold --input data -- sh -c 'wc -c <$REMUDA_INPUTS/data/large'
+         {BACKUP}; echo kept-text >data/small; remuda put data data; {BACKUP} | grep '^2 blocks'"
+    ));
+    lab.site.says("remuda cluster backup saved", 2, "add --files");
+    lab.site.ok("echo later-text >later; remuda put later later; cp saved/state before");
+    lab.rot("storage-?", "kept-text");
+    lab.rot("storage-?", "later-text");
+    lab.site.says(BACKUP, 1, "stays as it was");
+    lab.site.says(&format!("remuda check --verify || {BACKUP}"), 1, "name:data, name:later");
+    lab.site.says("remuda cluster refill saved", 1, "lacks data of name:later\n");
+    lab.site.prints("cmp saved/state before; remuda cat name:data/small", "kept-text\n");
+
+    lab.site.ok("rm saved/blocks/*.index");
+    lab.rebuild_from("saved");
+    lab.follow_hints();
+    lab.site.prints(
+        "remuda get name:data got >&2; diff -r data got; remuda cat job:early/2/o | tail -n 1
+         remuda release held >&2; remuda wait held; remuda logs early; remuda logs held",
+        "300000\n1\n2\n3\n9437184\n",
+    );
+}
+
+#[test]
+fn a_backup_replaces_damaged_packs_and_deletes_only_its_own_needless_ones() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok(&format!("seq 1000 >a; remuda put a a; {BACKUP}; touch saved/blocks/notes.pack"));
+    let pack = "$(ls saved/blocks/??????*.pack)";
+    for (harm, flag) in [("truncate -s -1", ""), ("sed -i s/^500$/600/", "--verify")] {
+        lab.site.says(
+            &format!("{harm} {pack}; {BACKUP} {flag} | grep '^1 blocks'"),
+            0,
+            "is damaged",
+        );
+    }
+    lab.site.ok(&format!(
+        "rm {pack}; {BACKUP} | grep '^1 blocks'; {BACKUP} --verify | grep '^0 blocks'"
+    ));
+    lab.site.prints(&format!("remuda rm a >&2; {BACKUP} >&2; ls saved/blocks"), "notes.pack\n");
+}
+
+#[test]
+fn no_sweep_takes_what_a_running_backup_needs() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok(&format!("{BACKUP}; echo text >a; remuda put a a; mv saved/state first"));
+    // The backup reads the earlier state once it has the new one. A pipe stops it there.
+    let stalled = format!("mkfifo saved/state; {BACKUP} & backup=$!; exec 3>saved/state");
+    let go_on = "cat first >&3; exec 3>&-; wait $backup";
+    lab.site.says(&format!("{stalled}; kill $backup; {go_on}"), 143, "not complete");
+    lab.site.says(
+        &format!("rm saved/state; {stalled}; remuda rm a; timeout 6 remuda ring sweep --wait || true; {go_on}"),
+        0,
+        "until the running backup has ended",
+    );
+    lab.rebuild_from("saved");
+    lab.site.prints("remuda cat name:a", "text\n");
+}

@@ -1,0 +1,74 @@
+//! Lives with a cluster of real processes, and compares it with a plain model of what its user has.
+//!
+//! `steps.rs` has what users do, `mishaps.rs` what happens to machines, and `model.rs` the comparison.
+//! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
+//! and `make life` for `LIFE_MINUTES`.
+
+mod mishaps;
+mod model;
+mod steps;
+
+use std::collections::BTreeMap;
+
+use cluster_tests::needs::{Need, has};
+use node::clock::Clock;
+use proto::time::Duration;
+
+use self::model::Life;
+use crate::chaos::number;
+use crate::lab::Equipment;
+
+type Step = (&'static str, fn(&mut Life));
+
+const WORK: [Step; 6] = [
+    ("put", Life::put),
+    ("change a folder", Life::change),
+    ("rm", Life::remove),
+    ("jobs", Life::run_jobs),
+    ("retry", Life::retry),
+    ("forget", Life::forget),
+];
+
+const MISHAPS: [Step; 10] = [
+    ("nodes away in turn", Life::be_away_in_turn),
+    ("full disks", Life::fill_disks),
+    ("restore the master", Life::restore_master),
+    ("expiry", Life::let_a_week_pass),
+    ("flipped bit", Life::flip_a_bit),
+    ("all replicas destroyed", Life::destroy_a_block),
+    ("drain", Life::drain),
+    ("lost disk", Life::lose_a_disk),
+    ("restore all", Life::restore_all),
+    ("restarts", Life::restart),
+];
+
+#[test]
+fn a_cluster_keeps_what_its_user_has_through_a_life() {
+    let (seed, minutes) = (number("LIFE_SEED", 1), number("LIFE_MINUTES", 1));
+    let equipment =
+        Equipment { has_small_disks: has(Need::Root), has_false_clock: has(Need::Faketime) };
+    // The test runner shows these lines after a failure.
+    println!("reproduce: make life SEED={seed} MINUTES={minutes}");
+    let (mut life, clock) = (Life::begin(seed, equipment), Clock::start());
+    let mut counts = BTreeMap::<&str, u64>::new();
+    let mut take = |life: &mut Life, (name, step): Step| {
+        println!("{:>7.1} s: {name}", Duration(clock.now().0).as_secs_f64());
+        step(life);
+        *counts.entry(name).or_default() += 1;
+    };
+    // The first mishaps are the same for every seed, so that one minute has the worst of them.
+    let mut mishaps = MISHAPS;
+    WORK.into_iter().for_each(|step| take(&mut life, step));
+    for turn in (0..).take_while(|turn| *turn < 3 || clock.now().0 < minutes * 60_000_000) {
+        if turn > 0 && turn % mishaps.len() == 0 {
+            life.rng.shuffle(&mut mishaps);
+        }
+        for _ in 0..life.rng.usize(1..5) {
+            let step = WORK[life.rng.usize(..WORK.len())];
+            take(&mut life, step);
+        }
+        take(&mut life, mishaps[turn % mishaps.len()]);
+        take(&mut life, ("quiet point", Life::compare));
+    }
+    println!("seed {seed}, steps: {counts:?}");
+}

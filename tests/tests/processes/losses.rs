@@ -1,0 +1,140 @@
+//! Tests that a loss is reported, and that storage has a way out of every state.
+
+use cluster_tests::needs::{Need, has};
+use rustix::process::Signal;
+
+use crate::closed_site::Site;
+use crate::cluster::Cluster;
+use crate::lab::{Equipment, Lab};
+
+const LISTED: &str = "remuda check | awk '$2 ~ /:/ { print $1, $2 }'";
+
+#[test]
+fn a_lost_folder_is_reported_and_stops_deletion_until_it_is_given_up() {
+    let mut lab = Lab::start(2, Equipment::default());
+    let inner = lab.site.ok(
+        "mkdir data; echo text >data/chapter-one; remuda put data thesis >&2; remuda put data/*",
+    );
+    lab.rot("storage-1", "chapter-one");
+    lab.site.ok("remuda ring scrub --wait | grep ' 1 were damaged, 1 were repaired'");
+    lab.site.await_ok("remuda health");
+    lab.rot("storage-?", "chapter-one");
+    lab.site.ok("remuda ring scrub --wait");
+    let is_reported = "remuda health | grep '^storage *degraded .*name:thesis is lost'";
+    lab.site.await_ok(is_reported);
+    ["master-1", "storage-1", "storage-2"].iter().for_each(|name| lab.site.restart(name));
+    lab.site.await_ok(is_reported);
+    lab.site.ok("remuda events --kind data_missing | grep name:thesis");
+    lab.site.says("remuda ring lacking", 0, "name:thesis");
+    lab.site.says("remuda ring sweep --wait", 1, "name:thesis is lost");
+    let cluster = remuda::blocking::Cluster::connect_to(&lab.site.master_address(1)).unwrap();
+    let metric = cluster.metrics().unwrap().into_iter().find(|it| it.name == "data_findings");
+    assert_eq!(metric.unwrap().series[&vec![("state", "lost".to_owned())]], 1);
+    lab.site.prints(&format!("{LISTED}; remuda cat {inner}"), "lost name:thesis\ntext\n");
+
+    lab.site.ok("remuda check --give-up; remuda ring sweep --wait");
+    lab.site.await_ok("remuda health");
+    lab.site.prints(LISTED, "given_up name:thesis\n");
+    lab.site.says(&format!("remuda cat {inner}"), 1, "no storage node has");
+    // A second loss of the same block is news again.
+    lab.site.ok("remuda put data thesis; remuda check | grep 'nothing is missing'");
+    lab.rot("storage-?", "chapter-one");
+    lab.site.ok("remuda check --verify | grep '^lost *name:thesis'");
+}
+
+#[test]
+fn nodes_that_joined_after_a_backup_lose_nothing_to_a_sweep_without_them() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("for n in $(seq 20); do mkdir -p all/$n; seq ${n}00 ${n}09 | split -l 1 - all/$n/
+                   remuda put --replicas 1 all/$n n$n; done; remuda cluster backup saved");
+    lab.add_storage();
+    lab.await_ring();
+    lab.site.stop("storage-2", Signal::TERM);
+    lab.site.ok("remuda check --give-up >found || true; grep ^away found; ! grep -E '^(lost|given_up)' found");
+    lab.lose("master-1");
+    lab.site.ok("remuda cluster restore saved --config master-1.toml");
+    lab.site.restart("master-1");
+    lab.site.await_ok("remuda health | grep '^storage *degraded .* is lost'");
+    lab.site.says(
+        "remuda cluster resume-deletion; remuda ring sweep --wait",
+        1,
+        "nothing is deleted",
+    );
+    lab.site.restart("storage-2");
+    lab.site.await_ok("remuda health");
+    lab.site.ok("remuda ring sweep --wait; mkdir got
+                 for n in $(seq 20); do remuda get name:n$n got/$n; done; diff -r all got");
+}
+
+#[test]
+fn storage_that_a_job_has_filled_is_emptied() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = Lab::start(1, Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.shrink_disks(20 << 20);
+    lab.site.ok("remuda submit --name big --array 1-200 -- sh -c 'head -c 900000 /dev/urandom | split -b 60000 - $REMUDA_OUTPUTS/'");
+    lab.site.await_ok("grep 'not stored yet' worker-1.log");
+    lab.site.ok("remuda cancel big; remuda forget big; remuda ring sweep --wait");
+    lab.site.prints("run -- echo again", "again\n");
+    assert!(lab.used_bytes() < 1 << 20);
+}
+
+#[test]
+fn rounds_of_the_set_period_need_no_free_slot() {
+    let cluster = Cluster::small();
+    cluster.allow_warning("they stay until the next round agrees");
+    cluster.says("remuda kv put setting/sweep_period_s 2", 0, "remuda cluster setting");
+    cluster.prints(
+        "remuda submit --array 1-5 -- sleep 200 >&2; echo a >a; file=$(remuda put a a)
+         until remuda status last | grep -q '^running *4'; do sleep 0.1; done
+         remuda cluster setting sweep_period_s; remuda cluster setting sweep_period_s 2; remuda rm a >&2
+         while remuda cat $file >&2; do sleep 0.3; done",
+        "3600\n2\n",
+    );
+}
+
+#[test]
+fn garbage_collection_outlives_its_live_set() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("remuda ring sweep --wait");
+    lab.lose("storage-1");
+    lab.add_storage();
+    lab.follow_hints();
+    lab.site.says(
+        "echo a >a; file=$(remuda put a); remuda ring sweep --wait; remuda cat $file",
+        1,
+        "no storage node has",
+    );
+}
+
+#[test]
+fn registers_keep_the_values_that_survive_two_lost_disks() {
+    let mut lab = Lab::start(4, Equipment::default());
+    lab.site.await_ok("! remuda ring status | grep shards");
+    // A read stores the value on the replicas that lack it.
+    let read = "for n in $(seq 12); do test $(remuda register get $n) = v$n; done";
+    lab.site.ok(&format!("for n in $(seq 12); do remuda register set $n v$n; done; {read}"));
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.site.ok(read);
+    ["storage-2", "storage-1"].iter().for_each(|name| lab.lose(name));
+    lab.site.await_ok("remuda health | grep 'register shards wait'");
+    lab.site
+        .ok("remuda ring remove --force storage-1; remuda ring remove --force --wait storage-2");
+    lab.site.ok(&format!("{read}; remuda nodes forget storage-1 storage-2"));
+    lab.site.ok(
+        "remuda health 2>&1 | grep 'may have an older value'; remuda events | grep registers_reset",
+    );
+    lab.follow_hints();
+    lab.site.ok("remuda ring drain --wait storage-3; remuda register set 1 new");
+}
+
+#[test]
+fn every_member_checks_and_only_an_admin_gives_up() {
+    let site = Site::closed();
+    site.welcome("anna");
+    site.ok("echo a >a; as anna remuda put a a; as anna remuda check --verify | grep '^1 names'");
+    site.says("as anna remuda check --give-up", 2, "only an admin");
+    site.says("as anna remuda cluster setting sweep_period_s 5", 1, "only an admin");
+    site.ok("remuda check --give-up; remuda cluster backup --files saved --cluster master-1");
+}
