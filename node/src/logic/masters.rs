@@ -25,6 +25,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The connections per second that a master accepts. A handshake with keys takes it about 1 ms.
 const CONNECTIONS_PER_S: u64 = 1_000;
 
+/// The connections that a change of leader may leave unserved. Further ones mean an overload.
+const USUAL_UNSERVED: u32 = 2;
+
+/// The longest time over which an overload spreads the workers' next connections.
+const LONGEST_SPREAD: Duration = Duration::from_secs(15);
+
 /// The number of rounds in which [`CONNECT_TIMEOUT`] doubles.
 const CONNECT_ROUNDS: u32 = 2;
 
@@ -121,6 +127,8 @@ pub struct Masters {
     link: Link,
     addresses: Addresses,
     failures: u32,
+    /// The connections that were given up since a master last served a request.
+    unserved: u32,
     state: State,
     /// The time of the last reply that was not a refusal.
     answered_at: Instant,
@@ -139,6 +147,7 @@ impl Masters {
             link,
             addresses: Addresses { all: addresses, ..Addresses::default() },
             failures: 0,
+            unserved: 0,
             state: State::Waiting(Instant(0)),
             answered_at: Instant(0),
             redirect_from: Instant(0),
@@ -191,7 +200,7 @@ impl Masters {
 
     /// Records that the master served a request.
     pub fn answered(&mut self, now: Instant) {
-        self.answered_at = now;
+        (self.answered_at, self.unserved) = (now, 0);
     }
 
     /// Handles a refusal: follows a redirect, stays, or moves to the next master.
@@ -242,6 +251,10 @@ impl Masters {
         let longest = FIRST_WAIT.times(1 << round.min(10)).0.min(LONGEST_WAIT.0);
         let wait = Duration(longest / 2 + self.random.u64(0..=longest / 2));
         let herd = self.paced(FIRST_WAIT, 2 * CONNECTIONS_PER_S) - FIRST_WAIT;
+        // Masters that accept connections can still be too busy with them to answer in time.
+        self.unserved = self.unserved.saturating_add(self.is_connected().into());
+        let doublings = self.unserved.saturating_sub(USUAL_UNSERVED).min(5);
+        let herd = herd.times(1 << doublings).min(LONGEST_SPREAD).max(herd);
         // Drawing only in a large cluster keeps the sequence of a small one's generator.
         let spread = if herd == Duration::ZERO { 0 } else { self.random.u64(0..=herd.0) };
         self.state = State::Waiting(now + wait + Duration(spread));
@@ -321,6 +334,22 @@ mod tests {
         assert_eq!(opened(&effects)[..4], ["a", "b", "a", "b"]);
         assert!(waits[0] < waits[6] && waits[6] < waits[10], "{waits:?}");
         assert!(waits.iter().all(|wait| *wait <= LONGEST_WAIT));
+    }
+
+    #[test]
+    fn many_workers_slow_down_while_masters_accept_them_and_serve_nothing() {
+        let (mut masters, now) = (masters(&["a", "b"]), Instant(1));
+        masters.set_worker_count(1_000);
+        let mut wait = |is_served: bool| {
+            masters.connected(now, "a,b");
+            if is_served {
+                masters.answered(now);
+            }
+            masters.fail(now, &mut Vec::<NetworkEffect>::new());
+            masters.next_deadline().unwrap().since(now)
+        };
+        assert!((0..20).map(|_| wait(false)).max() > Some(Duration::from_secs(5)));
+        assert!((0..20).all(|_| wait(true) <= Duration::from_millis(500)));
     }
 
     #[test]
