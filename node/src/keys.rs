@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use proto::access::{NotAKey, PublicKey, key_of, without_key};
+use rustix::fs::FileType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The name of the key file in a node's data folder.
@@ -22,6 +23,9 @@ pub const KEY_ENTRY: &str = "key:";
 
 /// The first line of a key file.
 const KEY_HEAD: &str = "# The key is a secret. Never share it.";
+
+/// The first line of the masters' state in a backup, which has all secrets.
+pub const BACKUP_HEAD: &str = "remuda backup 1\n";
 
 /// The prefix of a token. It lets a scanner find one that has leaked.
 const TOKEN_PREFIX: &str = "remuda_";
@@ -180,29 +184,40 @@ impl KeyFile {
     }
 }
 
-/// Returns true for a key file, and for the folder of a local cluster or of a node. Uploads leave
-/// these out, because every member can read what is stored.
+/// Returns true for a key file, a backup, and the folder of a local cluster or of a node. Uploads
+/// leave these out, because every member can read what is stored.
 #[must_use]
 pub fn holds_keys(path: &Path) -> bool {
-    holds_keys_with(path, |path| path.is_file().then(|| fs::File::open(path).ok())?)
+    path.metadata().is_ok_and(|it| holds_keys_with(path, it.mode(), open_regular))
 }
 
-/// Like [`holds_keys`], for a caller that opens files in its own way.
-pub fn holds_keys_with(path: &Path, open: impl Fn(&Path) -> Option<fs::File>) -> bool {
-    let begins = |path: &Path, head: &str| {
-        let mut found = vec![0; head.len()];
-        open(path).is_some_and(|it| it.read_exact_at(&mut found, 0).is_ok())
-            && found == head.as_bytes()
-    };
-    may_be_key_file(path) && begins(path, KEY_HEAD)
-        || begins(&path.join("dev.toml"), "# The processes of this local cluster")
-        || begins(&path.join("identity"), "# Who this data folder belongs to")
-}
-
-/// Returns true if the name is that of a key file, or of a copy such as `key.toml.old`.
+/// Opens a regular file. Opening a pipe would block.
 #[must_use]
-pub fn may_be_key_file(path: &Path) -> bool {
-    path.file_name().is_some_and(|it| it.to_string_lossy().contains(".toml"))
+pub fn open_regular(path: &Path) -> Option<fs::File> {
+    path.is_file().then(|| fs::File::open(path).ok())?
+}
+
+/// Like [`holds_keys`], for a caller that knows the entry's mode and opens files in its own way.
+pub fn holds_keys_with(path: &Path, mode: u32, open: impl Fn(&Path) -> Option<fs::File>) -> bool {
+    let begins = |path: &Path, heads: &[&str]| {
+        let mut found = [0; 64];
+        open(path).is_some_and(|it| it.read_at(&mut found, 0).is_ok())
+            && heads.iter().any(|head| found.starts_with(head.as_bytes()))
+    };
+    match FileType::from_raw_mode(mode) {
+        FileType::Directory => {
+            begins(&path.join("dev.toml"), &["# The processes of this local cluster"])
+                || begins(&path.join("identity"), &["# Who this data folder belongs to"])
+                || begins(&path.join("state"), &[BACKUP_HEAD])
+        }
+        // A look into every file would slow uploads down. A copy keeps its mode, or has a telling name.
+        FileType::RegularFile => {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            (mode & 0o044 == 0 || [".toml", "key", "state"].iter().any(|it| name.contains(it)))
+                && begins(path, &[KEY_HEAD, BACKUP_HEAD])
+        }
+        _ => false,
+    }
 }
 
 /// Replaces a file atomically and durably with one that only its owner can read. Several processes

@@ -28,7 +28,11 @@ def _walk(
         return
     for entry in os.scandir(folder):
         name = f"{inside}/{entry.name}"
-        if entry.name.startswith(".") or entry.name == "__pycache__" or _native.holds_keys(entry.path):
+        if (
+            entry.name.startswith(".")
+            or entry.name == "__pycache__"
+            or _native.holds_keys(entry.path)
+        ):
             continue
         if any(
             fnmatch.fnmatch(it, pattern.strip("/"))

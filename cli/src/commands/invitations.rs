@@ -134,7 +134,7 @@ pub(super) fn join(flags: &Join) -> Result<(), Failure> {
     let invitation =
         Credentials::of_invitation(&read_invitation(flags)?).map_err(Failure::usage)?;
     let is_same = |it: &Credentials| it.masters.iter().any(|it| invitation.masters.contains(it));
-    if known.is_some_and(|known| !is_same(&known)) {
+    if known.as_ref().is_some_and(|known| !is_same(known)) {
         return Err(Failure::usage(format!("{} has the key of another cluster", path.display()))
             .hint("give this cluster another name: --cluster NAME"));
     }
@@ -142,7 +142,16 @@ pub(super) fn join(flags: &Join) -> Result<(), Failure> {
     made.context(|| format!("create {}", folder.display()))?;
     let user = client::owner::of_this_process();
     let name = flags.name.as_deref().unwrap_or_else(|| user.split('@').next().unwrap_or_default());
+    let before = known.map(|it| (it.key.public(), std::fs::read(&path)));
     let (role, name) = accept(&invitation, &path, AccessJoin::default(), name)?;
+    if let Some((key, bytes)) = before {
+        // It may be the only key of an admin.
+        let kept = path.with_extension(format!("toml.{}", &key.to_string()[..8]));
+        bytes
+            .and_then(|it| node::keys::write_private(&kept, &it))
+            .context(|| "keep your earlier key".into())?;
+        output::note(&format!("your earlier key is now in {}", kept.display()));
+    }
     output::print(&format!("joined as {name} ({role}); your key is in {}\n", path.display()))
 }
 

@@ -9,7 +9,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-use node::keys::{holds_keys, may_be_key_file};
+use node::keys::{holds_keys, holds_keys_with, open_regular};
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
@@ -63,7 +63,8 @@ pub(crate) fn walk(
 ) -> Result<(Folder, Vec<String>), ClientError> {
     let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
     if holds_keys(&real) {
-        let why = "it is the folder of a cluster or a node, and every member could read its keys";
+        let why =
+            "it is the folder of a cluster, node or backup, and every member could read its keys";
         return Err(ClientError::file("store", path, std::io::Error::other(why)));
     }
     let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
@@ -153,7 +154,7 @@ impl Walk<'_> {
         metadata: &Metadata,
         depth: usize,
     ) -> Result<Option<Node>, ClientError> {
-        if (metadata.is_dir() || may_be_key_file(&at.real)) && holds_keys(&at.real) {
+        if holds_keys_with(&at.real, metadata.mode(), open_regular) {
             self.note(at, "holds keys or data of a cluster, and was left out");
             return Ok(None);
         }

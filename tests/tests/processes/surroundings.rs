@@ -118,6 +118,7 @@ fn no_upload_of_a_folder_takes_the_keys_of_a_cluster() {
     let script = r#"
         mkdir -p work/deep/renamed; cd work; echo mine | tee dev.toml identity >deep/key.toml
         cp ../.remuda/*.toml deep/renamed; cp ../.remuda/key.toml lab.toml
+        cp lab.toml spare; cat lab.toml >admin.key; remuda cluster backup saved >&2; cp saved/state monday
         ln -s ../.remuda cluster; ln -s ../.remuda/master-1 node; ln -s ../.remuda/key.toml key
         list='find . -type f | sort | xargs'
         run --input d=. -- sh -c "cd \$REMUDA_INPUTS/d; $list"

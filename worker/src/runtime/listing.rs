@@ -212,7 +212,10 @@ impl<'a> Listing<'a> {
                     open_inside(folder.as_fd(), it.as_os_str().as_bytes(), OFlags::empty());
                 opened.ok().map(Into::into)
             };
-            if !self.is_in_scratch && holds_keys_with(OsStr::from_bytes(part).as_ref(), read) {
+            if !self.is_in_scratch
+                && let Ok(found) = statat(&folder, part, AtFlags::SYMLINK_NOFOLLOW)
+                && holds_keys_with(OsStr::from_bytes(part).as_ref(), found.st_mode, read)
+            {
                 let note = || format!("{} holds keys of a cluster, and was left out", shown(&name));
                 self.notes.extend(kept_above.map(|_| note()));
                 continue;
