@@ -29,6 +29,7 @@ use self::server::{Served, Server, Table};
 use crate::error::MountError;
 use crate::files::Files;
 use crate::fuse_session::FuseSession;
+use crate::logic::failed_reads::FailedReads;
 use crate::logic::image::{CollectError, Device, Image, Node, NodeCollector, NodeKind, build};
 use crate::logic::inputs::ResolvedInput;
 use crate::{erofs, mounting};
@@ -49,7 +50,7 @@ struct MountedTree {
     device: (u32, u32),
     served: Arc<Served>,
     /// The holders, each with the failure count at the time it began to hold the tree.
-    holders: BTreeMap<u64, u64>,
+    holders: BTreeMap<u64, FailedReads>,
     /// True if the tree was lent since the last check for idle trees.
     was_looked_up: bool,
 }
@@ -228,13 +229,13 @@ impl Images {
     /// Returns how many reads of the holder's tree failed since [`Images::show`], through no fault
     /// of the reader.
     #[must_use]
-    pub fn failure_count(&self, holder: u64) -> u64 {
+    pub fn failed_reads(&self, holder: u64) -> FailedReads {
         let trees = self.trees();
         let counted = trees.shown.values().find_map(|shown| {
             let before = shown.holders.get(&holder)?;
-            Some(shown.served.failure_count().saturating_sub(*before))
+            Some(shown.served.failed_reads() - *before)
         });
-        counted.unwrap_or(0)
+        counted.unwrap_or_default()
     }
 
     /// Returns false once the hidden connection is no longer served, or it or a held tree was unmounted.
@@ -283,7 +284,7 @@ impl Images {
         let shown = trees.shown.get_mut(name)?;
         match holder {
             Some(holder) => {
-                let failures = shown.served.failure_count();
+                let failures = shown.served.failed_reads();
                 shown.holders.entry(holder).or_insert(failures);
             }
             None => shown.was_looked_up = true,

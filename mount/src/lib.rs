@@ -42,6 +42,7 @@ pub use crate::cache::CacheError;
 pub use crate::counters::MountCounters;
 pub use crate::error::MountError;
 pub use crate::images::{ImageMountError, Images, ImagesError, Readers, TREES, clean_trees};
+pub use crate::logic::failed_reads::FailedReads;
 pub use crate::logic::inputs::{InvalidInput, ResolvedInput};
 pub use crate::mount::{Mount, MountConfig, THREADS};
 pub use crate::mounting::{MountingError, clean};

@@ -17,6 +17,7 @@ use crate::files::Files;
 use crate::fuse::Connection;
 use crate::fuse_session::FuseSession;
 use crate::images::{Images, ImagesError, Readers, clean_trees};
+use crate::logic::failed_reads::FailedReads;
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
@@ -193,12 +194,9 @@ impl Mount {
 
     /// Returns how many reads of a job's inputs failed since [`Mount::add_job`], through no fault
     /// of the reader.
-    ///
-    /// Data that is missing from storage or does not match its reference is not counted, because
-    /// another attempt would fail the same way.
     #[must_use]
-    pub fn failure_count(&self, job: JobId) -> u64 {
-        self.view.failure_count(job)
+    pub fn failed_reads(&self, job: JobId) -> FailedReads {
+        self.view.failed_reads(job)
     }
 
     #[must_use]

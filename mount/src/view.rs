@@ -25,6 +25,7 @@ use proto::tree::ModificationTime;
 use crate::cache_times::{CHANGING, UNCHANGING};
 use crate::files::{FileKind, Files};
 use crate::images::Images;
+use crate::logic::failed_reads::FailedReads;
 use crate::logic::inodes::{Inode, Inodes, Part, PartId, PartKey, Source};
 use crate::logic::inputs::{InvalidInput, ResolvedInput, tree_of};
 use crate::logic::listing::Listing;
@@ -86,8 +87,8 @@ pub(crate) struct View {
     names: Mutex<Listing<Named>>,
     jobs: Mutex<Listing<JobId>>,
     siblings: Mutex<ReadAhead<Inode>>,
-    /// The number of retryable read failures in the inputs of each added job.
-    failures: Mutex<BTreeMap<JobId, u64>>,
+    /// The failed reads in the inputs of each added job.
+    failures: Mutex<BTreeMap<JobId, FailedReads>>,
     /// The mounter of trees, if the system supports it.
     lending: OnceLock<TreeMounter>,
     /// The user and group that own all files.
@@ -144,21 +145,23 @@ impl View {
         lock(&self.inodes).release(&PartKey::Job(job)).is_some()
     }
 
-    /// Returns the number of retryable read failures in a job's inputs since the job was added.
-    pub(crate) fn failure_count(&self, job: JobId) -> u64 {
-        lock(&self.failures).get(&job).copied().unwrap_or(0)
+    /// Returns the failed reads in a job's inputs since the job was added.
+    pub(crate) fn failed_reads(&self, job: JobId) -> FailedReads {
+        lock(&self.failures).get(&job).copied().unwrap_or_default()
     }
 
-    /// Counts a retryable failure against the job that `part` belongs to, if any.
+    /// Counts a failure against the job that `part` belongs to, if any.
     fn count<T>(&self, part: PartId, answer: &Result<T, Refusal>) {
-        if !matches!(answer, Err(Refusal::Unavailable)) {
-            return;
-        }
+        let failed = match answer {
+            Err(Refusal::Unavailable) => FailedReads { retryable: 1, lasting: 0 },
+            Err(Refusal::Failed) => FailedReads { retryable: 0, lasting: 1 },
+            _ => return,
+        };
         let job = lock(&self.inodes).job_of(part);
         if let Some(job) = job
             && let Some(failures) = lock(&self.failures).get_mut(&job)
         {
-            *failures += 1;
+            *failures = *failures + failed;
         }
     }
 

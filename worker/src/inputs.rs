@@ -33,6 +33,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration as StdDuration;
 
 use client::Client;
+use mount::FailedReads;
 use node::clock::Clock;
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{Incarnation, JobId, TaskIndex};
@@ -291,9 +292,10 @@ impl Prepared {
 
     /// Returns how often the mount has failed a task of this job, through no fault of the task,
     /// since the inputs were prepared.
-    pub(crate) fn failure_count(&self) -> u64 {
-        let Some(used) = &self.used else { return 0 };
-        used.shared.mounted.as_ref().map_or(0, |mounted| mounted.failure_count(used.job))
+    pub(crate) fn failed_reads(&self) -> FailedReads {
+        let used = self.used.as_ref();
+        used.and_then(|it| Some(it.shared.mounted.as_ref()?.failed_reads(it.job)))
+            .unwrap_or_default()
     }
 
     /// Returns a number that changes if the data is removed and prepared again.

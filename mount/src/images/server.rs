@@ -22,6 +22,7 @@ use super::reading;
 use crate::cache_times::UNCHANGING;
 use crate::files::Files;
 use crate::logic::disk::BlockName;
+use crate::logic::failed_reads::FailedReads;
 use crate::logic::image::{BLOCK_BYTES, Device, Failures, Image};
 use crate::logic::read_ahead::ReadAhead;
 use crate::refusal::Refusal;
@@ -54,14 +55,17 @@ const GENERATION: Generation = Generation(0);
 #[derive(Debug)]
 pub(super) struct Served {
     pub(super) image: Image,
-    /// The reads that failed but might succeed in another attempt.
-    failures: Mutex<Failures>,
+    retryable: Mutex<Failures>,
+    lasting: Mutex<Failures>,
     ahead: Mutex<ReadAhead<()>>,
 }
 
 impl Served {
-    pub(super) fn failure_count(&self) -> u64 {
-        lock(&self.failures).count()
+    pub(super) fn failed_reads(&self) -> FailedReads {
+        FailedReads {
+            retryable: lock(&self.retryable).count(),
+            lasting: lock(&self.lasting).count(),
+        }
     }
 
     fn bytes(&self, device: Device) -> u64 {
@@ -114,7 +118,8 @@ impl Table {
         state.last_number += 1;
         let number = state.last_number;
         let ahead = Mutex::new(ReadAhead::new(AHEAD_FIRST, AHEAD_BLOCKS, 1));
-        let served = Arc::new(Served { image, failures: Mutex::default(), ahead });
+        let (retryable, lasting) = Default::default();
+        let served = Arc::new(Served { image, retryable, lasting, ahead });
         let slot = Slot { served: Arc::clone(&served), open_count: 0, is_listed: true };
         state.slots.insert(number, slot);
         Some((number, served))
@@ -187,11 +192,13 @@ impl Table {
         let size = u64::from(size);
         let reader = Arc::clone(&served);
         reading::read(&self.files, &served.image, device, (offset, size), move |bytes| {
-            if matches!(bytes, Err(Refusal::Unavailable)) {
-                let range = offset..offset.saturating_add(size);
-                let page_bytes = rustix::param::page_size() as u64;
-                lock(&reader.failures).note(device, range, page_bytes);
-            }
+            let failures = match bytes {
+                Err(Refusal::Unavailable) => &reader.retryable,
+                Err(Refusal::Failed) => &reader.lasting,
+                _ => return then(bytes),
+            };
+            let range = offset..offset.saturating_add(size);
+            lock(failures).note(device, range, rustix::param::page_size() as u64);
             then(bytes);
         });
         if device == Device::Primary {

@@ -204,7 +204,7 @@ fn a_failure_counts_only_if_it_reaches_a_reader() {
     let read = |at: u64, size: u32| {
         let (sender, bytes) = channel();
         table.read(inode, at, size, move |read| sender.send(read.is_ok()).unwrap());
-        (bytes.recv().unwrap(), served.failure_count())
+        (bytes.recv().unwrap(), served.failed_reads().retryable)
     };
     let first = places[&here].min(places[&gone]);
     assert_eq!(read(first, 128 << 10), (false, 0), "read ahead");

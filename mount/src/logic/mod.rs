@@ -7,6 +7,7 @@
 //! table.
 
 pub mod disk;
+pub mod failed_reads;
 pub mod image;
 pub mod inodes;
 pub mod inputs;

@@ -111,8 +111,9 @@ fn an_unavailable_input_counts_as_a_failure_of_its_job() {
     assert_eq!(read(&view, out), Err(Refusal::Unavailable));
     assert_eq!(read(&view, absent), Err(Refusal::Failed), "another attempt gets the same");
     assert_eq!(look(&view, folder, "x"), Err(Refusal::Unavailable));
-    let counts = || [1, 2, 3, 4, 5].map(|job| view.failure_count(JobId(job)));
+    let counts = || [1, 2, 3, 4, 5].map(|job| view.failed_reads(JobId(job)).retryable);
     assert_eq!(counts(), [0, 1, 0, 1, 0]);
+    assert_eq!([2, 3].map(|job| view.failed_reads(JobId(job)).lasting), [0, 1]);
     view.remove_job(JobId(2));
     assert_eq!(counts(), [0, 0, 0, 1, 0]);
 }
@@ -125,5 +126,5 @@ fn a_read_refused_by_a_full_queue_fails_and_is_counted() {
     let length = proto::limits::BLOCK_BYTES as u64 + 1;
     let large = input(&view, 1, ResolvedInput::File { file: OUT, length, is_executable: false });
     assert_eq!(read(&view, large), Err(Refusal::Unavailable));
-    assert_eq!(view.failure_count(JobId(1)), 1);
+    assert_eq!(view.failed_reads(JobId(1)).retryable, 1);
 }

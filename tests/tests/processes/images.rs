@@ -234,7 +234,7 @@ with open(sys.argv[1], 'rb') as file:
     let mut content = String::new();
     kept.read_to_string(&mut content).unwrap();
     assert_eq!(content, "#!/bin/sh\necho hello\n");
-    assert_eq!(both.images.failure_count(2), 0);
+    assert_eq!(both.images.failed_reads(2).retryable, 0);
     drop(both);
     assert!(!second.exists());
     said(Command::new("chmod").args(["-R", "u+w"]).arg(&folder));

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use client::Client;
 use mount::{
-    ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers, ResolvedInput,
-    Sharing, THREADS, Watchdog,
+    FailedReads, ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers,
+    ResolvedInput, Sharing, THREADS, Watchdog,
 };
 use proto::ids::{BlockId, JobId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -81,7 +81,7 @@ struct MountedJob {
     number: u64,
     inputs: NamedInputs,
     /// The number of broken connections plus the job's read failures on earlier mounts.
-    failed_before: u64,
+    failed_before: FailedReads,
     /// True if the job's tasks read from an image.
     is_image: bool,
     /// True if the job could not be remounted at its old path.
@@ -211,7 +211,8 @@ impl Mounted {
         let path = image.unwrap_or_else(|| mount.path_of_inputs(job));
         // Keep the old count: running tasks compare it with the value that they read earlier.
         let before = state.jobs.get(&job);
-        let failed_before = before.map_or(0, |it| it.failed_before + state.image_failures(it));
+        let failed_before = before
+            .map_or_else(FailedReads::default, |it| it.failed_before + state.image_failures(it));
         let shown = MountedJob { number, inputs, failed_before, is_image, is_away: false };
         state.jobs.insert(job, shown);
         Ok(path)
@@ -323,12 +324,11 @@ impl Mounted {
 
     /// Returns how often the mount has failed a reader of the job's inputs since they were mounted.
     /// A broken connection counts for every job once it is repaired.
-    pub(super) fn failure_count(&self, job: JobId) -> u64 {
+    pub(super) fn failed_reads(&self, job: JobId) -> FailedReads {
         let state = self.state();
-        state
-            .jobs
-            .get(&job)
-            .map_or(0, |shown| shown.failed_before + state.failure_count(job, shown))
+        state.jobs.get(&job).map_or_else(FailedReads::default, |shown| {
+            shown.failed_before + state.failed_reads(job, shown)
+        })
     }
 
     /// Unmounts everything for good.
@@ -359,15 +359,16 @@ impl State {
         }
     }
 
-    /// Like [`Mounted::failure_count`], but only for the current mounts.
-    fn failure_count(&self, job: JobId, shown: &MountedJob) -> u64 {
-        let plain = self.mount.as_ref().map_or(0, |mount| mount.failure_count(job));
+    /// Like [`Mounted::failed_reads`], but only for the current mounts.
+    fn failed_reads(&self, job: JobId, shown: &MountedJob) -> FailedReads {
+        let plain =
+            self.mount.as_ref().map_or_else(FailedReads::default, |mount| mount.failed_reads(job));
         plain + self.image_failures(shown)
     }
 
-    fn image_failures(&self, shown: &MountedJob) -> u64 {
+    fn image_failures(&self, shown: &MountedJob) -> FailedReads {
         let images = self.images.as_ref().filter(|_| shown.is_image);
-        images.map_or(0, |images| images.failure_count(shown.number))
+        images.map_or_else(FailedReads::default, |images| images.failed_reads(shown.number))
     }
 
     /// Counts a broken connection as a failure for each affected job.
@@ -375,7 +376,8 @@ impl State {
         let mut jobs = std::mem::take(&mut self.jobs);
         for (job, shown) in &mut jobs {
             if is_concerned(shown) {
-                shown.failed_before += 1 + self.failure_count(*job, shown);
+                shown.failed_before = shown.failed_before + self.failed_reads(*job, shown);
+                shown.failed_before.retryable += 1;
             }
         }
         self.jobs = jobs;

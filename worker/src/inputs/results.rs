@@ -41,7 +41,7 @@ impl JobOutputsInput {
                 let (at, size) =
                     client.get_results_with(&lineage, path, &to, &mut cut).map_err(failed)?;
                 (fetch.reserve)(size.bytes)?;
-                shared = Some((at, cut));
+                shared = Some((at, cut.note()));
             }
             all.push(JobOutputsInput {
                 input: input.clone(),
@@ -65,7 +65,7 @@ impl JobOutputsInput {
     ) -> Result<(String, PathBuf), InputError> {
         let (at, cut) = self.shared.clone().map_or_else(|| self.fetch(origin, places, to), Ok)?;
         let name = self.input.name.clone();
-        notes.extend(cut.note().map(|it| format!("in the input {name:?}, {it}")));
+        notes.extend(cut.map(|it| format!("in the input {name:?}, {it}")));
         Ok((name, at))
     }
 
@@ -74,13 +74,13 @@ impl JobOutputsInput {
         origin: TaskIndex,
         places: &PlaceholderValues,
         to: &Path,
-    ) -> Result<(PathBuf, CutStreams), InputError> {
+    ) -> Result<(PathBuf, Option<String>), InputError> {
         let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
         let path = self.input.path.replace("{task}", &task.to_string());
         let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
         let mut cut = CutStreams::default();
         let fetched = self.client.get_results_with(&self.lineage, &path, to, &mut cut);
-        Ok((fetched.map_err(|error| refused(&self.input, &error))?.0, cut))
+        Ok((fetched.map_err(|error| refused(&self.input, &error))?.0, cut.note()))
     }
 }
 

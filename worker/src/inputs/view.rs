@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{Client, CutStreams, Lineage};
+use client::{Client, Lineage};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
@@ -65,8 +65,8 @@ pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
     pub(super) lineage: Lineage,
-    /// The local path and the streams that lack their middle, if all tasks share the input.
-    pub(super) shared: Option<(PathBuf, CutStreams)>,
+    /// The local path and the note on cut streams, if all tasks share the input.
+    pub(super) shared: Option<(PathBuf, Option<String>)>,
     /// The task indices selected for the reading job, or for its original if it is a retry.
     pub(super) chosen: Option<Retry>,
 }

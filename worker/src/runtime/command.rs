@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use mount::FailedReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::Runtime as RuntimeKind;
 use proto::status::{Cause, TaskState};
@@ -75,7 +76,7 @@ impl CommandRuntime {
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         let wake = self.wake.register_with(cancel)?;
-        let failures = prepared.failure_count();
+        let failed_before = prepared.failed_reads();
         let description = &task.spec.description;
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
@@ -107,16 +108,17 @@ impl CommandRuntime {
             Supervision::new(context, task, cancel, running, cgroup.as_ref()).wait(folder, &wake);
         drop(cgroup);
         let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
-        let has_failed_reads = || {
+        let failed_reads = || {
             if view.is_some() || (software.is_some() && !is_done) {
                 context.inputs.remount_if_broken();
             } else if software.is_some() {
                 context.inputs.remount_if_notified();
             }
-            prepared.failure_count() != failures || software.is_some_and(|it| it.has_failed_reads())
+            prepared.failed_reads() - failed_before
+                + software.map(|it| it.failed_reads()).unwrap_or_default()
         };
         let ended = match ended {
-            Err(RunError::Task(_, text) | RunError::Unfit(text)) if has_failed_reads() => {
+            Err(RunError::Task(_, text) | RunError::Unfit(text)) if failed_reads().spoil(false) => {
                 return Err(InputError::Trouble(text).into());
             }
             ended => ended?,
@@ -126,16 +128,25 @@ impl CommandRuntime {
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
         notes.iter().for_each(|note| explain(folder, note));
-        let ended = Self::blame_inputs(task, ended, has_failed_reads);
+        let ended = Self::blame_inputs(task, folder, ended, failed_reads);
         Ok(self.blame_disk(task, folder, ended))
     }
 
     /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
     /// The task either failed because of that or worked on incomplete data.
-    fn blame_inputs(task: &Task<'_>, ended: Ended, has_failed_reads: impl Fn() -> bool) -> Ended {
+    fn blame_inputs(
+        task: &Task<'_>,
+        folder: &mut TaskFolder,
+        ended: Ended,
+        failed_reads: impl Fn() -> FailedReads,
+    ) -> Ended {
         let (state, cause) = (ended.ending.state, ended.ending.cause);
         let is_its_own = state != TaskState::Lost && matches!(cause, Cause::None | Cause::Signal);
-        if !is_its_own || !has_failed_reads() {
+        let failed = if is_its_own { failed_reads() } else { return ended };
+        if failed.lasting > 0 {
+            explain(folder, "storage lacks some of this job's inputs: see `remuda check`");
+        }
+        if !failed.spoil(state == TaskState::Done) {
             return ended;
         }
         tracing::warn!(job = %task.spec.job, task = %task.index,

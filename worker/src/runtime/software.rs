@@ -10,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mount::FailedReads;
 use proto::description::{
     CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, IMAGE_INPUT, InputSource, Start, VARIABLES_FILE,
 };
@@ -47,6 +48,7 @@ pub(super) struct Wish {
 pub(super) struct Software {
     trees: Vec<Prepared>,
     startup: Arc<Startup>,
+    failed_before: FailedReads,
 }
 
 /// The variables and start scripts of some software. A slot keeps them for its next task.
@@ -117,14 +119,15 @@ impl Wish {
         root.identities = numbers.chain(self.place.into_iter().flatten()).collect();
         // Software that was unmounted would seem to have no variables.
         inputs.remount_if_notified();
-        root.failure_count = failure_count(&trees);
+        let failed_before = failed_reads(&trees);
+        root.failure_count = failed_before.retryable + failed_before.lasting;
         if root.image.is_some() {
             root.folders = self.folders(spawner, cluster)?;
         }
         if last.root != root {
             *last = Arc::new(Startup::read(root)?);
         }
-        Ok(Software { trees, startup: last.clone() })
+        Ok(Software { trees, startup: last.clone(), failed_before })
     }
 
     /// Returns the folders of this machine that tasks in an image need.
@@ -171,8 +174,8 @@ impl Startup {
     }
 }
 
-fn failure_count(trees: &[Prepared]) -> u64 {
-    trees.iter().map(Prepared::failure_count).sum()
+fn failed_reads(trees: &[Prepared]) -> FailedReads {
+    trees.iter().map(Prepared::failed_reads).sum()
 }
 
 fn variables_of(tree: &Path) -> io::Result<Vec<u8>> {
@@ -199,9 +202,9 @@ fn pairs(variables: &[u8]) -> impl Iterator<Item = (OsString, OsString)> {
 }
 
 impl Software {
-    /// Returns true if the mount has failed to read the software since it was provided.
-    pub(super) fn has_failed_reads(&self) -> bool {
-        failure_count(&self.trees) != self.startup.root.failure_count
+    /// Returns the failed reads of the software since it was provided.
+    pub(super) fn failed_reads(&self) -> FailedReads {
+        failed_reads(&self.trees) - self.failed_before
     }
 
     /// Turns the worker's variables into those of the software.

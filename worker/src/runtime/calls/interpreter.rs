@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use mount::FailedReads;
 use node::process::ProcessHandle;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
@@ -149,7 +150,7 @@ impl Interpreter {
             }
             if self.exit_code.is_some() || now >= until {
                 context.inputs.remount_if_broken();
-                if self.has_failed_reads() {
+                if self.failed_reads().spoil(false) {
                     let error = io::Error::other("the job's code could not be read");
                     return Err(RunError::Machine(Cause::InputFailed, error));
                 }
@@ -184,15 +185,15 @@ impl Interpreter {
     pub(super) fn is_usable(&mut self, wake: &OwnedFd) -> bool {
         let is_alive = self.wait(Duration::ZERO, wake).is_ok() && self.exit_code.is_none();
         self.receive();
-        is_alive && self.is_open && !self.has_failed_reads()
+        is_alive && self.is_open && !self.failed_reads().spoil(true)
     }
 
-    /// Returns true if the mount failed to read a file of this interpreter.
-    pub(super) fn has_failed_reads(&self) -> bool {
+    /// Returns the failed reads of this interpreter's files.
+    pub(super) fn failed_reads(&self) -> FailedReads {
         let of_job = self.loaded.iter().flat_map(|loaded| &loaded.files);
-        let mut all = self.code.iter().chain(of_job).chain(&self.files);
-        all.any(|shown| shown.prepared.failure_count() != shown.failure_count)
-            || self.software.as_ref().is_some_and(|it| it.has_failed_reads())
+        let all = self.code.iter().chain(of_job).chain(&self.files);
+        let of_files = all.map(|shown| shown.prepared.failed_reads() - shown.failed_before);
+        of_files.chain(self.software.as_ref().map(|it| it.failed_reads())).sum()
     }
 
     /// Sends as much of a message as the socket accepts; [`Interpreter::wait`] sends the rest.

@@ -201,10 +201,10 @@ impl<'a> Run<'a> {
                 (interpreter.exit_code(), monotonic_ns() > self.deadline_ns);
             let is_drained = interpreter.receive();
             self.context.inputs.remount_if_notified();
-            let has_failed_reads = interpreter.has_failed_reads();
+            let failed_reads = interpreter.failed_reads();
             loop {
                 let report = match interpreter.next_report() {
-                    _ if has_failed_reads => {
+                    next if failed_reads.spoil(matches!(next, Ok(Some(Report::Value(..))))) => {
                         return self.abort(interpreter, Cause::InputFailed, wake);
                     }
                     Ok(Some(report)) => report,
@@ -419,7 +419,7 @@ impl<'a> Run<'a> {
         if ending.state == TaskState::Failed {
             self.context.inputs.remount_if_broken();
         }
-        if interpreter.has_failed_reads() {
+        if interpreter.failed_reads().spoil(ending.state == TaskState::Done) {
             return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
         }
         let folder = interpreter.folder();

@@ -3,6 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use mount::FailedReads;
 use proto::ids::JobId;
 use proto::time::Instant;
 
@@ -18,12 +19,12 @@ use crate::spawn::Running;
 pub(super) struct ProvidedFile {
     pub(super) prepared: Prepared,
     /// The mount's count of failed reads at the time the file was provided.
-    pub(super) failure_count: u64,
+    pub(super) failed_before: FailedReads,
 }
 
 impl From<Prepared> for ProvidedFile {
     fn from(prepared: Prepared) -> ProvidedFile {
-        ProvidedFile { failure_count: prepared.failure_count(), prepared }
+        ProvidedFile { failed_before: prepared.failed_reads(), prepared }
     }
 }
 
