@@ -187,7 +187,12 @@ impl Files for RealFiles {
                 options.create(true).truncate(false);
             }
         }
-        let file = options.open(path).map_err(|error| named("open", path, &error))?;
+        // After an error, the kernel makes a file system read-only. Its files can still be rescued.
+        let opened = options.open(path).or_else(|error| match (error.kind(), how) {
+            (io::ErrorKind::ReadOnlyFilesystem, Open::Existing) => fs::File::open(path),
+            _ => Err(error),
+        });
+        let file = opened.map_err(|error| named("open", path, &error))?;
         Ok(Box::new(RealFile { file, path: path.to_owned() }))
     }
 

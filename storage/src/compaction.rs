@@ -25,8 +25,8 @@ use crate::volume::{
     Batch, BlockLocation, Bytes, Check, Draft, Entry, Extent, Record, RecordBody, scan,
 };
 
-/// The last volume is sealed early for compaction if it has reached 1/N of the volume size and less
-/// than half of it is live.
+/// The last volume is sealed early for compaction if it has reached 1/N of the volume size and
+/// enough of it is dead.
 const WORTH_SEALING: u64 = 64;
 
 /// On a full disk, a volume is compacted if at least 1/N of it is dead. That writes at most 16
@@ -104,9 +104,10 @@ impl Disk {
 
     fn is_worth_sealing(&self) -> bool {
         let end = self.tail.end;
-        end > 0
-            && end >= self.limits.volume_bytes / WORTH_SEALING
-            && self.space.live_bytes(self.tail.volume).saturating_mul(2) < end
+        let dead = end.saturating_sub(self.space.live_bytes(self.tail.volume));
+        let is_full = self.is_short || !self.reserve.is_whole();
+        end >= self.limits.volume_bytes / WORTH_SEALING
+            && dead.saturating_mul(if is_full { FULL_DISK_DEAD_DIVISOR } else { 2 }) > end
     }
 
     fn compact(&mut self) -> Result<(), Stop> {

@@ -258,7 +258,10 @@ impl Disk {
             done.push(PutDone { ticket: copy.ticket, result });
         }
         if !waiting.is_empty() {
-            self.is_short = done.iter().any(|done| done.result == Err(PutError::DiskFull));
+            // A small put, such as that of a live set, may fit on a disk that is still full.
+            let free = || self.shared.files.free_bytes(&self.shared.folder).unwrap_or(u64::MAX);
+            self.is_short = done.iter().any(|done| done.result == Err(PutError::DiskFull))
+                || self.is_short && free() < self.limits.reserve_bytes;
         }
         self.raise_present(present, &mut done);
         done

@@ -71,7 +71,7 @@ pub enum ChangeError {
     /// The log has lost data that was durable.
     #[error(
         "the log of the registers is damaged; remove this node from the ring and let it join \
-         again with an empty folder"
+         again with an empty folder; keep the old one until `remuda check` finds nothing missing"
     )]
     Damaged,
 }
