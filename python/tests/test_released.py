@@ -111,7 +111,9 @@ def test_a_changed_signature_is_noticed():
 @pytest.mark.parametrize("package", ["new", "old"])
 def test_a_closed_cluster_of_the_release_opens_without_loss(release, package, request):
     python = sys.executable if package == "new" else request.getfixturevalue("old_python")
-    has_images = release < 3 or subprocess.run(["unshare", "-rm", "true"], timeout=10).returncode == 0
+    has_images = (
+        release < 3 or subprocess.run(["unshare", "-rm", "true"], timeout=10).returncode == 0
+    )
     command = [RELEASED / f"open-data-{release}", find_program(), python, RELEASED / str(release)]
     said = run(command, env={**os.environ, "WITHOUT_IMAGE": "" if has_images else "yes"})
     assert said.endswith("\n0 differences"), said
@@ -211,7 +213,9 @@ def test_the_new_package_resumes_a_map_that_the_old_one_began(
     assert good_count == "5", "old and new results belong to the script's classes"
 
 
-def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(release, old_package, tmp_path):
+def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(
+    release, old_package, tmp_path
+):
     (program,) = old_package.glob("*.data/scripts/remuda")
     program.chmod(0o755)
     sizes = ["--masters=1", "--storage=1", "--workers=1", "--balancers=1"]

@@ -16,13 +16,18 @@ import remuda.joblib
 RECEIVED = ("File", "Future", "Job", "Lock", "Ref", "Status", "Task", "TaskOutput")
 
 
+def shown(default):
+    """Leaves out an object's address, which differs in each process."""
+    return re.sub(" at 0x[0-9a-f]+", "", repr(default))
+
+
 def parameters(value):
     """Returns the name, the kind and the default of each parameter; None if there are none."""
     function = getattr(value, "__func__", value)
     if not inspect.isfunction(function):
         return None
     return [
-        [it.name, it.kind.name, None if it.default is it.empty else repr(it.default)]
+        [it.name, it.kind.name, None if it.default is it.empty else shown(it.default)]
         for it in inspect.signature(function).parameters.values()
     ]
 
