@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::ids::{BlockId, FileId, NodeId};
+use proto::ids::{BlockId, FileId, JobId, NodeId};
 use proto::keepers::Keepers;
 use proto::messages::file::BlockPut;
 use proto::messages::loss::{KeeperQuery, LossGiveUp, LossQuery, LossState};
@@ -80,6 +80,19 @@ impl Client {
     ) -> Result<Checkup, E> {
         let census = Census::begin(self, &keepers.storage)?;
         check(keepers, depth == Depth::LiveSet, &mut Nodes { client: self, census, depth, watcher })
+    }
+
+    /// Returns true if some results of a job are lost. Only looks if the masters suspect any loss.
+    pub fn has_lost_results(&self, job: JobId) -> Result<bool, ClientError> {
+        let (state, _) = self.loss_state()?;
+        if (state.lost_count, state.given_up_count, state.is_check_due) == (0, 0, 0) {
+            return Ok(false);
+        }
+        let (mut keepers, _) = self.keepers()?;
+        keepers.keepers.retain(|it| it.job == Some(job));
+        keepers.keepers.iter_mut().for_each(|it| it.files.clear());
+        let checkup = self.check_keepers::<ClientError>(&keepers, Depth::Count, &mut |_| Ok(()))?;
+        Ok(checkup.harmed.iter().any(|it| matches!(it.harm, Harm::Lost | Harm::GivenUp)))
     }
 
     /// Gives the findings to the masters, for `remuda health`, the events and the metrics.

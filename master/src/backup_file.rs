@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::logic::replicated::cluster::Cluster;
 
-const MAGIC: &[u8] = b"remuda backup 1\n";
+const MAGIC: &[u8] = node::keys::BACKUP_HEAD.as_bytes();
 
 /// The masters' state at one log index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,13 @@ impl Backup {
     /// A description of the problem.
     pub fn keepers(&self) -> Result<Keepers, String> {
         Ok(Cluster::restore(&self.state).map_err(|it| it.0)?.keepers())
+    }
+
+    /// Returns true if `other` has changes that a restore took back, and deletion is still paused.
+    #[must_use]
+    pub fn is_restored_behind(&self, other: &Backup) -> bool {
+        let states = [self, other].map(|it| Cluster::restore(&it.state));
+        matches!(states, [Ok(own), Ok(theirs)] if own.is_restored_behind(&theirs, other.index))
     }
 
     /// Decodes the file.

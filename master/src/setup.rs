@@ -154,7 +154,7 @@ pub fn restore(
     let index =
         state.revive(backup.index, backup.log_time_us, (age_s, time_of_day().as_micros()), master);
     if has_new_machines {
-        state.forget_machines();
+        state.forget_machines(backup.log_time_us);
     }
     let address = first.address.clone();
     first.bootstrap(backup.cluster, (index, LogTime(backup.log_time_us)), &state)?;

@@ -2343,6 +2343,7 @@ struct loss_state {
     uint8_t is_incomplete;
     uint8_t is_check_due;
     uint8_t is_backing_up;
+    uint64_t given_up_count;
     uint64_t reset_shard_count;
     uint64_t stuck_shard_count;
     uint64_t examples_length;
@@ -3179,6 +3180,6 @@ static_assert(sizeof(struct keeper_piece) == 82, "packed");
 static_assert(sizeof(struct loss_report) == 114, "packed");
 static_assert(sizeof(struct loss_give_up) == 89, "packed");
 static_assert(sizeof(struct loss_query) == 65, "packed");
-static_assert(sizeof(struct loss_state) == 128, "packed");
+static_assert(sizeof(struct loss_state) == 136, "packed");
 
 #endif

@@ -13,7 +13,8 @@ use crate::ids::NodeId;
 use crate::layout::Message;
 use crate::messages::access::PermitItem;
 use crate::messages::{
-    access, file, history, job, keyspace, node, owner, register, session, summary, task, telemetry,
+    access, file, history, job, keyspace, loss, node, owner, register, session, summary, task,
+    telemetry,
 };
 use crate::status::{KeyRole, Role};
 use crate::wire::WireUuid;
@@ -260,6 +261,7 @@ pub const VIEWED: &[u8] = &[
     history::EventQuery::TYPE,
     history::TotalsQuery::TYPE,
     history::LogQuery::TYPE,
+    loss::LossQuery::TYPE,
 ];
 
 /// The senders of each message number.

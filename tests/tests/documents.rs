@@ -177,7 +177,7 @@ fn defaults() -> Vec<(&'static str, String)> {
             format!("{} MiB/s", storage.move_mib_per_s),
         ),
         (
-            "garbage collection interval while there may be garbage (`setting/sweep_period_s`)",
+            "garbage collection interval while there may be garbage (`remuda cluster setting sweep_period_s`)",
             format!("{} hour", master::logic::replicated::collections::PERIOD_S / 3_600),
         ),
         (

@@ -175,6 +175,9 @@ impl<'a> Transfers<'a> {
             if self.owner.as_ref().is_some_and(|owner| *owner != known.owner) {
                 continue;
             }
+            if !is_new && self.client.has_lost_results(id)? {
+                continue;
+            }
             started.jobs.push(job);
             if is_new || !known.state.is_final() {
                 break;

@@ -12,10 +12,10 @@ use proto::ids::LogIndex;
 use proto::messages::recovery::BackupQuery;
 use proto::name::PAUSED_KEY;
 use proto::time::Duration;
-use transfer::backup::{Archive, Copied, Tally};
+use transfer::backup::{Archive, Copied, Place, Tally};
 
 use super::backup_hold::with_hold;
-use super::backup_state::SavedState;
+use super::backup_state::{SavedState, vault_of};
 use super::connect::{OrFail, connect};
 use crate::failure::{Context, Failure};
 use crate::flags::{BackupPlace, ClusterArgs};
@@ -101,8 +101,9 @@ pub(super) fn save_with_files(
     if !given_up.is_empty() {
         output::note(&format!("the backup may lack data that was given up: {given_up}"));
     }
-    // Behind a lost tree, the old packs may have the last copies of files.
-    let is_known = checkup.harmed.iter().all(|it| !it.hides_more);
+    // A damaged pack may have the last copies of lost files, and behind a lost tree, any pack may.
+    let is_known = (given_up.is_empty() || archive.damaged.is_empty())
+        && checkup.harmed.iter().all(|it| !it.hides_more);
     if let Err(error) = archive.prune(|| is_known && turn.token().is_some()) {
         output::note(&format!("the backup is whole, but blocks of earlier ones stay: {error}"));
     }
@@ -145,8 +146,11 @@ fn copy_files(
 
 /// Runs `remuda cluster refill`.
 pub(super) fn refill(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
-    let (saved, client) = (SavedState::open(place)?, connect(cluster)?);
-    let mut archive = Archive::open(saved.place(), false)?;
+    let (vault, client) = (vault_of(place)?, connect(cluster)?);
+    // A refill needs no state, but an unreadable one shows a wrong key.
+    output::notes(vault.as_ref().and_then(|it| it.read().err()).map(|it| it.to_string()));
+    let mut archive =
+        Archive::open(vault.as_ref().map_or(Place::Folder(&place.folder), Place::S3), false)?;
     let (keepers, may_report) = client.keepers().or_fail()?;
     if archive.is_empty() {
         return Err(Failure::usage(format!("{} holds no files", place.folder.display()))
@@ -208,6 +212,9 @@ pub(super) fn restore(
         );
     } else if has_new_machines {
         output::note("this backup holds no files, so `remuda check` will list them all as lost");
+    }
+    if has_new_machines {
+        output::note("unfinished jobs are held until the files are back or given up");
     }
     output::note("no file is deleted until you run: remuda cluster resume-deletion");
     output::print(&format!("{}\n", backup.cluster))

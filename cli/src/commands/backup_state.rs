@@ -26,21 +26,25 @@ pub(super) struct SavedState<'a> {
     remote: Option<(Vault, tempfile::TempDir)>,
 }
 
+/// Opens the vault of a backup in S3, without reading its state.
+pub(super) fn vault_of(
+    BackupPlace { folder, key }: &BackupPlace,
+) -> Result<Option<Vault>, Failure> {
+    match (folder.to_str().filter(|it| it.contains("://")), key) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Failure::usage("--key is only for a backup in S3")),
+        (Some(url), Some(key)) => Ok(Some(Vault::open(url, key)?)),
+        (Some(_), None) => {
+            Err(Failure::usage("a backup holds all secrets, so in S3 it needs --key FILE")
+                .hint("make a key once, and keep it elsewhere: openssl rand -base64 32 >FILE"))
+        }
+    }
+}
+
 impl<'a> SavedState<'a> {
-    pub(super) fn open(
-        BackupPlace { folder: place, key }: &'a BackupPlace,
-    ) -> Result<SavedState<'a>, Failure> {
-        let vault = match (place.to_str().filter(|it| it.contains("://")), key) {
-            (None, None) => return Ok(SavedState { place, remote: None }),
-            (None, Some(_)) => return Err(Failure::usage("--key is only for a backup in S3")),
-            (Some(url), Some(key)) => Vault::open(url, key)?,
-            (Some(_), None) => {
-                return Err(Failure::usage(
-                    "a backup holds all secrets, so in S3 it needs --key FILE",
-                )
-                .hint("make a key once, and keep it elsewhere: openssl rand -base64 32 >FILE"));
-            }
-        };
+    pub(super) fn open(flags: &'a BackupPlace) -> Result<SavedState<'a>, Failure> {
+        let place = &flags.folder;
+        let Some(vault) = vault_of(flags)? else { return Ok(SavedState { place, remote: None }) };
         let failed = || "copy the backup to a temporary folder".into();
         let folder = tempfile::tempdir().context(failed)?;
         for (name, bytes) in vault.read()?.iter().filter(|it| FILES.contains(&&**it.0)) {
@@ -76,15 +80,22 @@ impl<'a> SavedState<'a> {
         Ok((backup, key.context(|| "read the key".into())?))
     }
 
-    /// Fails if the place holds anything but a backup of the same cluster.
+    /// Fails if the place holds anything but an older backup of the same cluster.
     pub(super) fn refuse_other(&self, backup: &Backup) -> Result<(), Failure> {
         let [state, key] = FILES.map(|name| self.folder().join(name));
-        let earlier = std::fs::read(&state).ok().and_then(|it| Backup::decode(&it).ok());
-        if earlier.map_or(state.exists() || key.exists(), |it| it.cluster != backup.cluster) {
-            return Err(Failure::usage(format!("{} holds other data", self.place.display()))
-                .hint("choose an empty folder"));
-        }
-        Ok(())
+        let (what, hint) = match std::fs::read(&state).ok().and_then(|it| Backup::decode(&it).ok())
+        {
+            Some(it) if it.cluster != backup.cluster => ("other data", "choose an empty folder"),
+            Some(it) if backup.is_restored_behind(&it) => (
+                "a newer backup than the one that this cluster was restored from",
+                "choose another place, or accept the loss: remuda cluster resume-deletion",
+            ),
+            None if state.exists() || key.exists() => {
+                ("other data, or a damaged state", "choose an empty folder")
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(format!("{} holds {what}", self.place.display())).hint(hint))
     }
 
     /// Replaces the state in one step, and says so.

@@ -71,6 +71,15 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
         }
         forgotten.push(node);
     }
+    if forgotten.iter().any(|it| it.role == Role::Storage)
+        && let Ok((state, examples)) = cluster.client().loss_state()
+        && state.away_count > 0
+    {
+        output::note(&format!(
+            "data of {} was away, and may now count as lost: keep the disk, and see `remuda check`",
+            super::values::line(examples.as_bytes())
+        ));
+    }
     if !flags.listing.json {
         let lines = forgotten.iter().map(|it| format!("{} is forgotten\n", described(&roster, it)));
         output::print(&lines.collect::<String>())?;

@@ -56,7 +56,7 @@ pub trait BlockStore {
     fn silent_nodes(&self) -> Vec<NodeId>;
 }
 
-/// What is wrong with a keeper's data.
+/// The kind of harm to a keeper's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Harm {

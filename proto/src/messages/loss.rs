@@ -37,7 +37,7 @@ message! {
     LossReport {
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// `index` of the list of keepers that was checked.
+        /// The log index of the keepers that were checked.
         checked_index: u64,
         /// The keepers with lost data that is not given up.
         lost_count: u64,
@@ -109,6 +109,8 @@ message! {
         is_check_due: u8,
         /// 1 while a backup holds up garbage collection.
         is_backing_up: u8,
+        /// The losses that are given up.
+        given_up_count: u64,
         /// The register shards that went on without most of their replicas, and are not given up.
         reset_shard_count: u64,
         /// The register shards that wait for storage nodes that were removed as unresponsive.

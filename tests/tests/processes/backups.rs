@@ -10,7 +10,7 @@ fn a_cluster_comes_back_on_empty_machines_from_its_last_whole_backup() {
     lab.site.ok(&format!(
         "mkdir data; head -c 9M /dev/urandom >data/large; touch data/empty; remuda put data data
          submit --name early --array 1-3 -- sh -c 'echo {{index}}; seq {{index}}00000 >$REMUDA_OUTPUTS/o'
-         remuda submit --name held --hold --input data -- sh -c 'wc -c <$REMUDA_INPUTS/data/large'
+         remuda submit --name open --input data --env GO=$PWD/go -- sh -c 'until test -e $GO; do sleep 0.1; done; wc -c <$REMUDA_INPUTS/data/large'
          {BACKUP}; echo kept-text >data/small; remuda put data data; {BACKUP} | grep '^2 blocks'"
     ));
     lab.site.says("remuda cluster backup saved", 2, "add --files");
@@ -27,7 +27,7 @@ fn a_cluster_comes_back_on_empty_machines_from_its_last_whole_backup() {
     lab.follow_hints();
     lab.site.prints(
         "remuda get name:data got >&2; diff -r data got; remuda cat job:early/2/o | tail -n 1
-         remuda release held >&2; remuda wait held; remuda logs early; remuda logs held",
+         touch go; remuda wait open; remuda logs early; remuda logs open",
         "300000\n1\n2\n3\n9437184\n",
     );
 }
@@ -65,4 +65,22 @@ fn no_sweep_takes_what_a_running_backup_needs() {
     );
     lab.rebuild_from("saved");
     lab.site.prints("remuda cat name:a", "text\n");
+}
+
+#[test]
+fn no_backup_replaces_the_last_copy_of_anything() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok(&format!(
+        "remuda cluster backup older; echo only-text >a; echo other-text >b; remuda put a a; remuda put b b; {BACKUP}"
+    ));
+    lab.rot("storage-1", "only-text");
+    lab.site.ok(&format!(
+        "remuda check --verify --give-up; sed -i s/other-/OTHER-/ saved/blocks/*.pack; {BACKUP} --verify; {BACKUP}
+         remuda cluster refill saved; remuda cat name:a | cmp - a; {BACKUP}; ! grep -r OTHER- saved"
+    ));
+    lab.lose("master-1");
+    lab.site.ok("remuda cluster restore older --config master-1.toml");
+    lab.site.restart("master-1");
+    lab.site.says(BACKUP, 2, "a newer backup");
+    lab.site.ok(&format!("remuda cluster backup older; remuda cluster backup older; remuda cluster resume-deletion; {BACKUP}"));
 }

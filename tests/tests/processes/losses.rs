@@ -138,3 +138,57 @@ fn every_member_checks_and_only_an_admin_gives_up() {
     site.says("as anna remuda cluster setting sweep_period_s 5", 1, "only an admin");
     site.ok("remuda check --give-up; remuda cluster backup --files saved --cluster master-1");
 }
+
+#[test]
+fn a_task_that_ignores_a_lost_input_is_not_done() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir data; echo whole >data/0; echo lost-text >data/1; remuda put data data");
+    lab.rot("storage-1", "lost-text");
+    let submit = "remuda submit --wait --array 0-1 --at-most 1 --input data=name:data -- sh -c 'cat $REMUDA_INPUTS/data/{index}";
+    lab.site.says(&format!("{submit} | wc -c'"), 1, "input");
+    lab.site
+        .prints("remuda logs --stdout last/0; remuda status last | grep -c '^done *1'", "6\n1\n");
+    lab.site.says(&format!("{submit}' || remuda logs last/1 >&2"), 0, "see `remuda check`");
+}
+
+#[test]
+fn a_job_whose_results_are_lost_is_not_reused() {
+    let lab = Lab::start(1, Equipment::default());
+    let submit = |word| format!("remuda submit --wait --reuse -- printf %s-result {word}");
+    let (kept, lost) = (lab.site.ok(&submit("kept")), lab.site.ok(&submit("lost")));
+    lab.rot("storage-1", "lost-result");
+    lab.site.ok("remuda check --verify --give-up");
+    assert_eq!(lab.site.ok(&submit("kept")), kept);
+    let again = lab.site.ok(&submit("lost"));
+    assert_ne!(again, lost);
+    lab.site.prints(&format!("remuda logs --stdout {again}"), "lost-result");
+}
+
+#[test]
+fn volumes_that_vanish_during_a_restart_are_noticed_and_repaired() {
+    let mut lab = Lab::start(2, Equipment::default());
+    lab.site.ok("echo twice-text >two; remuda put two two; mkdir one; seq 40 | split -l 1 - one/; remuda put --replicas 1 one one");
+    lab.site.stop("storage-1", Signal::TERM);
+    lab.site.ok("rm -r storage-1/volumes");
+    lab.site.restart("storage-1");
+    lab.site
+        .await_ok("remuda health | grep 'name:one is lost'; grep -r twice-text storage-1/volumes");
+}
+
+#[test]
+fn a_full_disk_of_small_files_gives_back_a_quarter() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = Lab::start(1, Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.site.ok("for size in 18 6 3; do mkdir $size; head -c ${size}M /dev/urandom | split -b 30000 - $size/; done
+                 remuda put 18 kept; remuda put 6 removed");
+    lab.shrink_disks(0);
+    lab.site.says("remuda put 3 new", 1, "no room");
+    lab.site.ok("remuda rm removed; remuda ring sweep --wait");
+    lab.site.await_ok("remuda put 3 new");
+    lab.site.ok("remuda get name:kept got; diff -r 18 got");
+}

@@ -53,7 +53,7 @@ pub struct Archive<'a> {
     /// The position of each block's pack. That of the open pack is past the end.
     pub(super) blocks: BTreeMap<BlockId, usize>,
     open: (Vec<Entry>, Vec<u8>),
-    /// The packs that are gone, cut off or damaged, as far as they were looked at.
+    /// The packs that are cut off or damaged, as far as they were looked at.
     pub damaged: BTreeSet<String>,
 }
 
@@ -103,8 +103,12 @@ impl<'a> Archive<'a> {
             if !is_whole {
                 archive.damaged.insert(name.clone());
             }
-            let trusted = pack.entries.iter().filter(|_| is_whole);
-            archive.blocks.extend(trusted.map(|it| (it.block, archive.packs.len())));
+            for entry in pack.entries.iter().filter(|_| is_whole) {
+                // A block is only saved again if its pack is damaged. Find out which one that is.
+                if archive.blocks.insert(entry.block, archive.packs.len()).is_some() && !verifies {
+                    return Archive::open(place, true);
+                }
+            }
             archive.packs.push(pack);
         }
         Ok(archive)

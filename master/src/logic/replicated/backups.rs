@@ -3,7 +3,7 @@
 //! A running backup holds up all live sets. An earlier backup lists segments that a merge replaces
 //! later, although nobody has deleted anything. Those segments stay as long as their job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use proto::description::NamedFile;
@@ -26,6 +26,10 @@ pub(crate) struct Backups {
     open_jobs: OrdMap<JobId, u64>,
     #[serde(deserialize_with = "super::maps::read")]
     pub(crate) replaced: OrdMap<JobId, Vec<NamedFile>>,
+    /// The log index of the backup that the last restore used.
+    pub(crate) restored: LogIndex,
+    /// The jobs that this restore has held until their files are back.
+    pub(crate) held_jobs: BTreeSet<JobId>,
 }
 
 impl Backups {

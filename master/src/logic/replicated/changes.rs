@@ -39,6 +39,9 @@ impl Cluster {
         let Some(job) = self.jobs.get(&id).filter(|_| !self.is_internal(id)) else {
             return self.no_job(id);
         };
+        if !matches!(change, JobChange::Priority(_) | JobChange::Forget) {
+            self.backups.held_jobs.remove(&id);
+        }
         let state = job.state;
         let (priority, is_held) = match change {
             JobChange::Forget if !state.is_final() => {

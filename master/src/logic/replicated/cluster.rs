@@ -174,6 +174,17 @@ impl Cluster {
         self.applied = index;
         let standings = self.standings_before(&command);
         let ring = self.rings.newest_members();
+        if let Command::Register(new) | Command::Introduce(new, _) = &command
+            && self.format >= 4
+            && new.role == Role::Storage
+            && self
+                .nodes
+                .nodes
+                .get(&new.node)
+                .is_some_and(|it| it.registration.incarnation < new.incarnation)
+        {
+            self.losses.note_restart(index, log_time_us);
+        }
         let output = self.carry_out(index, log_time_us, command);
         if self.format >= 4 && self.rings.has_dropped_any(ring.as_ref()) {
             self.losses.doubt(index, log_time_us);

@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     fn record_findings(&mut self, new: Findings, checked: LogIndex, log_time_us: u64) {
-        if self.losses.is_in_doubt() && new.lacking_count > 0 {
+        if self.losses.has_news() && new.lacking_count > 0 {
             // A node that lost a record does not know which block to fetch. The others find out.
             self.rings.request_replica_check();
         }
@@ -78,8 +78,12 @@ impl Cluster {
             self.collections.backoff_until_us = 0;
         }
         let Findings { lost_count, away_count, examples, .. } = new;
+        let is_whole = lost_count == 0 && away_count == 0;
+        if is_whole {
+            self.release_restored_jobs(log_time_us);
+        }
         if (old.lost_count, old.away_count, &old.examples) != (lost_count, away_count, &examples) {
-            let event = if lost_count == 0 && away_count == 0 {
+            let event = if is_whole {
                 Event::new(EventKind::DataWhole, "", "")
             } else {
                 let text = format!("{lost_count} lost, {away_count} away: {examples}");
@@ -113,6 +117,7 @@ impl Cluster {
             is_incomplete: findings.is_incomplete.into(),
             is_check_due: self.losses.is_in_doubt().into(),
             is_backing_up: self.backups.is_running(log_time_us).into(),
+            given_up_count: self.losses.given_up.len() as u64,
             reset_shard_count: self.losses.reset_shards.len() as u64,
             stuck_shard_count: self.rings.stuck_shard_count(),
             ..LossState::default()

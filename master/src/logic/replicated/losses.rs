@@ -33,7 +33,9 @@ pub struct Losses {
     pub(crate) checked: LogIndex,
     /// The log index of the last event that may have cost data.
     pub(crate) doubted: LogIndex,
-    /// The log time of that event, or of the last change of the findings.
+    /// The log index of the last restart of a storage node. Its folder may have lost files meanwhile.
+    restarted: LogIndex,
+    /// The log time of the last such event, or of the last change of the findings.
     pub(crate) news_us: u64,
     /// The earliest log time of the next check between rounds.
     pub(crate) next_check_us: u64,
@@ -54,7 +56,23 @@ impl Losses {
 
     /// Returns the log time at which a check is due, whether or not a round begins.
     pub(crate) fn check_due_us(&self) -> Option<u64> {
-        (self.is_in_doubt() || self.findings != Findings::default()).then_some(self.next_check_us)
+        // Data that is given up can come back, and its next loss must be reported again.
+        let has_findings = self.findings != Findings::default() || !self.given_up.is_empty();
+        (self.has_news() || has_findings).then_some(self.next_check_us)
+    }
+
+    /// Returns true if the last check is older than a fault or a restart.
+    pub(crate) fn has_news(&self) -> bool {
+        self.is_in_doubt() || self.restarted > self.checked
+    }
+
+    /// Asks for a check, after a pause in which the other storage nodes can start too.
+    pub(crate) fn note_restart(&mut self, index: LogIndex, log_time_us: u64) {
+        if self.check_due_us().is_none() {
+            self.next_check_us = u64::MAX;
+        }
+        self.restarted = index;
+        self.hurry(log_time_us);
     }
 
     /// Records an event that may have cost data.

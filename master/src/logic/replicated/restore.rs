@@ -4,12 +4,13 @@
 //! lower ones. So all these counters leap past any value that the lost masters could have reached.
 
 use proto::access::PublicKey;
-use proto::ids::{Epoch, LogIndex, NodeId};
+use proto::ids::{Epoch, JobId, LogIndex, NodeId};
 use proto::name::PAUSED_KEY;
 use proto::status::{EventKind, KeyRole, Role};
 
 use super::access::Key;
 use super::cluster::{Cluster, FORMAT};
+use super::commands::JobChange;
 use super::commands::Write;
 use super::groups::Group;
 use super::history::Event;
@@ -30,6 +31,7 @@ impl Cluster {
         (age_s, unix_us): (u64, u64),
         master: Option<(PublicKey, NodeId)>,
     ) -> LogIndex {
+        self.backups.restored = index;
         let leap = age_s + MARGIN_S;
         let index = LogIndex(index.0 + leap * ENTRIES_PER_SECOND);
         (self.applied, self.feed_index, self.feed_floor) = (index, index, index);
@@ -79,7 +81,14 @@ impl Cluster {
 
     /// Forgets the storage nodes, workers and balancers of a revived state, because their machines
     /// are lost too. One balancer group stays, with all grants, for the first new balancer.
-    pub fn forget_machines(&mut self) {
+    /// Unfinished jobs are held, because they would fail without their files.
+    pub fn forget_machines(&mut self, log_time_us: u64) {
+        let mut open: Vec<JobId> = self.jobs_by_index.values().copied().collect();
+        open.retain(|id| !self.jobs[id].state.is_final() && !self.jobs[id].is_held);
+        for id in open {
+            self.change(id, JobChange::Hold, self.applied, log_time_us);
+            self.backups.held_jobs.insert(id);
+        }
         let mut groups = self.nodes.groups.clone().into_iter();
         if let Some((first, _)) = groups.next() {
             groups.for_each(|(number, it)| {
@@ -91,6 +100,20 @@ impl Cluster {
             self.profiles.forget(*id);
             self.rings.forget(*id);
         }
+    }
+
+    /// Releases the jobs that a restore has held.
+    pub(crate) fn release_restored_jobs(&mut self, log_time_us: u64) {
+        for id in std::mem::take(&mut self.backups.held_jobs) {
+            self.change(id, JobChange::Release, self.applied, log_time_us);
+        }
+    }
+
+    /// Returns true if a restore went back behind `other`, and no admin has accepted that yet.
+    #[must_use]
+    pub fn is_restored_behind(&self, other: &Cluster, index: LogIndex) -> bool {
+        let restored = self.backups.restored;
+        self.is_deletion_paused() && restored != other.backups.restored && restored < index
     }
 
     /// Returns true while garbage collection is paused after a restore.

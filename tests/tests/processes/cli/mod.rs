@@ -364,6 +364,7 @@ fn nodes(cluster: &Cluster) {
 const JSON: &[(&str, &[&str])] = &[
     ("remuda secret list", &["secret", "list", "--json"]),
     ("remuda jobs", &["jobs", "--json"]),
+    ("remuda check", &["check", "--json"]),
     ("remuda events", &["events", "--json"]),
     ("remuda status", &["status", "first", "--json"]),
     ("remuda tasks", &["tasks", "first", "--json"]),
