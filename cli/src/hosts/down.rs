@@ -14,6 +14,7 @@ use crate::output;
 const SCRIPT: &str = r#"
 ours=
 if grep -qs "$cluster" "$folder/cluster" "$folder"/*.toml; then ours=yes; fi
+[ -n "$ours" ] || echo '@remuda absent'
 if [ -n "$ours" ] && [ -x "$folder/remuda" ]; then echo "$request" | "$folder/remuda" host || exit; fi
 if grep -qsF "$folder" "/proc/$(cat "$folder/lock" 2>/dev/null)/cmdline"; then
   echo "cannot stop the nodes in $folder: end process $(cat "$folder/lock") there" >&2
@@ -73,7 +74,17 @@ pub(super) fn end(
     let mut errors = Vec::new();
     for (host, result) in hosts.iter().zip(results) {
         match result {
-            Ok(_) => record.hosts.retain(|it| !purge || it.name != host.name),
+            Ok(said) if purge => {
+                let Host { name, folder, .. } = host;
+                if said.contains_key("absent") {
+                    output::note(&format!(
+                        "{name} has nothing of this cluster in {folder}; if a disk is not mounted \
+                         there, its data stays"
+                    ));
+                }
+                record.hosts.retain(|it| it.name != *name);
+            }
+            Ok(_) => {}
             Err(error) => errors.push(format!("{}: {error}", host.name)),
         }
     }
