@@ -353,7 +353,8 @@ fn for_any_tree(check: impl Fn(&[Node]) -> Result<(), String>) {
 
 #[test]
 fn fsck_accepts_every_image_and_extracts_its_tree() {
-    if has(Need::FsckErofs) {
+    // The trees belong to root, and have modes that let nobody else read them.
+    if has(Need::FsckErofs) && has(Need::Root) {
         for_any_tree(check_extracted);
         check_extracted(&limits()).unwrap();
     }

@@ -52,6 +52,10 @@ impl From<io::Error> for OutputError {
     fn from(error: io::Error) -> OutputError {
         match error.kind() {
             io::ErrorKind::Interrupted => OutputError::Cancelled,
+            // A task that runs as the worker's user can lock the worker out of its folder.
+            io::ErrorKind::PermissionDenied => {
+                OutputError::Task(format!("cannot read the task's folder: {error}"))
+            }
             _ => OutputError::Machine(error.to_string()),
         }
     }

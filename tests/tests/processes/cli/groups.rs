@@ -17,6 +17,8 @@ const SHAPE: &[&str] = &[
     "--slots",
     "2",
     "--no-restart",
+    "--inputs",
+    "materialise",
 ];
 
 /// Removes the columns that vary between runs: the node, its address and its name.

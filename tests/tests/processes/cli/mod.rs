@@ -219,7 +219,8 @@ fn a_dry_run_checks_everything_and_sends_nothing() {
 
 #[test]
 fn command_output_on_a_cluster_matches_its_snapshots() {
-    let cluster = Cluster::start(SMALL);
+    // The default for inputs depends on the kernel and the user.
+    let cluster = Cluster::start(&[SMALL, &["--inputs", "materialise"]].concat());
     jobs(&cluster);
     files(&cluster);
     nodes(&cluster);
