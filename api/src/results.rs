@@ -26,7 +26,8 @@ pub struct TaskResult {
     pub stdout: Vec<u8>,
     /// The standard error.
     pub stderr: Vec<u8>,
-    /// True if the task printed more than is kept, so that the middle of `stdout` is missing.
+    /// True if the task printed more than is kept, so that the middle of `stdout` is missing. Also true
+    /// above 1 GiB: `stdout` then has only the start, and `outputs` leads to the whole.
     pub is_stdout_cut: bool,
     /// The same for `stderr`.
     pub is_stderr_cut: bool,

@@ -75,6 +75,16 @@ impl Client {
             OutputContent::File { file, .. } => self.get_bytes(*file),
         }
     }
+
+    /// Reads up to 16 MiB of an output from `offset` on. Returns no bytes only at its end.
+    pub fn read_output_piece(&self, output: &Output, offset: u64) -> Result<Vec<u8>, ClientError> {
+        let end = output_length(output).min(offset.saturating_add(16 << 20));
+        match &output.content {
+            _ if offset >= end => Ok(Vec::new()),
+            OutputContent::Packed(bytes) => Ok(bytes[offset as usize..end as usize].to_vec()),
+            OutputContent::File { file, .. } => self.get_range(*file, offset..end),
+        }
+    }
 }
 
 /// Returns the length of an output in bytes.

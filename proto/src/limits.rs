@@ -85,8 +85,7 @@ pub const TREE_DEPTH: usize = 256;
 /// The longest target of a symbolic link in bytes. Linux and EROFS allow no more.
 pub const LINK_TARGET_BYTES: usize = 4095;
 
-/// The number of bytes kept of a task's standard output, and of its standard error: half from the
-/// start and half from the end.
+/// The number of bytes kept of a stream that is cut: half from the start and half from the end.
 pub const STREAM_BYTES: u64 = 16 << 20;
 
 /// The largest task output that is packed into a segment. A larger one is stored as a separate

@@ -70,7 +70,7 @@ class TaskOutput:
 
     @functools.cached_property
     def stdout(self) -> bytes:
-        """The first and the last 8 MiB of the standard output."""
+        """The standard output."""
         return self._read("stdout")
 
     @functools.cached_property

@@ -164,9 +164,9 @@ class TestS3:
         assert site.run("rclone lsf -R --files-only :s3:lab/k") == "in/a"
 
     def test_an_export_names_a_stream_without_its_middle(self, site):
-        site.run("remuda submit --name long --wait -- head -c 17M /dev/zero")
+        site.run("remuda submit --name long --wait -- sh -c 'head -c 17M /dev/zero >&2'")
         site.run("remuda get job:long s3://lab/long")
-        assert "middle of 0/stdout is missing" in site.stderr
+        assert "middle of 0/stderr is missing" in site.stderr
 
     def test_transfers_outlive_their_workers_and_their_client(self, site, until):
         site.run("head -c 700M /dev/urandom >large; rclone copy large :s3:lab")

@@ -203,12 +203,14 @@ def test_progress_bars(client, capsys):
 
 
 def test_a_stream_without_its_middle_gives_a_warning(client, tmp_path):
-    [output] = client.submit_command(["head", "-c", "17M", "/dev/zero"], name="long")
-    with pytest.warns(remuda.RemudaWarning, match="middle of its stdout"):
-        assert len(output.stdout) < 17 << 20
-    with pytest.warns(remuda.RemudaWarning, match="middle of 0/stdout") as seen:
+    [output] = client.submit_command(
+        ["sh", "-c", "head -c 17M /dev/zero | tee /dev/stderr"], name="long"
+    )
+    with pytest.warns(remuda.RemudaWarning, match="middle of its stderr"):
+        assert len(output.stderr) < 17 << 20
+    with pytest.warns(remuda.RemudaWarning, match="middle of 0/stderr") as seen:
         client.download("job:long", tmp_path / "long")
-    assert (len(seen), output.stderr) == (1, b"")
+    assert (len(seen), len(output.stdout)) == (1, 17 << 20)
 
 
 def test_commands(client, tmp_path):

@@ -11,7 +11,7 @@ use std::path::Path;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
 
-/// The minimum free space to start a task: the most that a task may print to its two streams.
+/// The minimum free space to start a task: room for two streams that are cut.
 const FEW_BYTES: u64 = 2 * STREAM_BYTES;
 
 /// The minimum number of free inodes to start a task (estimated: a task that does nothing uses
@@ -63,6 +63,14 @@ pub(crate) fn is_short(folder: &Path, was_short: bool) -> bool {
 /// Returns true if the disk of `folder` has almost no free space.
 pub(crate) fn is_full(folder: &Path) -> bool {
     FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
+}
+
+/// Returns true if a long standard output is about to fill its disk. The room that is left must last
+/// until the next look, so that other tasks do not suffer.
+pub(crate) fn is_outgrown_by(stdout: &Path) -> bool {
+    let length = fs::symlink_metadata(stdout).map_or(0, |it| it.len());
+    let is_tight = |left: FreeSpace| left.bytes < (length / 4).min(1 << 30);
+    length > STREAM_BYTES && FreeSpace::on_disk_of(stdout).is_some_and(is_tight)
 }
 
 /// Returns the cause to report for an attempt that `error` prevented from starting.

@@ -18,6 +18,9 @@ pub(crate) const MASK: u8 = b'*';
 /// The shortest part of a value that is hidden by itself. Shorter ones are mostly syntax.
 const PART_BYTES: usize = 12;
 
+/// The bytes of a file that are masked at once.
+const PIECE_BYTES: usize = 1 << 20;
+
 /// Names and values. Clones share them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Secrets {
@@ -72,14 +75,20 @@ impl Secrets {
         self.hidden().filter_map(begun).max().unwrap_or(0)
     }
 
-    /// Hides the values in a stream that has ended and is cut to its limit. Returns true if there
-    /// were any.
+    /// Hides the values in a stream that has ended. Returns true if there were any.
     pub(crate) fn mask_file(&self, file: &File, length: u64) -> io::Result<bool> {
-        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-        file.read_exact_at(&mut bytes, 0)?;
-        let has_values = self.mask(&mut bytes);
-        if has_values {
-            file.write_all_at(&bytes, 0)?;
+        // `before` has the end of the previous piece as it was without masks.
+        let (margin, mut before, mut has_values) = (self.margin(), Vec::new(), false);
+        for offset in (0..length).step_by(PIECE_BYTES) {
+            let (mut bytes, left) = (before, (length - offset) as usize);
+            let piece = bytes.len()..bytes.len() + left.min(PIECE_BYTES);
+            bytes.resize(piece.start + left.min(PIECE_BYTES + margin), 0);
+            file.read_exact_at(&mut bytes[piece.start..], offset)?;
+            before = bytes[piece.end.saturating_sub(margin)..piece.end].to_vec();
+            if self.mask(&mut bytes) {
+                file.write_all_at(&bytes[piece], offset)?;
+                has_values = true;
+            }
         }
         Ok(has_values)
     }
@@ -103,6 +112,18 @@ mod tests {
         let mut bytes = text.as_bytes().to_vec();
         assert_eq!(secrets.mask(&mut bytes), bytes != text.as_bytes());
         String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn values_across_two_pieces_of_a_file_are_hidden() {
+        let secrets = Secrets::new(["abcde", "defg"].map(|it| ("A".into(), it.into())).into());
+        for length in PIECE_BYTES - 8..=PIECE_BYTES {
+            let (file, start) = (tempfile::NamedTempFile::new().unwrap(), ".".repeat(length));
+            std::fs::write(&file, format!("{start}abcdefg.")).unwrap();
+            assert!(secrets.mask_file(file.as_file(), length as u64 + 8).unwrap());
+            let kept = std::fs::read_to_string(&file).unwrap();
+            assert_eq!(kept.strip_prefix(&start), Some("*******."));
+        }
     }
 
     #[test]

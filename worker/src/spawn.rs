@@ -11,6 +11,7 @@
 pub(crate) mod account;
 pub(crate) mod host_files;
 mod launch;
+mod pipes;
 pub(crate) mod processes;
 pub(crate) mod programs;
 mod room;
@@ -712,7 +713,14 @@ mod tests {
     fn a_helper_is_reused_only_if_its_process_left_nothing_running() {
         let ended = |left_no_processes| {
             let (exit_code, cpu_us, peak_memory_bytes) = (0, 1, 1);
-            Answer::Ended { id: 7, exit_code, cpu_us, peak_memory_bytes, left_no_processes }
+            Answer::Ended {
+                id: 7,
+                exit_code,
+                cpu_us,
+                peak_memory_bytes,
+                left_no_processes,
+                stdout_error: None,
+            }
         };
         let refused = Answer::NotStarted { id: 7, reason: String::new(), blame: wire::Blame::Task };
         for (answer, is_used) in [(ended(true), true), (ended(false), false), (refused, true)] {

@@ -169,7 +169,10 @@ impl Job {
             outputs: self.outputs().join(task.to_string()),
         };
         for output in &outputs {
-            let read = || self.client().read_output(output).map(|bytes| (bytes, output.is_cut));
+            let read = || match client::output_length(output) > client::MEMORY_LIMIT {
+                true => self.client().read_output_piece(output, 0).map(|start| (start, true)),
+                false => self.client().read_output(output).map(|bytes| (bytes, output.is_cut)),
+            };
             match output.kind {
                 OutputKind::Stdout => (result.stdout, result.is_stdout_cut) = read()?,
                 OutputKind::Stderr => (result.stderr, result.is_stderr_cut) = read()?,

@@ -133,7 +133,8 @@ fn show_attempts(
         end_text(TaskEnded { state, exit_code, cause })
     };
     note(&format!("attempt {}: {end}", earlier.saturating_add(1)));
-    for event in client.follow_task(job.job, task).and_then(|mut it| it.so_far()).or_fail()? {
+    let mut follow = client.follow_task(job.job, task).or_fail()?;
+    while let Some(event) = follow.next_so_far().or_fail()? {
         if !matches!(event, FollowEvent::Ended(_)) {
             printer.event(task, event)?;
         }
@@ -157,13 +158,14 @@ fn show_task(
     printer: &mut Printer,
 ) -> Result<(), Failure> {
     let mut follow = client.follow_task(job, task).or_fail()?;
-    let events = follow.so_far().or_fail()?;
-    let has_ended = events.iter().any(|event| matches!(event, FollowEvent::Ended(_)));
-    if follow.worker().is_none() || has_ended {
+    let (mut next, mut has_ended) = (follow.next_so_far().or_fail()?, false);
+    if follow.worker().is_none() {
         show_newest(client, job, task.0..task.0 + 1, printer)?;
     }
-    for event in events {
+    while let Some(event) = next {
+        has_ended |= matches!(event, FollowEvent::Ended(_));
         printer.event(task, event)?;
+        next = follow.next_so_far().or_fail()?;
     }
     match follow.worker() {
         _ if has_ended => {}
@@ -290,8 +292,11 @@ impl Printer {
             if self.only.is_some_and(|only| only != stream.kind) {
                 continue;
             }
-            let content = client.read_output(stream).or_fail()?;
-            self.print(task, stream.kind, &content)?;
+            let mut offset = 0;
+            while let piece @ [_, ..] = &client.read_output_piece(stream, offset).or_fail()?[..] {
+                self.print(task, stream.kind, piece)?;
+                offset += piece.len() as u64;
+            }
             if stream.is_cut {
                 self.cut(task, stream.kind);
             }

@@ -8,8 +8,8 @@ use super::ClusterArgs;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Standard output of tasks goes to standard output, and standard error to standard \
-                  error. The two keep no order between them: use 2>&1 in the task for that. Of each \
-                  stream the first and the last 8 MiB are kept. For a job of many tasks, only \
+                  error. The two keep no order between them: use 2>&1 in the task for that. Of standard \
+                  error the first and the last 8 MiB are kept. For a job of many tasks, only \
                   finished tasks are shown."
 )]
 pub(crate) struct Logs {

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use proto::ids::{JobId, TaskIndex};
+use proto::segment::Output;
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};
 
@@ -75,7 +76,18 @@ enum Stage {
     Searching,
     /// The task is running on this worker.
     Running(WorkerPlace),
+    Recorded(Unread),
     Ended,
+}
+
+/// The part of a recorded task that is not delivered yet.
+#[derive(Debug)]
+struct Unread {
+    attempt: u64,
+    streams: VecDeque<Output>,
+    /// The position in the first stream.
+    offset: u64,
+    ended: TaskEnded,
 }
 
 impl Client {
@@ -120,6 +132,10 @@ impl TaskFollow<'_> {
             let place = match &self.stage {
                 _ if !is_wanted() => return Ok(None),
                 Stage::Ended => return Ok(None),
+                Stage::Recorded(_) => {
+                    self.read_recorded()?;
+                    continue;
+                }
                 Stage::Searching => None,
                 Stage::Running(place) => Some(place.clone()),
             };
@@ -141,21 +157,23 @@ impl TaskFollow<'_> {
 
     /// Returns the output of the task so far, without waiting for more.
     pub fn so_far(&mut self) -> Result<Vec<FollowEvent>, ClientError> {
-        if let Stage::Searching = self.stage {
-            self.search(0)?;
-        }
-        let mut all = Vec::new();
-        loop {
-            let place = match &self.stage {
-                Stage::Running(place) => Some(place.clone()),
-                Stage::Searching | Stage::Ended => None,
+        std::iter::from_fn(|| self.next_so_far().transpose()).collect()
+    }
+
+    /// Works like [`TaskFollow::so_far`], one event at a time. A stream may not fit into memory.
+    pub fn next_so_far(&mut self) -> Result<Option<FollowEvent>, ClientError> {
+        while self.events.is_empty() {
+            let may_have_more = match &self.stage {
+                Stage::Searching => self.search(0)?,
+                Stage::Running(place) => self.pull_once(&place.clone()) == Pulled::More,
+                Stage::Recorded(_) => self.read_recorded().map(|()| true)?,
+                Stage::Ended => false,
             };
-            let is_more = place.is_some_and(|place| self.pull_once(&place) == Pulled::More);
-            all.extend(self.events.drain(..));
-            if !is_more {
-                return Ok(all);
+            if !may_have_more {
+                break;
             }
         }
+        Ok(self.events.pop_front())
     }
 
     /// Returns the worker that runs the task, if known.
@@ -163,7 +181,7 @@ impl TaskFollow<'_> {
     pub fn worker(&self) -> Option<&WorkerPlace> {
         match &self.stage {
             Stage::Running(place) => Some(place),
-            Stage::Searching | Stage::Ended => None,
+            Stage::Searching | Stage::Recorded(_) | Stage::Ended => None,
         }
     }
 
@@ -211,8 +229,7 @@ impl TaskFollow<'_> {
         let run = page.items.into_iter().find(|run| run.tasks.contains(&self.task.0));
         let run = run.ok_or(ClientError::NoTask { job: self.job, task: self.task })?;
         if matches!(run.state, TaskState::Done | TaskState::Failed | TaskState::Cancelled) {
-            self.take_recorded(&run)?;
-            self.stage = Stage::Ended;
+            self.stage = Stage::Recorded(self.find_recorded(&run)?);
             return Ok(true);
         }
         let found = self.workers.find(self.job, self.task, from_attempt)?;
@@ -254,7 +271,7 @@ impl TaskFollow<'_> {
         pulled
     }
 
-    fn take_recorded(&mut self, run: &OutcomeRun) -> Result<(), ClientError> {
+    fn find_recorded(&self, run: &OutcomeRun) -> Result<Unread, ClientError> {
         let client = self.workers.client;
         let printed = match run.state {
             TaskState::Cancelled => None,
@@ -262,21 +279,30 @@ impl TaskFollow<'_> {
             _ => client.outputs(self.job, self.task.0..self.task.0 + 1).next_task()?,
         };
         let (attempt, outputs) = printed.map(|it| (it.attempt, it.outputs)).unwrap_or_default();
-        for output in outputs {
-            let kind = output.kind;
-            if !matches!(kind, OutputKind::Stdout | OutputKind::Stderr) {
-                continue;
-            }
-            let content = client.read_output(&output)?;
-            let chunk = Chunk { attempt, kind, offset: 0, content: &content };
-            let shown = self.position.recorded(chunk);
-            self.events.extend(shown.into_iter().map(FollowEvent::Shown));
-            if output.is_cut {
-                self.events.push_back(FollowEvent::Cut(kind));
-            }
-        }
+        let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
+        let streams = outputs.into_iter().filter(is_stream).collect();
         let OutcomeRun { state, exit_code, cause, .. } = *run;
-        self.events.push_back(FollowEvent::Ended(TaskEnded { state, exit_code, cause }));
+        Ok(Unread { attempt, streams, offset: 0, ended: TaskEnded { state, exit_code, cause } })
+    }
+
+    /// Reads one piece of the recorded streams.
+    fn read_recorded(&mut self) -> Result<(), ClientError> {
+        let Stage::Recorded(unread) = &mut self.stage else { return Ok(()) };
+        let Some(stream) = unread.streams.front() else {
+            self.events.push_back(FollowEvent::Ended(unread.ended));
+            self.stage = Stage::Ended;
+            return Ok(());
+        };
+        let (attempt, kind, offset) = (unread.attempt, stream.kind, unread.offset);
+        let content = self.workers.client.read_output_piece(stream, offset)?;
+        let shown = self.position.recorded(Chunk { attempt, kind, offset, content: &content });
+        self.events.extend(shown.into_iter().map(FollowEvent::Shown));
+        unread.offset += content.len() as u64;
+        if content.is_empty() {
+            self.events.extend(stream.is_cut.then_some(FollowEvent::Cut(kind)));
+            unread.streams.pop_front();
+            unread.offset = 0;
+        }
         Ok(())
     }
 }

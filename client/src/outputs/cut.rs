@@ -1,7 +1,11 @@
 //! Collects the streams that have lost their middle, so that no copy of them passes for whole.
 
+use proto::ids::JobId;
 use proto::segment::Output;
+use proto::status::OutputKind;
 
+use crate::blocking::Client;
+use crate::error::ClientError;
 use crate::output_paths::output_path;
 
 /// The streams whose middle is missing, among the outputs that a call has read.
@@ -24,5 +28,19 @@ impl CutStreams {
                 node::text::first_few(self.0)
             )
         })
+    }
+}
+
+impl Client {
+    /// Returns true if the standard output of a task lacks its middle. Workers before 0.4.0 cut it.
+    pub(crate) fn has_cut_stdout(&self, job: JobId) -> Result<bool, ClientError> {
+        let mut sections = self.sections(job, 0..u64::MAX);
+        while let Some(section) = sections.next_section()? {
+            let mut outputs = section.outputs()?.into_iter().flat_map(|it| it.outputs);
+            if outputs.any(|it| it.is_cut && it.kind == OutputKind::Stdout) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -14,7 +14,7 @@ use crate::logic::jobs::{JobSelector, Submission};
 
 impl Client {
     /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
-    /// state of the equal job if there is one. A job with lost results does not count.
+    /// state of the equal job if there is one. A job with lost or cut results does not count.
     ///
     /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
     /// and awaited jobs.
@@ -29,7 +29,7 @@ impl Client {
             let job = JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0);
             let error = match self.status(JobSelector::Id(job)) {
                 Ok(known) if matches!(known.state, JobState::Failed | JobState::Cancelled) => None,
-                Ok(_) if self.has_lost_results(job)? => None,
+                Ok(_) if self.has_lost_results(job)? || self.has_cut_stdout(job)? => None,
                 Ok(known) => return Ok((job, Some(known))),
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
                     match self.submit(Submission { job, ..submission.clone() }) {

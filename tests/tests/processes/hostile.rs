@@ -10,7 +10,6 @@ use std::process::{Child, Command, Stdio};
 
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
-use proto::limits::STREAM_BYTES;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -165,6 +164,21 @@ fn with_variable(variable: &str) -> Vec<u32> {
 }
 
 #[test]
+fn a_task_that_prints_more_than_the_disk_holds_fails() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, _reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
+    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
+    for script in ["yes", "head -c 200M /dev/zero || true"] {
+        let job = submit(&cluster, &[], script);
+        assert_eq!(outcome(&cluster, &job), is("failed", -9, "disk_full"), "{script}");
+        cluster.says(&format!("remuda logs {job} >/dev/null"), 0, "the middle of its stdout");
+    }
+}
+
+#[test]
 fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
     let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");
@@ -172,10 +186,7 @@ fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
     let script = "if [ $REMUDA_TASK = 1 ]; then head -c 1G /dev/zero; else echo $REMUDA_TASK; fi";
     let job = submit(&cluster, &["--array", "0-5"], script);
     assert_eq!(ended(&cluster, &job)["done"], 6);
-    let printed = cluster.run(&["logs", &format!("{job}/1")]);
-    assert_eq!(printed.exit, 0, "{}", printed.stderr);
-    assert_eq!(printed.stdout.matches('\0').count() as u64, STREAM_BYTES);
-    assert!(printed.stdout.contains("bytes are missing here"));
+    cluster.prints(&format!("remuda logs {job}/1 | wc -c"), "1073741824\n");
     for task in ["0", "2", "3", "4", "5"] {
         assert_eq!(cluster.run(&["logs", &format!("{job}/{task}")]).ok(), format!("{task}\n"));
     }

@@ -122,7 +122,7 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let client = connect(&cluster);
     let script = r#"
         case $REMUDA_TASK in
-        0) head -c 20000000 /dev/zero; echo end >&2 ;;
+        0) head -c 20000000 /dev/zero | tee /dev/stderr ;;
         1) truncate -s 200M $REMUDA_OUTPUTS/sparse; printf x >> $REMUDA_OUTPUTS/sparse ;;
         2) mkfifo $REMUDA_OUTPUTS/pipe ;;
         3) head -c 30000000 /dev/zero >&2; mkfifo $REMUDA_OUTPUTS/pipe ;;
@@ -134,8 +134,8 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let of = |task| client.task_outputs(job, TaskIndex(task)).unwrap();
     let cut = of(0);
     let kinds: Vec<_> = cut.iter().map(|output| (output.kind, output.is_cut)).collect();
-    assert_eq!(kinds, [(OutputKind::Stdout, true), (OutputKind::Stderr, false)]);
-    let both_ends = client.read_output(&cut[0]).unwrap();
+    assert_eq!(kinds, [(OutputKind::Stdout, false), (OutputKind::Stderr, true)]);
+    let both_ends = client.read_output(&cut[1]).unwrap();
     assert!(both_ends.starts_with(&vec![0; 8 << 20]) && both_ends.ends_with(&vec![0; 8 << 20]));
     let OutputContent::File { file, length } = of(1)[0].content else { panic!("it is packed") };
     assert_eq!(length, (200 << 20) + 1);
@@ -148,18 +148,34 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
 }
 
 #[test]
+fn standard_output_is_kept_whole() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        "submit --name long --array 0-1 -- seq 5000000; run --stdin job:long/0/stdout -- wc -l
+         for flag in '' --follow --attempts; do remuda logs long/1 $flag | cmp - <(seq 5000000); done
+         remuda logs long | cmp - <(seq 5000000; seq 5000000)",
+        "5000000\n",
+    );
+    cluster.prints(
+        "submit -- sh -c 'echo 1; echo 2 >/dev/stdout; echo 3; echo 4 >&2; echo 5 >/dev/stderr'
+         remuda logs last 2>&1",
+        "1\n2\n3\n4\n5\n",
+    );
+}
+
+#[test]
 fn each_reader_of_a_stream_without_its_middle_says_so() {
     let cluster = Cluster::small();
-    cluster.prints("submit --name long --array 1,17 -- head -c {index}M /dev/zero", "");
+    cluster.prints("submit --name long --array 1,17 -- sh -c 'head -c {index}M /dev/zero >&2'", "");
     for line in [
         "remuda get job:long",
         "remuda put job:long all",
         "remuda put job:long/1 task",
-        "remuda put job:long/1/stdout stream",
+        "remuda put job:long/1/stderr stream",
         "submit --input job:long -- true; remuda logs last",
-        "submit --array 0-1 --stdin job:long/{task}/stdout -- true; remuda logs last/1",
+        "submit --array 0-1 --stdin job:long/{task}/stderr -- true; remuda logs last/1",
     ] {
-        cluster.says(line, 0, "the middle of 1/stdout is missing");
+        cluster.says(line, 0, "the middle of 1/stderr is missing");
     }
     cluster.prints("remuda logs last/0 2>&1; remuda put job:long/0 whole 2>&1 >/dev/null", "");
 }

@@ -214,6 +214,24 @@ fn nothing_is_deleted_on_the_word_of_a_released_worker() {
     );
 }
 
+#[test]
+fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
+    if !has(Need::Released(3)) {
+        return;
+    }
+    let mut lab = Lab::start(1, Equipment::default());
+    unpack_program(&lab.site.home, 3);
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    let (print, count) =
+        ("submit --name a --reuse -- seq 5000000", "run --stdin job:a/0/stdout -- wc -l");
+    lab.site.ok(print);
+    lab.site.stop("old", Signal::TERM);
+    lab.site.restart("worker-1");
+    lab.site.says("submit --stdin job:a/0/stdout -- wc -l", 1, "the middle of 0/stdout is missing");
+    lab.site.prints(&format!("{print}; {count}"), "5000000\n");
+}
+
 /// Puts the program of a release into the file `old`.
 fn unpack_program(cluster: &Cluster, format: u32) {
     let file = released_program(format).expect("it is there");

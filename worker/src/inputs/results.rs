@@ -55,7 +55,8 @@ impl JobOutputsInput {
     }
 
     /// Returns the name and path of the input for one task. Unless the input is shared, fetches it
-    /// into the new folder `to`. Adds a remark to `notes` if a stream in it lacks its middle.
+    /// into the new folder `to`. Fails if it is a standard output that lacks its middle, and adds a
+    /// remark to `notes` for any other such stream.
     pub(crate) fn for_task(
         &self,
         origin: TaskIndex,
@@ -65,7 +66,12 @@ impl JobOutputsInput {
     ) -> Result<(String, PathBuf), InputError> {
         let (at, cut) = self.shared.clone().map_or_else(|| self.fetch(origin, places, to), Ok)?;
         let name = self.input.name.clone();
-        notes.extend(cut.map(|it| format!("in the input {name:?}, {it}")));
+        match cut.map(|it| format!("in the input {name:?}, {it}")) {
+            Some(text) if at.ends_with("stdout") => {
+                return Err(InputError::Job(Cause::InputFailed, text));
+            }
+            note => notes.extend(note),
+        }
         Ok((name, at))
     }
 

@@ -160,7 +160,7 @@ impl CommandRuntime {
     fn blame_disk(&self, task: &Task<'_>, folder: &TaskFolder, ended: Ended) -> Ended {
         let (state, cause) = (ended.ending.state, ended.ending.cause);
         let is_it = state == TaskState::Failed && matches!(cause, Cause::None | Cause::Signal);
-        if !is_it || !ended.was_full {
+        if cause != Cause::DiskFull && !(is_it && ended.was_full) {
             return ended;
         }
         let is_own_fault = disk_space::took_most(folder.path(), self.context.spawner.folder());

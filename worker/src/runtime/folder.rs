@@ -183,18 +183,23 @@ impl TaskFolder {
         file.write_all(format!("{start}remuda: {reason}\n").as_bytes())
     }
 
-    /// Frees the middle of long streams while the task runs.
-    pub(super) fn thin_streams(&mut self) -> io::Result<()> {
-        let (stdout, stderr) = (self.stdout(), self.stderr());
-        self.streams[0].thin(&stdout)?;
+    /// Frees the middle of a long standard error while the task runs.
+    pub(super) fn thin_stderr(&mut self) -> io::Result<()> {
+        let stderr = self.stderr();
         self.streams[1].thin(&stderr)
     }
 
-    /// Truncates long streams after the task has ended, and hides its secrets in them. Returns for
-    /// each stream whether bytes were dropped.
+    /// Drops the middle of a long standard output that is no result.
+    pub(super) fn cut_stdout(&mut self) -> io::Result<()> {
+        let stdout = self.stdout();
+        self.streams[0].join(&stdout).map(drop)
+    }
+
+    /// Cuts a long standard error after the task has ended, and hides its secrets in both streams.
+    /// Returns for each stream whether bytes were dropped.
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let (stdout, stderr) = (self.stdout(), self.stderr());
-        let are_cut = [self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?];
+        let are_cut = [self.streams[0].is_cut(), self.streams[1].join(&stderr)?];
         self.streams[1].mask(&stderr, &self.secrets)?;
         if self.streams[0].mask(&stdout, &self.secrets)? {
             // Standard output may be the task's result.
@@ -228,7 +233,7 @@ impl TaskFolder {
         Ok(None)
     }
 
-    /// Truncates long streams and moves the folder of a finished task to `kept`.
+    /// Finishes the streams and moves the folder of a finished task to `kept`.
     pub(super) fn keep(mut self) -> io::Result<()> {
         fs::remove_file(self.path.join(PID_FILE))?;
         self.join_streams()?;

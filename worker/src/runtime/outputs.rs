@@ -72,6 +72,11 @@ pub(super) fn gather(
     client: &Client,
     cancel: &Cancel,
 ) -> Ending {
+    if matches!(ending.cause, Cause::Cancelled | Cause::DiskFull)
+        && let Err(error) = folder.cut_stdout()
+    {
+        tracing::warn!(%error, "cannot cut the standard output of a task that was stopped");
+    }
     match (ending.state, ending.cause) {
         // A task that could not start has the reason on standard error.
         (TaskState::Lost, Cause::Cancelled) | (TaskState::Returned, Cause::NotStarted) => {
@@ -89,7 +94,14 @@ pub(super) fn gather(
         }),
         Ok(_) => gathering.add_to(&ending),
         Err(OutputError::Cancelled) => {
-            streams_only(Ending::of(TaskState::Lost, 0, Cause::Cancelled), folder, client, cancel)
+            drop(gathering);
+            gather(
+                Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+                folder,
+                sources,
+                client,
+                cancel,
+            )
         }
         Err(OutputError::Task(why)) => {
             // The task may have replaced its standard error file.

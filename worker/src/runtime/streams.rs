@@ -1,5 +1,4 @@
-//! Limits the size of a task's standard output and standard error by keeping only the head and the
-//! tail.
+//! Cuts a stream to its head and its tail, and hides secrets in it.
 
 use std::fs::{self, File};
 use std::io;
@@ -50,17 +49,20 @@ impl Stream {
             move_end(&file, length, notice.as_bytes())?;
             self.tail_offset = Some(END_BYTES + notice.len() as u64);
         }
-        Ok(self.tail_offset.is_some())
+        Ok(self.is_cut())
     }
 
-    /// Hides secrets after [`Stream::join`]. Returns true if the stream had any.
+    pub(super) fn is_cut(self) -> bool {
+        self.tail_offset.is_some()
+    }
+
+    /// Hides secrets after any [`Stream::join`]. Returns true if the stream had any.
     pub(super) fn mask(self, path: &Path, secrets: &Secrets) -> io::Result<bool> {
         if secrets.margin() == 0 {
             return Ok(false);
         }
         let Some((file, length)) = open_if_longer(path, 0)? else { return Ok(false) };
-        // A process that was left behind may still write.
-        let has_values = secrets.mask_file(&file, length.min(2 * STREAM_BYTES))?;
+        let has_values = secrets.mask_file(&file, length)?;
         if let Some(tail) = self.tail_offset {
             // The cut may go through a value.
             let edge = vec![MASK; secrets.margin()];

@@ -61,6 +61,8 @@ pub(super) struct Supervision<'a> {
     /// The first process, once the helper has named it.
     leader: Option<Pid>,
     hit_process_limit: bool,
+    /// True if the disk has no room for more standard output.
+    has_outgrown_disk: bool,
     was_full: bool,
 }
 
@@ -85,6 +87,7 @@ impl<'a> Supervision<'a> {
             memory: Memory::new(description.memory_bytes, cgroup),
             leader: None,
             hit_process_limit: false,
+            has_outgrown_disk: false,
             was_full: false,
         }
     }
@@ -111,8 +114,15 @@ impl<'a> Supervision<'a> {
                     cpu_us,
                     peak_memory_bytes,
                     left_no_processes,
+                    stdout_error,
                     ..
                 }) => {
+                    if let Some(error) = stdout_error.map(std::io::Error::from_raw_os_error) {
+                        if disk_space::cause_of(&error) != Cause::DiskFull {
+                            return Err(RunError::Machine(Cause::OutputFailed, error));
+                        }
+                        self.has_outgrown_disk = true;
+                    }
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
@@ -161,10 +171,11 @@ impl<'a> Supervision<'a> {
             return Ok(());
         }
         self.sample_due = now + SAMPLE;
-        if let Err(error) = folder.thin_streams() {
+        if let Err(error) = folder.thin_stderr() {
             tracing::warn!(%error, "cannot limit a task's output");
         }
         self.measure(self.leader);
+        self.has_outgrown_disk |= disk_space::is_outgrown_by(&folder.stdout());
         self.was_full |= disk_space::is_full(folder.path());
         if self.running.resume_helper() {
             Ok(())
@@ -176,7 +187,7 @@ impl<'a> Supervision<'a> {
     /// Moves on to the next phase if that is due.
     fn advance(&mut self, now: Instant) -> Result<(), RunError> {
         let excess = match (self.memory.excess, self.hit_process_limit) {
-            (Excess::None, false) => None,
+            (Excess::None, false) => self.has_outgrown_disk.then_some(Cause::DiskFull),
             (Excess::None, true) => Some(Cause::ProcessLimit),
             _ => Some(Cause::MemoryLimit),
         };
@@ -222,6 +233,7 @@ impl<'a> Supervision<'a> {
         let failed = |exit_code, cause| Ending::of(TaskState::Failed, exit_code, cause);
         match self.stop_cause() {
             Some(Cause::Cancelled) => Ending::of(TaskState::Lost, exit_code, Cause::Cancelled),
+            _ if self.has_outgrown_disk => failed(EXIT_KILLED, Cause::DiskFull),
             // The task may have exited just before the worker's signal.
             Some(cause @ (Cause::MemoryLimit | Cause::ProcessLimit)) if exit_code >= 0 => {
                 failed(EXIT_KILLED, cause)

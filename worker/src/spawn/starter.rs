@@ -27,6 +27,7 @@ use rustix::process::{
 };
 
 use super::launch::launch;
+use super::pipes::StreamPipe;
 use super::processes;
 use super::programs::look_up;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
@@ -97,6 +98,8 @@ struct Child {
     id: u64,
     pid: Pid,
     ending: OwnedFd,
+    /// Standard output and standard error, unless the process writes to the files itself.
+    pipes: Vec<StreamPipe>,
 }
 
 struct Usage {
@@ -106,6 +109,14 @@ struct Usage {
 }
 
 impl Child {
+    fn drain_pipes(&mut self) -> io::Result<()> {
+        self.pipes.iter_mut().try_for_each(StreamPipe::drain)
+    }
+
+    fn stdout_error(&self) -> Option<i32> {
+        self.pipes.first()?.error
+    }
+
     fn kill(&self) {
         // The group may contain only the unreaped leader.
         let _ = kill_process_group(self.pid, Signal::KILL);
@@ -262,7 +273,7 @@ impl Helper {
                     Request::Kill { id } => {
                         self.is_terminating = false;
                         if let Some((child, usage)) = self.lingering.take() {
-                            self.ended(&child, &usage)?;
+                            self.ended(child, &usage)?;
                         }
                         self.child.iter().filter(|it| it.id == id).for_each(Child::kill);
                     }
@@ -271,34 +282,39 @@ impl Helper {
         }
     }
 
-    /// Waits for a request or for the child's exit, and returns a flag for each. Also reaps orphans
-    /// periodically while the child runs.
+    /// Waits for a request or for the child's exit, and returns a flag for each. Also copies what the
+    /// child prints, and reaps orphans while it runs.
     fn wait_for_any(&mut self) -> io::Result<(bool, bool)> {
-        let is_ready = |it: &PollFd<'_>| !it.revents().is_empty();
-        let worker = PollFd::new(&self.stream, PollFlags::IN);
-        let (count, ready) = match &self.child {
-            None => {
-                let mut polled = [worker];
-                (
-                    poll(&mut polled, self.lingering.is_some().then_some(&LINGER)),
-                    (is_ready(&polled[0]), false),
-                )
-            }
-            Some(child) => {
-                let mut polled = [worker, PollFd::new(&child.ending, PollFlags::IN)];
-                let count = poll(&mut polled, self.is_reaper.then_some(&SWEEP));
-                (count, (is_ready(&polled[0]), is_ready(&polled[1])))
-            }
+        let is_running = self.child.is_some();
+        let timeout = match is_running {
+            true => self.is_reaper.then_some(&SWEEP),
+            false => self.lingering.is_some().then_some(&LINGER),
         };
-        match count {
-            Ok(0) => {
-                self.sweep()?;
-                Ok((false, false))
-            }
-            Ok(_) => Ok(ready),
-            Err(Errno::INTR) => Ok((false, false)),
-            Err(error) => Err(error.into()),
+        let child = self.child.as_mut().or(self.lingering.as_mut().map(|it| &mut it.0));
+        let ending = child.iter().filter(|_| is_running).map(|it| it.ending.as_fd());
+        let pipes = child.iter().flat_map(|it| &it.pipes).map(StreamPipe::reader);
+        let all = [self.stream.as_fd()].into_iter().chain(ending).chain(pipes);
+        let mut polled: Vec<_> =
+            all.map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN)).collect();
+        match poll(&mut polled, timeout) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
         }
+        let mut ready = polled.iter().map(|it| !it.revents().is_empty());
+        let is_readable = ready.next() == Some(true);
+        let has_ended = is_running && ready.next() == Some(true);
+        if ready.any(|it| it)
+            && let Some(child) = child
+        {
+            child.drain_pipes()?;
+            if is_running && child.stdout_error().is_some() {
+                child.kill();
+            }
+        }
+        if !is_readable && !has_ended && self.is_reaper {
+            self.sweep()?;
+        }
+        Ok((is_readable, has_ended))
     }
 
     /// Reaps all children that have exited.
@@ -310,11 +326,11 @@ impl Helper {
                 WaitResult::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid)
                 {
                     Some(child) if self.is_terminating => self.lingering = Some((child, usage)),
-                    Some(child) => return self.ended(&child, &usage),
+                    Some(child) => return self.ended(child, &usage),
                     None => {}
                 },
                 WaitResult::Nobody if let Some((child, usage)) = self.lingering.take() => {
-                    return self.ended(&child, &usage);
+                    return self.ended(child, &usage);
                 }
                 WaitResult::NotYet | WaitResult::Nobody => return Ok(()),
             }
@@ -337,15 +353,23 @@ impl Helper {
         // Kill the rest of the group. The unreaped leader keeps the group's ID valid.
         child.kill();
         let usage = wait_killing(child.pid)?;
-        self.ended(&child, &usage)
+        self.ended(child, &usage)
     }
 
-    fn ended(&mut self, child: &Child, usage: &Usage) -> io::Result<()> {
+    fn ended(&mut self, mut child: Child, usage: &Usage) -> io::Result<()> {
         self.is_terminating = false;
         let left_no_processes = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
-        let id = child.id;
-        self.answer(&Answer::Ended { id, exit_code, cpu_us, peak_memory_bytes, left_no_processes })
+        child.drain_pipes()?;
+        let (id, stdout_error) = (child.id, child.stdout_error());
+        self.answer(&Answer::Ended {
+            id,
+            exit_code,
+            cpu_us,
+            peak_memory_bytes,
+            left_no_processes,
+            stdout_error,
+        })
     }
 
     fn spawn(
@@ -454,7 +478,13 @@ fn start(
     let named = command.stdin.as_ref().map(|it| File::open(OsStr::from_bytes(it))).transpose()?;
     rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
     let (stdout, stderr) = (append_to(&command.stdout)?, append_to(&command.stderr)?);
-    let streams = [named.as_ref().unwrap_or(stdin), &stdout, &stderr].map(AsFd::as_fd);
+    let (stdin, mut pipes) = (named.as_ref().unwrap_or(stdin).as_fd(), Vec::new());
+    let streams = if command.has_pipes {
+        pipes = vec![StreamPipe::new(stdout)?, StreamPipe::new(stderr)?];
+        [stdin, pipes[0].writer(), pipes[1].writer()]
+    } else {
+        [stdin, stdout.as_fd(), stderr.as_fd()]
+    };
     let first = processes::ticks();
     let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
     let marked = || {
@@ -467,7 +497,7 @@ fn start(
         pid_file?.write_all(processes::pid_file(pid, first).as_bytes())?;
         node::process::exit_of_child(pid)
     };
-    marked().map(|ending| Child { id, pid, ending }).inspect_err(|_: &io::Error| {
+    marked().map(|ending| Child { id, pid, ending, pipes }).inspect_err(|_: &io::Error| {
         // A process that cannot be found or watched must not run.
         let _ = kill_process_group(pid, Signal::KILL);
         let _ = wait(pid);
@@ -519,6 +549,7 @@ mod tests {
             folder: place(""),
             stdout: place("stdout"),
             stderr: place("stderr"),
+            has_pipes: true,
             pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();

@@ -74,6 +74,8 @@ pub(crate) struct Command {
     pub(crate) stdout: Vec<u8>,
     /// The file that standard error is appended to.
     pub(crate) stderr: Vec<u8>,
+    /// True if the process gets pipes that lead to these two files.
+    pub(crate) has_pipes: bool,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
 }
@@ -120,6 +122,8 @@ pub(crate) enum Answer {
         peak_memory_bytes: u64,
         /// True if it is certain that no descendant of the process remains.
         left_no_processes: bool,
+        /// The number of the error by which standard output was lost. The process was then killed.
+        stdout_error: Option<i32>,
     },
 }
 

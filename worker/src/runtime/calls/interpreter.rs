@@ -261,10 +261,10 @@ impl Interpreter {
         Ok(())
     }
 
-    /// Returns the memory or process limit that the interpreter exceeded, if any.
+    /// Returns the limit of memory, processes or disk that the interpreter exceeded, if any.
     ///
-    /// Checks once per [`SAMPLE`], or immediately if `is_urgent`. Each check also trims long
-    /// output.
+    /// Checks once per [`SAMPLE`], or immediately if `is_urgent`. Each check also trims a long
+    /// standard error.
     pub(super) fn exceeded_limit(
         &mut self,
         now: Instant,
@@ -274,7 +274,10 @@ impl Interpreter {
             return Ok(None);
         }
         self.sample_due = now + SAMPLE;
-        self.folder().thin_streams()?;
+        self.folder().thin_stderr()?;
+        if crate::disk_space::is_outgrown_by(&self.folder().stdout()) {
+            return Ok(Some(Cause::DiskFull));
+        }
         if !self.running.resume_helper() {
             self.running.kill_helper();
             return Err(RunError::HelperDied);
@@ -297,6 +300,7 @@ impl Interpreter {
                  count too. Raise options(mem=...)",
                 self.environment.memory_bytes >> 20
             ),
+            Cause::DiskFull => "the call printed more than its worker's disk holds".into(),
             Cause::TimeLimit => "the call reached its time limit. Raise options(time_limit=...)".into(),
             _ => "the call started more processes and threads than its worker allows (task_processes)".into(),
         }
