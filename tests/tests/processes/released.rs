@@ -228,7 +228,11 @@ fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
     lab.site.ok(print);
     lab.site.stop("old", Signal::TERM);
     lab.site.restart("worker-1");
-    lab.site.says("submit --stdin job:a/0/stdout -- wc -l", 1, "the middle of 0/stdout is missing");
+    lab.site.says(
+        "submit --stdin job:a/0/stdout -- wc -l || remuda logs last",
+        0,
+        "the middle of 0/stdout is missing",
+    );
     lab.site.prints(&format!("{print}; {count}"), "5000000\n");
 }
 
