@@ -2,21 +2,24 @@
 
 use proto::time::Duration;
 
-/// Units of memory. A single letter means a power of 1024, as in other schedulers.
+/// Units of memory, in any letter case. A single letter means a power of 1024, as in other schedulers.
 const BYTES: &[(&str, u64)] = &[
     ("", 1),
     ("B", 1),
     ("K", 1 << 10),
+    ("Ki", 1 << 10),
     ("KiB", 1 << 10),
-    ("kB", 1_000),
     ("KB", 1_000),
     ("M", 1 << 20),
+    ("Mi", 1 << 20),
     ("MiB", 1 << 20),
     ("MB", 1_000_000),
     ("G", 1 << 30),
+    ("Gi", 1 << 30),
     ("GiB", 1 << 30),
     ("GB", 1_000_000_000),
     ("T", 1 << 40),
+    ("Ti", 1 << 40),
     ("TiB", 1 << 40),
     ("TB", 1_000_000_000_000),
 ];
@@ -44,12 +47,12 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Parses a duration such as `90s`, `1h30m` or `500ms`.
+/// Parses a duration such as `90s`, `1h30m`, `500ms` or `01:30:00`.
 ///
 /// # Errors
 /// A message that describes the valid forms.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    match any_micros(text) {
+    match any_micros(text).or_else(|| micros_with_colons(text.trim())) {
         Some(0) => Err("expected a duration above 0, such as 90s, 5m or 1h30m".to_owned()),
         Some(micros) => Ok(Duration::from_micros(micros)),
         None => Err("expected a duration with units, such as 90s, 5m or 1h30m".to_owned()),
@@ -60,7 +63,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 fn any_bytes(text: &str) -> Option<u64> {
     let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    let (_, size) = BYTES.iter().find(|(name, _)| *name == unit.trim_end())?;
+    let (_, size) = BYTES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim_end()))?;
     scaled(number.trim(), *size)
 }
 
@@ -79,6 +82,14 @@ fn any_micros(text: &str) -> Option<u64> {
         }
         (rest, longer) = (tail, size);
     }
+}
+
+/// Parses `[DAYS-]HOURS:MM:SS`, as batch systems write it. They disagree on what `1:30` means.
+fn micros_with_colons(text: &str) -> Option<u64> {
+    let (days, rest) = text.split_once('-').unwrap_or(("0", text));
+    let [hours, minutes, seconds] = rest.split(':').collect::<Vec<_>>()[..] else { return None };
+    let parts = [(days, 86_400), (hours, 3_600), (minutes, 60), (seconds, 1)];
+    parts.iter().try_fold(0u64, |sum, (it, unit)| sum.checked_add(scaled(it, unit * 1_000_000)?))
 }
 
 /// Multiplies a decimal number by `unit` exactly and rounds the result down. Returns `None` for an
@@ -112,11 +123,13 @@ mod tests {
             ("512MiB", 512 << 20),
             ("1.5K", 1536),
             ("2GB", 2_000_000_000),
+            ("4gb", 4_000_000_000),
+            ("16Gi", 16 << 30),
             ("1T", 1 << 40),
         ] {
             assert_eq!(bytes(text), Ok(size), "{text}");
         }
-        for text in ["", "0", "0G", "G", "4 0G", "4g", "4GiBs", "-4G", "99999999999T", "1.2.3M"] {
+        for text in ["", "0", "0G", "G", "4 0G", "4x", "4GiBs", "-4G", "99999999999T", "1.2.3M"] {
             assert!(bytes(text).is_err(), "{text}");
         }
     }
@@ -132,13 +145,26 @@ mod tests {
             ("2d", 172_800_000),
             ("500ms", 500),
             ("1.5s", 1_500),
+            ("01:00:30", 3_630_000),
+            ("1-24:01:00", 172_860_000),
             ("1m1ms", 60_001),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        for text in
-            ["", "0s", "90", "s", "30m1h", "1h1h", "1m1min", "1w", "-1s", "999999999999999d"]
-        {
+        for text in [
+            "",
+            "0s",
+            "90",
+            "s",
+            "30m1h",
+            "1h1h",
+            "1m1min",
+            "1w",
+            "1:30",
+            "0:00:00",
+            "-1s",
+            "999999999999999d",
+        ] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

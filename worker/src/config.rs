@@ -85,7 +85,9 @@ impl WorkerConfig {
         let end = end.and_then(|end| end.duration_since(std::time::UNIX_EPOCH).ok());
         let left =
             end.map(|end| Duration::from_secs(end.as_secs()).0.saturating_sub(time_of_day().0));
-        left.map(Duration).or_else(|| duration(&self.until).ok())
+        // Here `18:00:00` could also be a time of day.
+        left.map(Duration)
+            .or_else(|| duration(&self.until).ok().filter(|_| !self.until.contains(':')))
     }
 }
 
