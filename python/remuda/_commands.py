@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from . import _remote
 from ._connection import Connection
+from ._errors import warn
 from ._options import Options, StrPath
 from ._stored import File
 
@@ -48,6 +49,9 @@ def describe(
     if isinstance(args[0], os.PathLike) and not os.path.isabs(program):
         # pathlib drops the "./" that marks a program of this machine.
         program = os.path.join(os.curdir, program)
+    is_local = os.sep in program and os.path.exists(program)
+    if is_local and options.workdir and not os.path.exists(os.path.join(options.workdir, program)):
+        warn(f"workdir has no {program}, so the program of the current folder runs")
     return CommandJob(
         name,
         options,

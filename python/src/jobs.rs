@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
 use client::{Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks, Work};
+use node::text::tidy_path;
 use proto::description::{
-    After, Array, Calls, Input, InputSource, JobDescription, Lines, PYTHON, Retry, Runtime, Start,
-    WORKDIR_INPUT,
+    After, Array, Calls, IN_START_FOLDER, Input, InputSource, JobDescription, Lines, PYTHON, Retry,
+    Runtime, Start, WORKDIR_INPUT,
 };
 use proto::ids::{JobId, LogIndex};
 use proto::secret;
@@ -200,9 +201,14 @@ impl Jobs {
     fn submit_command(&self, py: Python<'_>, job: CommandJob) -> PyResult<String> {
         let path = PathBuf::from(&job.program);
         let program = job.program.into_vec();
-        let program = match path.is_relative() && program.contains(&b'/') {
-            true => DraftProgram::Local(path),
-            false => DraftProgram::Installed(program),
+        let inside = job.options.workdir.as_ref().map(|it| it.join(&path)).filter(|it| it.exists());
+        let program = match inside {
+            _ if path.is_absolute() || !program.contains(&b'/') => DraftProgram::Installed(program),
+            Some(inside) if path.iter().all(|it| it != "..") => {
+                client::check_program(&inside).map_err(|error| draft_exception(&error))?;
+                DraftProgram::Installed([IN_START_FOLDER, &tidy_path(&program)].concat())
+            }
+            inside => DraftProgram::Local(inside.unwrap_or(path)),
         };
         let arguments = job.arguments.into_iter().map(OsString::into_vec).collect();
         let mut draft = Draft::new(Work::Command { program, arguments });

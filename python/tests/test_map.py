@@ -213,6 +213,18 @@ def test_a_stream_without_its_middle_gives_a_warning(client, tmp_path):
     assert (len(seen), len(output.stdout)) == (1, 17 << 20)
 
 
+def test_the_program_in_the_workdir_wins(client, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "w").mkdir()
+    for path in ("w/run.sh", "run.sh", "other.sh"):
+        (tmp_path / path).write_text(f"#!/bin/sh\necho {path}\n")
+        (tmp_path / path).chmod(0o755)
+    submit = client.options(workdir="w", mem="1gb", time_limit="01:00:00").submit_command
+    assert [it.stdout for it in submit(["./run.sh"])] == [b"w/run.sh\n"]
+    with pytest.warns(remuda.RemudaWarning, match="workdir has no"):
+        assert [it.stdout for it in submit(["./other.sh"])] == [b"other.sh\n"]
+
+
 def test_commands(client, tmp_path):
     (tmp_path / "in.txt").write_text("input")
     script = (
