@@ -39,7 +39,9 @@ impl RunError {
     /// Classifies a start that the spawn helper refused.
     pub(super) fn of_start(blame: Blame, text: String) -> RunError {
         match blame {
-            Blame::Shortage => RunError::Machine(Cause::NotStarted, io::Error::other(text)),
+            Blame::Shortage | Blame::Memory => {
+                RunError::Machine(Cause::NotStarted, io::Error::other(text))
+            }
             Blame::Worker => RunError::Unfit(text),
             Blame::Task => RunError::Task(Cause::NotStarted, text),
         }

@@ -16,13 +16,17 @@ use super::memory::{Excess, Memory};
 use super::task::{Ending, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space;
-use crate::spawn::{Answer, Running};
+use crate::spawn::{Answer, Blame, Running};
 
 /// The interval between checks of a task's memory and output size.
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
 /// The exit code of a process killed by SIGKILL.
 pub(super) const EXIT_KILLED: i32 = -9;
+
+/// The most memory that a start takes, with the longest arguments. Under a higher limit, a lack of
+/// memory is the machine's fault.
+const START_BYTES: u64 = 8 << 20;
 
 /// The result of a process.
 pub(super) struct Ended {
@@ -104,6 +108,12 @@ impl<'a> Supervision<'a> {
                 // The start may have failed because the task was being killed.
                 Some(Answer::NotStarted { .. }) if self.stop_cause() == Some(Cause::Cancelled) => {
                     return Err(RunError::Cancelled);
+                }
+                Some(Answer::NotStarted { blame: Blame::Memory, .. })
+                    if let limit @ 1..START_BYTES = self.task.spec.description.memory_bytes =>
+                {
+                    let text = format!("the program cannot start in {limit} bytes of memory");
+                    return Err(RunError::Task(Cause::MemoryLimit, text));
                 }
                 Some(Answer::NotStarted { reason, blame, .. }) => {
                     let text = format!("the program cannot be started: {reason}");

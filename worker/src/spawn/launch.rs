@@ -10,6 +10,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
+use proto::limits::ARGUMENT_BYTES;
 use rustix::process::{Pid, WaitOptions, waitpid};
 
 use super::wire::Command;
@@ -61,6 +62,13 @@ pub(super) fn launch(
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
                 std::thread::park_timeout(BUSY_PAUSE);
             }
+            // Linux gives the same error if it finds no memory for short arguments.
+            Err(error)
+                if error.kind() == io::ErrorKind::ArgumentListTooLong
+                    && bytes_of(&arguments) + bytes_of(&variables) < ARGUMENT_BYTES =>
+            {
+                return Err(io::Error::from_raw_os_error(libc::ENOMEM));
+            }
             started => return started,
         }
     }
@@ -69,6 +77,11 @@ pub(super) fn launch(
 
 fn texts(all: impl Iterator<Item = Vec<u8>>) -> io::Result<Vec<CString>> {
     Ok(all.map(CString::new).collect::<Result<_, _>>()?)
+}
+
+/// Returns the room that texts and their pointers take in a new process.
+fn bytes_of(texts: &[CString]) -> usize {
+    texts.iter().map(|it| it.as_bytes_with_nul().len() + size_of::<usize>()).sum()
 }
 
 fn pointers(texts: &[CString]) -> Vec<*const c_char> {

@@ -509,7 +509,6 @@ fn start(
 fn blame(error: &io::Error) -> Blame {
     let wants = [
         libc::EAGAIN,
-        libc::ENOMEM,
         libc::EMFILE,
         libc::ENFILE,
         libc::ENOSPC,
@@ -521,6 +520,7 @@ fn blame(error: &io::Error) -> Blame {
     ];
     match error.raw_os_error() {
         Some(code) if wants.contains(&code) => Blame::Shortage,
+        Some(libc::ENOMEM) => Blame::Memory,
         // Without a code, an argument has a NUL.
         Some(libc::E2BIG | libc::ENAMETOOLONG) | None => Blame::Task,
         Some(_) => Blame::Worker,

@@ -85,6 +85,8 @@ pub(crate) struct Command {
 pub(crate) enum Blame {
     /// The machine is temporarily short of something.
     Shortage,
+    /// The machine or the task's cgroup has too little memory.
+    Memory,
     /// This worker lacks the program, or cannot execute it.
     Worker,
     /// The command would fail on any worker.
