@@ -8,6 +8,8 @@ mod draft;
 mod error;
 mod lines;
 mod list;
+mod pairing;
+mod placeholders;
 mod program;
 mod reuse;
 mod survey;

@@ -42,6 +42,7 @@ impl Cluster {
             match accepted {
                 Ok((job, equal)) => {
                     notes.extend(remarks);
+                    notes.extend(client.pairing_notes(job, &draft.options().results));
                     notes.extend(equal.map(|it| {
                         let (age, state) = (span(it.age), JobStatus::of(&it).label());
                         format!(

@@ -70,6 +70,13 @@ impl Command {
         self.set_inputs(&mut draft, &mut extras.options)?;
         let draft = draft.check_with(extras)?;
         notes.extend_from_slice(draft.notes());
+        if self.start == Start::InPlace && matches!(self.identity, Identity::OfContent) {
+            notes.push(
+                "with --in-place, --reuse compares a program that is given by its path, but no other \
+                 file of this folder; --workdir . compares all"
+                    .into(),
+            );
+        }
         Ok(CheckedCommand { draft, identity: self.identity, notes, implied })
     }
 

@@ -102,6 +102,9 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let mut bar = TransferBar::default();
     let notes = cluster.download(&source, &to, move |so_far| bar.show(so_far))?;
     output::notes(notes);
+    if let Some(folder) = flags.to.as_ref().filter(|it| **it != to && to.is_dir()) {
+        output::note(&format!("{} exists, so the files are in {}", folder.display(), to.display()));
+    }
     // The download succeeded, so ignore it if the masters have stopped responding since.
     let job = job_of(&source).and_then(|job| cluster.job(&job).and_then(|it| it.status()).ok());
     output::notes(

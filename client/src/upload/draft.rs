@@ -15,12 +15,15 @@ use proto::limits;
 use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
-use super::{list, table};
+use super::{list, placeholders, table};
 use crate::tree::{FolderOptions, Links};
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.
 const OPTIONS_BYTES: usize = 3_000;
+
+/// A memory limit below this is probably a number of megabytes, as in Slurm.
+const TINY_MEMORY_BYTES: u64 = 1 << 20;
 
 /// A job whose program, inputs and lines may still be on this machine.
 #[derive(Clone, Debug)]
@@ -245,7 +248,16 @@ impl Draft {
                 }
             }
         }
-        let lines = self.read_lines(&mut extras, &mut notes)?;
+        let mut names = vec!["index".to_owned()];
+        let lines = self.read_lines(&mut extras, &mut names, &mut notes)?;
+        extras.options.fills_outputs = placeholders::are_in_outputs(&self, &names);
+        notes.extend(placeholders::unfilled(&self, &extras.options, &names));
+        if let bytes @ 1..TINY_MEMORY_BYTES = self.settings.memory_bytes {
+            notes.push(format!(
+                "the memory limit is {bytes} bytes, in which hardly any program starts; a number \
+                 without a unit means bytes, and megabytes are written as {bytes}M"
+            ));
+        }
         let mut task_count = match (&self.tasks, &lines) {
             (Tasks::Array { count, .. }, _) => *count,
             (_, Some(lines)) if lines.line_count > 0 => lines.line_count,
@@ -284,21 +296,27 @@ impl Draft {
         Ok(CheckedDraft { draft: self, lines, task_count, extras, notes })
     }
 
-    /// Reads the list or table and replaces it with its normalized form.
+    /// Reads the list or table and replaces it with its normalized form. Adds its placeholders to
+    /// `names`.
     fn read_lines(
         &mut self,
         extras: &mut Extras,
+        names: &mut Vec<String>,
         notes: &mut Vec<String>,
     ) -> Result<Option<LineIndex>, DraftError> {
         let Tasks::EachLine(from) = &mut self.tasks else { return Ok(None) };
         let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
+        names.push("line".to_owned());
         let list = if extras.is_table {
             let mut texts: Vec<&[u8]> = self.inputs.iter().map(|it| it.entry.as_bytes()).collect();
             texts.extend(extras.options.results.iter().map(|it| it.path.as_bytes()));
+            texts.extend(self.settings.outputs.iter().map(String::as_bytes));
             if let Work::Command { arguments, .. } = &self.work {
                 texts.extend(arguments.iter().map(Vec::as_slice));
             }
             let table = table::read(given, &texts)?;
+            names.extend(table.names.into_iter().filter(|it| !it.is_empty()));
+            names.extend(table.columns.iter().map(|(_, spelling)| spelling.clone()));
             extras.options.columns = Some(table.columns);
             table.list
         } else {

@@ -1,7 +1,14 @@
 //! Implements `--reuse`. A job's UUID is derived from its content and a counter, so an equal job
 //! can be found by UUID.
 
-use proto::description::{FullDescription, InputSource, JobDescription, Options, UMASK_VARIABLE};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use proto::description::{
+    FullDescription, IN_START_FOLDER, InputSource, JobDescription, Options, Program, Runtime,
+    Start, UMASK_VARIABLE,
+};
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::status::{BlockKind, ErrorCode, JobState};
@@ -62,6 +69,8 @@ impl Client {
             owner,
             ..
         } = all;
+        let program = program_in_place(&runtime, &given.start);
+        let program = program.as_ref().unwrap_or(&submission.program);
         environment.retain(|(name, _)| name != UMASK_VARIABLE);
         environment.sort();
         inputs.sort_by(|a, b| a.name.cmp(&b.name));
@@ -88,7 +97,20 @@ impl Client {
             (given.byte_variables, given.after, given.results);
         (options.secrets, options.has_access) = (given.secrets, given.has_access);
         (options.has_image, options.has_conda) = (given.has_image, given.has_conda);
+        options.fills_outputs = given.fills_outputs;
         let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
-        Ok([&submission.task_count.to_le_bytes()[..], &encoded, &submission.program].concat())
+        Ok([&submission.task_count.to_le_bytes()[..], &encoded, program].concat())
     }
+}
+
+/// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
+fn program_in_place(runtime: &Runtime, start: &Start) -> Option<Vec<u8>> {
+    let (Runtime::Command { program: Program::Path(path), .. }, Start::InPlace(folder)) =
+        (runtime, start)
+    else {
+        return None;
+    };
+    let file = OsStr::from_bytes(path.strip_prefix(IN_START_FOLDER).unwrap_or(path));
+    let file = Path::new(OsStr::from_bytes(folder)).join(file);
+    (path.contains(&b'/') && file.is_file()).then(|| std::fs::read(file).ok()).flatten()
 }

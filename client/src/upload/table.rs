@@ -24,6 +24,8 @@ use super::list::{List, not_text};
 pub(super) struct Table {
     /// The position and the placeholder of each column that the job uses.
     pub(super) columns: Vec<(u32, String)>,
+    /// The names of all columns.
+    pub(super) names: Vec<String>,
     pub(super) list: List,
 }
 
@@ -83,7 +85,11 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError
             error.hint(&name)
         ));
     }
-    Ok(Table { columns, list: List::of(lines.iter().map(Vec::as_slice), notes)? })
+    Ok(Table {
+        columns,
+        names: header.names.clone(),
+        list: List::of(lines.iter().map(Vec::as_slice), notes)?,
+    })
 }
 
 fn check_header(header: &Header<'_>, name: &str) -> Result<(), DraftError> {

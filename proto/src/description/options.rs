@@ -132,10 +132,9 @@ options! {
     17 has_conda: bool,
     /// True if tasks run the worker's own program, to move data. Their outputs are one tree.
     18 is_transfer: bool,
+    /// True if the patterns of outputs have placeholders. Releases before 0.4.0 took them as text.
+    19 fills_outputs: bool,
 }
-
-/// The last setting of data format 2.
-const LAST_OF_FORMAT_2: u16 = 12;
 
 impl Options {
     /// Returns true if the input with this name is the image or the conda environment.
@@ -198,7 +197,12 @@ impl Settings {
     /// Returns the data format that introduced the newest of these settings, or 0 without any.
     #[must_use]
     pub fn format(&self) -> u32 {
-        self.0.last().map_or(0, |(number, _)| if *number > LAST_OF_FORMAT_2 { 3 } else { 2 })
+        match self.0.last() {
+            None => 0,
+            Some((..=12, _)) => 2,
+            Some((13..=18, _)) => 3,
+            Some(_) => 4,
+        }
     }
 
     /// Returns the encoded value of a setting.

@@ -228,10 +228,11 @@ fn untrusted_bytes_never_cause_a_panic() {
 }
 
 #[test]
-fn settings_that_release_0_2_lacks_need_format_3() {
+fn settings_need_the_format_of_their_release() {
     let format = |options: Options| Settings::from(&options).format();
     let released = Options { system_user: "ada".into(), ..Options::default() };
     assert_eq!((format(Options::default()), format(released.clone())), (0, 2));
     assert_eq!(format(Options { duplicate_after: 3, ..released.clone() }), 3);
+    assert_eq!(format(Options { fills_outputs: true, ..released.clone() }), 4);
     assert_eq!(format(Options { has_access: true, ..released }), 3);
 }

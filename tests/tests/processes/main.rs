@@ -37,6 +37,7 @@ mod flows;
 mod garbage;
 mod gateway;
 mod groups;
+mod habits;
 mod hostile;
 mod hosts;
 mod http;

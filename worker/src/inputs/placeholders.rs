@@ -39,11 +39,14 @@ impl PlaceholderValues {
 
     /// Substitutes the values into `text`. Returns `None` if the result is longer than `space`.
     pub(crate) fn fill(&self, text: &[u8], space: usize) -> Option<Vec<u8>> {
+        substitute(text, &self.places(), space)
+    }
+
+    /// Returns each placeholder with its value.
+    pub(crate) fn places(&self) -> Vec<(&str, &[u8])> {
         let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
         let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
-        let places: Vec<_> =
-            [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect();
-        substitute(text, &places, space)
+        [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect()
     }
 }
 

@@ -21,12 +21,12 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
-use super::outputs;
 use super::per_task_inputs::PerTaskInputs;
 use super::software::{Startup, Wish};
 use super::stage::Stage;
 use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
+use super::{outputs, pattern};
 use crate::cgroup::Cgroup;
 use crate::disk_space;
 use crate::inputs::placeholders::{PlaceholderValues, origin};
@@ -81,6 +81,12 @@ impl CommandRuntime {
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
         let places = &PlaceholderValues::new(description, &task.spec.options, origin, line)?;
+        if task.spec.options.fills_outputs {
+            let filled = description.outputs.iter().map(|it| pattern::fill(it, &places.places()));
+            let filled = filled.collect::<Result<_, _>>();
+            stage.sources.patterns =
+                filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
+        }
         let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
         let own =
             view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel, &mut notes));
@@ -281,7 +287,7 @@ impl Runtime for CommandRuntime {
             }
             Err(error) => {
                 if matches!(error, RunError::Unfit(_) | RunError::Task(..)) {
-                    stage.sources.patterns = &[];
+                    stage.sources.patterns = Vec::new().into();
                 }
                 self.ending_of(error, task, &mut folder, cancel)
             }

@@ -5,6 +5,7 @@
 //! follow a link. It resolves links itself, and only into the task's own folders. A bad entry does
 //! not affect the others: it is skipped or renamed, with a note.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
@@ -38,7 +39,7 @@ const OUTPUTS: &[u8] = b"outputs";
 /// The places that may hold a task's outputs, in addition to its scratch folder.
 #[derive(Debug, Default)]
 pub(super) struct Sources<'a> {
-    pub(super) patterns: &'a [String],
+    pub(super) patterns: Cow<'a, [String]>,
     /// The folder in which the task started, if that is not its scratch folder.
     pub(super) start: Option<PathBuf>,
     /// The task's own copy of its inputs.

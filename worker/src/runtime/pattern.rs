@@ -6,6 +6,8 @@
 //!
 //! Neither `glob` nor `globset` can say that no path below a folder matches, which spares the walk.
 
+use crate::inputs::placeholders::{PATH_BYTES, substitute};
+
 /// A pattern for paths.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
@@ -84,6 +86,37 @@ impl Pattern {
             }
         }
     }
+}
+
+/// Puts a task's values into the text of a pattern, so that they match only themselves. The error
+/// is a message for the user.
+pub(super) fn fill(text: &str, places: &[(&str, &[u8])]) -> Result<String, String> {
+    let escaped: Vec<String> = places.iter().map(|(_, value)| escape(value)).collect();
+    let places: Vec<_> =
+        places.iter().zip(&escaped).map(|(it, value)| (it.0, value.as_bytes())).collect();
+    let filled = substitute(text.as_bytes(), &places, 2 * PATH_BYTES);
+    let filled = filled.ok_or_else(|| format!("--output {text} is too long for this task"))?;
+    let filled = String::from_utf8_lossy(&filled);
+    let parts: Vec<&str> = filled.split('/').filter(|it| !matches!(*it, "" | ".")).collect();
+    if filled.starts_with('/') || parts.is_empty() || parts.contains(&"..") {
+        return Err(format!(
+            "--output {text} is {filled:?} for this task, which is not a path inside its working folder"
+        ));
+    }
+    Ok(parts.join("/"))
+}
+
+fn escape(value: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in value.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            text.extend("*?[]\\".contains(character).then_some('\\'));
+            text.push(character);
+        }
+        // A pattern is text. This class matches the bytes that are not.
+        text.push_str(&"[!\u{1}-\u{10ffff}]".repeat(chunk.invalid().len()));
+    }
+    text
 }
 
 fn tokens(name: &str) -> Vec<Token> {
@@ -186,6 +219,20 @@ fn is_one(token: &Token, character: Option<char>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_match_only_themselves_and_stay_inside() {
+        let filled = |value: &[u8]| fill("{line}/*.bam", &[("{line}", value)]);
+        for value in [&b"a"[..], b"*", b"**", b"?", b"[x]", b"\\x", b".a/b c", b"\xff"] {
+            let pattern = Pattern::new(&filled(value).unwrap());
+            assert!(pattern.matches(&[value, b"/1.bam"].concat()), "{pattern:?}");
+            assert!(!pattern.matches(b"x/1.bam"), "{pattern:?}");
+        }
+        assert_eq!(filled(b"./a/").unwrap(), "a/*.bam");
+        for value in ["", "/etc", "..", "a/../.."] {
+            assert!(filled(value.as_bytes()).is_err(), "{value}");
+        }
+    }
 
     #[test]
     fn patterns_match_as_in_a_shell() {

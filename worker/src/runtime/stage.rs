@@ -27,7 +27,7 @@ pub(super) struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub(super) fn new(patterns: &'a [String]) -> Stage<'a> {
-        Stage { sources: Sources { patterns, ..Sources::default() }, layer: None }
+        Stage { sources: Sources { patterns: patterns.into(), ..Sources::default() }, layer: None }
     }
 
     /// Returns true if the task may have a mount of its own.

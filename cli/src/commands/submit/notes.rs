@@ -33,12 +33,23 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
             "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
         ));
     }
+    let is_padded = |it: &&str| it.len() > 1 && it.starts_with('0');
+    if let Some(padded) =
+        flags.array.iter().flat_map(|it| it.split([',', '-', ':', '%'])).find(is_padded)
+    {
+        notes.push(format!(
+            "{{index}} drops the zeros of {padded}; to keep them: seq -w FIRST LAST | remuda submit --each-line - …"
+        ));
+    }
     if !has_lines && words.iter().any(|it| it.contains("{line}")) {
         notes.push("{line} is not replaced: that needs --each-line FILE".into());
     }
     let code = program_text(&words).filter(|_| flags.script.is_none());
     if let Some((language, code)) = code {
         notes.extend(about_code(language, code, flags, draft));
+    }
+    if has_lines && code.is_none_or(|(language, _)| language == "sh") {
+        notes.extend(about_parallel(&words.join(" ")));
     }
     let arguments = words.iter().skip(usize::from(flags.script.is_none())).map(String::as_str);
     let in_code = code
@@ -71,6 +82,18 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
         ));
     }
     Ok(notes)
+}
+
+/// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
+fn about_parallel(command: &str) -> Option<String> {
+    let mut words = command.split(|it: char| !it.is_alphanumeric());
+    let is_known = words.any(|it| ["parallel", "xargs", "find", "fd", "jq"].contains(&it));
+    let found =
+        ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
+    let found = found.collect::<Vec<_>>().join(" and ");
+    (!found.is_empty() && !is_known).then(|| {
+        format!("Remuda does not replace {found}: the line is {{line}}, and its number {{index}}")
+    })
 }
 
 /// Returns the language and the code of a command such as `sh -c CODE`.

@@ -8,7 +8,8 @@ use super::*;
 /// Returns the command of each task, and the notes; or the error.
 fn tasks(table: &str, command: &str) -> Result<(Vec<String>, String), String> {
     let from = LinesFrom::Memory(table.into());
-    let Table { columns, list } = read(from, &[command.as_bytes()]).map_err(|it| it.to_string())?;
+    let Table { columns, list, .. } =
+        read(from, &[command.as_bytes()]).map_err(|it| it.to_string())?;
     let LinesFrom::Memory(text) = list.from else { unreachable!("a table is converted") };
     let fill = |line: &str| {
         let fields: Vec<&str> = line.split('\0').collect();

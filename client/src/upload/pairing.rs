@@ -1,0 +1,119 @@
+//! Warns if a task would read the results of another sample.
+//!
+//! `job:A/{task}` and `job:A/{index}` name a position in A, which says nothing of its line or number.
+
+use std::fmt;
+
+use proto::description::{JobDescription, ResultsInput};
+use proto::ids::{JobId, TaskIndex};
+
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::jobs::JobSelector;
+
+/// The limits of the comparison, which runs at each submission.
+const COMPARED_TASKS: usize = 10_000_000;
+const COMPARED_BYTES: u64 = 256 << 20;
+
+/// The tasks of one job.
+struct Samples {
+    description: JobDescription,
+    task_count: u64,
+    /// The text and the offsets of the lines. Both are empty if there are none to compare.
+    lines: (Vec<u8>, Vec<u8>),
+}
+
+/// What tells one task from the others.
+struct Sample<'a> {
+    /// The position before `--array` has chosen some tasks.
+    origin: u64,
+    number: u64,
+    line: Option<&'a [u8]>,
+}
+
+impl Client {
+    /// Returns a warning for each input of a job that pairs tasks with different lines or numbers.
+    pub fn pairing_notes(&self, job: JobId, inputs: &[ResultsInput]) -> Vec<String> {
+        let note = |input: &ResultsInput| {
+            let found = self.first_odd_pair(job, input).transpose()?;
+            let found = found.unwrap_or_else(|it| format!("they cannot be compared: {it}"));
+            Some(format!("the input {:?} pairs tasks by their position, and {found}", input.name))
+        };
+        inputs.iter().filter_map(note).collect()
+    }
+
+    fn first_odd_pair(
+        &self,
+        job: JobId,
+        input: &ResultsInput,
+    ) -> Result<Option<String>, ClientError> {
+        let is_by_number = match input.path.split('/').next() {
+            Some("{index}") => true,
+            Some("{task}") => false,
+            _ => return Ok(None),
+        };
+        let (readers, writers) = (Samples::of(self, job)?, Samples::of(self, input.job)?);
+        // Positions and numbers ascend, so one pass finds all pairs.
+        let mut writers = (0..).zip(writers.iter());
+        let pairs = (0..).zip(readers.iter()).map_while(|(position, reader)| {
+            let wanted = if is_by_number { reader.number } else { position };
+            Some((reader, writers.find(|(at, _)| *at == wanted)?.1))
+        });
+        let odd = pairs.into_iter().find(|(reader, writer)| !reader.is_like(writer));
+        Ok(odd.map(|(reader, writer)| format!("the task of {reader} gets the results of {writer}")))
+    }
+}
+
+impl Samples {
+    fn of(client: &Client, job: JobId) -> Result<Samples, ClientError> {
+        let status = client.status(JobSelector::Id(job))?;
+        if let Some(original) = status.retry_of {
+            return Samples::of(client, original);
+        }
+        let description =
+            client.whole_description(client.describe(JobSelector::Id(job))?.description)?;
+        let lines = match description.lines.filter(|it| it.text_length <= COMPARED_BYTES) {
+            Some(it) => (client.get_bytes(it.text)?, client.get_bytes(it.offsets)?),
+            None => Default::default(),
+        };
+        Ok(Samples { description, task_count: status.task_count, lines })
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Sample<'_>> {
+        let JobDescription { retry: chosen, array, .. } = &self.description;
+        let all = chosen.is_none().then_some(0..self.task_count);
+        let runs = chosen.iter().flat_map(|it| it.tasks.iter().cloned()).chain(all);
+        runs.flatten().take(COMPARED_TASKS).map(|origin| Sample {
+            origin,
+            number: array.number(TaskIndex(origin)),
+            line: self.line(origin as usize),
+        })
+    }
+
+    fn line(&self, origin: usize) -> Option<&[u8]> {
+        let (text, offsets) = (&self.lines.0, self.lines.1.as_chunks().0);
+        let offset = |at: usize| Some(u64::from_le_bytes(*offsets.get(at)?) as usize);
+        let line = text.get(offset(origin)?..offset(origin + 1)?)?;
+        Some(line.strip_suffix(b"\n").unwrap_or(line))
+    }
+}
+
+impl Sample<'_> {
+    fn is_like(&self, other: &Sample<'_>) -> bool {
+        match (self.line, other.line) {
+            (Some(one), Some(other)) => one == other,
+            (None, None) => self.number == other.number,
+            // An array that goes through a list may count from 0 or from 1.
+            _ => self.number == other.number || self.origin == other.origin,
+        }
+    }
+}
+
+impl fmt::Display for Sample<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line.map(|it| String::from_utf8_lossy(it).replace('\0', ",")) {
+            Some(line) => write!(f, "{:?}", format!("{line:.200}")),
+            None => write!(f, "number {}", self.number),
+        }
+    }
+}

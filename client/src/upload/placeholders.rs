@@ -1,0 +1,31 @@
+//! Finds placeholders outside the arguments of a job.
+
+use proto::description::Options;
+
+use super::draft::Draft;
+
+/// Returns true if a pattern of outputs has one of these names in braces.
+pub(super) fn are_in_outputs(draft: &Draft, names: &[String]) -> bool {
+    draft.settings.outputs.iter().any(|pattern| find(pattern, names).is_some())
+}
+
+/// Returns a note for each placeholder in a place where no worker replaces it.
+pub(super) fn unfilled(draft: &Draft, options: &Options, names: &[String]) -> Vec<String> {
+    let in_variables = draft.settings.environment.iter().filter_map(|(variable, value)| {
+        let found = find(value, names)?;
+        Some(format!("{found} is not replaced in the variable {variable}: pass it as an argument"))
+    });
+    let inputs =
+        draft.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
+    let in_inputs = inputs.filter_map(|input| {
+        let found = find(input, names)?;
+        Some(format!(
+            "{found} is not replaced in the name of the input {input:?}, only in its path"
+        ))
+    });
+    in_variables.chain(in_inputs).collect()
+}
+
+fn find(text: &str, names: &[String]) -> Option<String> {
+    names.iter().map(|name| format!("{{{name}}}")).find(|it| text.contains(it))
+}
