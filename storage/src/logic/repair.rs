@@ -44,9 +44,10 @@ impl BlockRepairs {
         self.mended_count += u64::from(self.damaged.remove(&block).is_some());
     }
 
-    /// Returns true until each repair has succeeded or failed once.
+    /// Returns true until each repair has succeeded, or failed three times. One failure says little:
+    /// the other node may have restarted, or be slow.
     pub(super) fn is_trying(&self) -> bool {
-        self.damaged.values().any(|damage| damage.pause == FIRST_PAUSE)
+        self.damaged.values().any(|damage| damage.pause <= FIRST_PAUSE.times(4))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

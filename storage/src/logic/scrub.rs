@@ -140,6 +140,11 @@ impl Scrub {
         matches!(error, ReadError::Damaged | ReadError::Failed).then_some((held, error))
     }
 
+    /// Returns true if a requested round has no block left to begin.
+    pub(super) fn is_ending(&self) -> bool {
+        self.urgent.is_some() && self.is_at_end && self.listed.is_empty()
+    }
+
     pub(super) fn progress(&self) -> ScrubProgress {
         self.progress
     }

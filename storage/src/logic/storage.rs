@@ -157,8 +157,7 @@ impl Storage {
         if has_unresponsive == Some(true) {
             self.membership.refresh_ring_soon(now);
         }
-        // A scrub that ends before its repairs would report too few of them.
-        let has_ended = !self.repairs.is_trying()
+        let has_ended = !self.is_scrub_waiting()
             && self.scrub.tick(now, rounds.scrub, &mut self.works, effects);
         self.collection.reported(rounds.collection, self.membership.live_set());
         let has_collected = self.collection.tick(now, &mut self.works, effects);
@@ -174,6 +173,11 @@ impl Storage {
             let ticket = self.works.begin(Pending::MeasureForReport);
             effects.push(Effect::Measure { ticket });
         }
+    }
+
+    /// Returns true while a scrub waits for its repairs. It would otherwise report too few of them.
+    fn is_scrub_waiting(&self) -> bool {
+        self.scrub.is_ending() && self.repairs.is_trying()
     }
 
     /// Calls `act` with the replica check and its context. Returns `None` if no ring is known yet.
@@ -205,7 +209,7 @@ impl Storage {
             self.fetches.next_deadline(),
             self.membership.next_deadline(),
             self.reconcile.next_deadline(),
-            self.scrub.next_deadline().filter(|_| !self.repairs.is_trying()),
+            self.scrub.next_deadline().filter(|_| !self.is_scrub_waiting()),
             self.collection.next_deadline(),
             self.registers.next_deadline(),
             self.repairs.next_deadline().filter(|_| self.membership.rings().is_some()),

@@ -43,6 +43,17 @@ fn a_lost_folder_is_reported_and_stops_deletion_until_it_is_given_up() {
 }
 
 #[test]
+fn a_scrub_counts_a_repair_whose_first_try_fails() {
+    let mut lab = Lab::start(2, Equipment::default());
+    lab.site.ok("echo some-text >a; remuda put a a; remuda ring rebalance --wait");
+    lab.rot("storage-1", "some-text");
+    // The link to this node now has a session that it does not know.
+    lab.site.restart("storage-2");
+    lab.site
+        .ok("remuda ring scrub --wait | tee /dev/stderr | grep ' 1 were damaged, 1 were repaired'");
+}
+
+#[test]
 fn nodes_that_joined_after_a_backup_lose_nothing_to_a_sweep_without_them() {
     let mut lab = Lab::start(1, Equipment::default());
     lab.site.ok("for n in $(seq 20); do mkdir -p all/$n; seq ${n}00 ${n}09 | split -l 1 - all/$n/
