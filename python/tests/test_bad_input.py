@@ -115,8 +115,8 @@ def test_binary_and_endless_output(client):
 
     output = client.submit(spill, 1).output()
     assert (output.stdout, output.stderr) == (bytes(range(256)), b"\\udcff\n")
-    first, last = client.submit(spill, 70_000).output().stdout.split(b"\n[remuda: ")
-    assert len(first) == len(last.partition(b"missing here]\n")[2]) == 8 << 20
+    is_whole = client.submit(spill, 70_000).output().stdout == bytes(range(256)) * 70_000
+    assert is_whole
 
 
 @pytest.mark.parametrize("body", ["pass", "time.sleep(100)"], ids=["waiting", "in the loop"])

@@ -86,9 +86,10 @@ fn results_tell_how_each_task_ended_and_what_it_left() {
         assert_eq!(stuck.results().next().await.unwrap_err().kind(), ErrorKind::NotFound);
 
         // Output that is cut must not pass for whole.
-        let loud = cluster.submit(Command::new("head").args(["-c", "100M", "/dev/zero"])).await?;
-        assert!(loud.results().next().await?.unwrap().check().is_err());
-        assert!(cluster.read(&loud.outputs().join("0/stdout")).await.is_err());
+        let loud = cluster.submit(&shell("head -c 17M /dev/zero | tee /dev/stderr")).await?;
+        let result = loud.results().next().await?.unwrap().check()?;
+        assert_eq!((result.stdout.len(), result.is_stderr_cut), (17 << 20, true));
+        assert!(cluster.read(&loud.outputs().join("0/stderr")).await.is_err());
         Ok(())
     });
 }
