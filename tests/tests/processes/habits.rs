@@ -23,7 +23,7 @@ fn placeholders_are_filled_in_outputs_and_noted_elsewhere() {
         cluster.says(&format!("remuda submit --dry-run {flags}"), 0, note);
     }
     cluster.prints(
-        "submit --each-line sheet --array 0-1 --mem 1gb --time-limit 01:00:00 -- find . -exec true {} + 2>&1",
+        "seq 2 | submit --each-line - --array 0-1 --mem 1gb --time-limit 01:00:00 -- find . -exec true {} + 2>&1",
         "",
     );
 }
