@@ -250,8 +250,8 @@ impl Draft {
         }
         let mut names = vec!["index".to_owned()];
         let lines = self.read_lines(&mut extras, &mut names, &mut notes)?;
-        extras.options.fills_outputs = placeholders::are_in_outputs(&self, &names);
-        notes.extend(placeholders::unfilled(&self, &extras.options, &names));
+        extras.options.fills_outputs = placeholders::are_in_outputs(&trial, &names);
+        notes.extend(placeholders::unfilled(&trial, &extras.options, &names));
         if let bytes @ 1..TINY_MEMORY_BYTES = self.settings.memory_bytes {
             notes.push(format!(
                 "the memory limit is {bytes} bytes, in which hardly any program starts; a number \

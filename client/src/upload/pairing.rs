@@ -23,7 +23,7 @@ struct Samples {
     lines: (Vec<u8>, Vec<u8>),
 }
 
-/// What tells one task from the others.
+/// The values that tell one task from the others.
 struct Sample<'a> {
     /// The position before `--array` has chosen some tasks.
     origin: u64,
@@ -55,11 +55,11 @@ impl Client {
         let (readers, writers) = (Samples::of(self, job)?, Samples::of(self, input.job)?);
         // Positions and numbers ascend, so one pass finds all pairs.
         let mut writers = (0..).zip(writers.iter());
-        let pairs = (0..).zip(readers.iter()).map_while(|(position, reader)| {
+        let mut pairs = (0..).zip(readers.iter()).map_while(|(position, reader)| {
             let wanted = if is_by_number { reader.number } else { position };
             Some((reader, writers.find(|(at, _)| *at == wanted)?.1))
         });
-        let odd = pairs.into_iter().find(|(reader, writer)| !reader.is_like(writer));
+        let odd = pairs.find(|(reader, writer)| !reader.is_like(writer));
         Ok(odd.map(|(reader, writer)| format!("the task of {reader} gets the results of {writer}")))
     }
 }

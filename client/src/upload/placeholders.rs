@@ -1,22 +1,20 @@
 //! Finds placeholders outside the arguments of a job.
 
-use proto::description::Options;
-
-use super::draft::Draft;
+use proto::description::{JobDescription, Options};
 
 /// Returns true if a pattern of outputs has one of these names in braces.
-pub(super) fn are_in_outputs(draft: &Draft, names: &[String]) -> bool {
-    draft.settings.outputs.iter().any(|pattern| find(pattern, names).is_some())
+pub(super) fn are_in_outputs(job: &JobDescription, names: &[String]) -> bool {
+    job.outputs.iter().any(|pattern| find(pattern, names).is_some())
 }
 
 /// Returns a note for each placeholder in a place where no worker replaces it.
-pub(super) fn unfilled(draft: &Draft, options: &Options, names: &[String]) -> Vec<String> {
-    let in_variables = draft.settings.environment.iter().filter_map(|(variable, value)| {
+pub(super) fn unfilled(job: &JobDescription, options: &Options, names: &[String]) -> Vec<String> {
+    let in_variables = job.environment.iter().filter_map(|(variable, value)| {
         let found = find(value, names)?;
         Some(format!("{found} is not replaced in the variable {variable}: pass it as an argument"))
     });
     let inputs =
-        draft.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
+        job.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
     let in_inputs = inputs.filter_map(|input| {
         let found = find(input, names)?;
         Some(format!(

@@ -189,7 +189,7 @@ impl TaskFolder {
         self.streams[1].thin(&stderr)
     }
 
-    /// Drops the middle of a long standard output that is no result.
+    /// Drops the middle of a long standard output that is not a result.
     pub(super) fn cut_stdout(&mut self) -> io::Result<()> {
         let stdout = self.stdout();
         self.streams[0].join(&stdout).map(drop)
