@@ -29,19 +29,25 @@ impl Life {
         self.lab.await_ring();
     }
 
-    pub(super) fn fill_disks(&mut self) {
-        if !self.lab.equipment.has_small_disks {
-            return;
-        }
-        self.ok("head -c 12M /dev/urandom >ballast; remuda put ballast ballast");
+    fn take_all_room(&self) {
         self.lab.shrink_disks(0);
         // Small files take the room that the last volume has set aside.
         let more = "rm -rf more; mkdir more; head -c 2M /dev/urandom | split -b 20000 - more/";
         self.lab.site.says(&format!("{more}; remuda put more"), 1, "no room");
         self.lab.shrink_disks(0);
         self.ok("while head -c 150 /dev/urandom >crumb; remuda put crumb; do :; done");
+    }
+
+    pub(super) fn fill_disks(&mut self) {
+        if !self.lab.equipment.has_small_disks {
+            return;
+        }
+        self.ok("head -c 12M /dev/urandom >ballast; remuda put ballast ballast");
+        self.take_all_room();
         let [node, _] = self.storage_nodes();
         self.lab.site.restart(&node);
+        // On the smaller disk, the node needs less of its reserve.
+        self.take_all_room();
         self.ok("remuda rm ballast; remuda ring sweep --wait; remuda put more");
         assert!(self.lab.storage.values().flatten().all(|disk| disk.resize(DISK_BYTES)));
     }
