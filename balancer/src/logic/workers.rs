@@ -154,8 +154,8 @@ pub(super) struct Workers {
     unasked: BTreeSet<NodeId>,
     /// The workers that have listed foreign runs.
     with_foreign: BTreeSet<NodeId>,
-    /// The workers of releases 0.1.0 and 0.2.0 that have a session.
-    old: BTreeSet<NodeId>,
+    /// The workers of earlier releases that have a session, each with the newest format that it reads.
+    old: BTreeMap<NodeId, u32>,
     /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
     /// The progress of reporting gone workers to the masters.
@@ -338,19 +338,19 @@ impl Workers {
 
     /// Records the version in a worker's `hello`. Release 0.2.0 also calls itself 0.1.0.
     pub(super) fn joined(&mut self, node: NodeId, version: &str) {
-        if version.starts_with("0.1.") {
-            self.old.insert(node);
-        }
+        let release = [("0.1.", 2), ("0.3.", 3)].into_iter().find(|it| version.starts_with(it.0));
+        self.old.extend(release.map(|(_, format)| (node, format)));
     }
 
     /// Returns the workers that cannot read the jobs of a data format.
     pub(super) fn older_than(&self, format: u32) -> impl Iterator<Item = NodeId> {
-        let old = self.old.iter().copied().take_while(move |it| !self.reads(*it, format));
-        old.filter(|it| self.is_ours(*it))
+        // Most jobs suit every worker, and need no search.
+        let old = self.old.keys().copied().take_while(move |_| format > 2);
+        old.filter(move |it| !self.reads(*it, format) && self.is_ours(*it))
     }
 
     pub(super) fn reads(&self, node: NodeId, format: u32) -> bool {
-        format < 3 || !self.old.contains(&node)
+        self.old.get(&node).is_none_or(|newest| format <= *newest)
     }
 
     /// Records a worker's named resources. Returns true if they changed.

@@ -196,13 +196,7 @@ fn a_worker_of_an_earlier_release_gets_only_the_jobs_that_it_can_read() {
 
 #[test]
 fn nothing_is_deleted_on_the_word_of_a_released_worker() {
-    if !has(Need::Released(3)) {
-        return;
-    }
-    let mut lab = Lab::start(1, Equipment::default());
-    unpack_program(&lab.site.home, 3);
-    lab.site.stop("worker-1", Signal::TERM);
-    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     let file = lab.site.ok("run -- true; echo a >a; remuda put a");
     lab.site.says("timeout 6 remuda ring sweep --wait", 124, "");
     lab.site.prints(&format!("remuda cat {file}"), "a\n");
@@ -216,13 +210,7 @@ fn nothing_is_deleted_on_the_word_of_a_released_worker() {
 
 #[test]
 fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
-    if !has(Need::Released(3)) {
-        return;
-    }
-    let mut lab = Lab::start(1, Equipment::default());
-    unpack_program(&lab.site.home, 3);
-    lab.site.stop("worker-1", Signal::TERM);
-    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     let (print, count) =
         ("submit --name a --reuse -- seq 5000000", "run --stdin job:a/0/stdout -- wc -l");
     lab.site.ok(print);
@@ -234,6 +222,26 @@ fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
         "the middle of 0/stdout is missing",
     );
     lab.site.prints(&format!("{print}; {count}"), "5000000\n");
+}
+
+#[test]
+fn placeholders_in_outputs_wait_for_a_worker_that_fills_them() {
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
+    lab.site.ok(
+        "remuda submit --name a --array 1-20 --output {index}.x -- touch {index}.x; run -- true",
+    );
+    lab.site.await_ok("remuda explain a | tee /dev/stderr | grep -i upgrade");
+    lab.site.restart("worker-1");
+    lab.site.prints("remuda wait a; remuda get job:a; ls a/*/*.x | wc -l", "20\n");
+}
+
+/// Starts a cluster in which the worker `old` of release 0.3.0 runs in place of `worker-1`.
+fn with_released_worker() -> Lab {
+    let mut lab = Lab::start(1, Equipment::default());
+    unpack_program(&lab.site.home, 3);
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    lab
 }
 
 /// Puts the program of a release into the file `old`.
