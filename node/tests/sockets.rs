@@ -611,6 +611,8 @@ fn a_link_reconnects_after_a_protocol_error() {
     connection.write_all(&greeting).unwrap();
     connection.read_to_end(&mut Vec::new()).unwrap();
     drop(impostor);
+    // A process that another test is starting may still hold the listener.
+    std::fs::remove_file(&path).unwrap();
     let _serving = Serving::new(&address, 1);
     until(&mut client, clock, |event| matches!(event, NetworkEvent::Connected { .. }));
 }
