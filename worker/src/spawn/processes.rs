@@ -293,7 +293,8 @@ mod tests {
         assert_eq!(marked(&folder.path().join(PID_FILE), None).unwrap().pid, own);
         let uid = rustix::process::getuid().as_raw();
         let of = |uid| marked(&folder.path().join(PID_FILE), Some(TaskUser { uid, gid: 0 }));
-        assert!(of(uid).is_some() && of(uid + 1).is_none());
+        // The file's owner counts, unless that is root.
+        assert_eq!((of(uid).is_some(), of(uid + 1).is_some()), (true, uid != 0));
         assert!(was_running(folder.path()));
         let later = pid_file(own, start + 1);
         let earlier = text.replace(&text[32..52], &format!("{:020}", start - 1));
