@@ -16,7 +16,11 @@ use crate::cluster::{Cluster, Frozen, LONG, Listed, kill};
 const SHAPE: &[&str] =
     &["--masters", "3", "--balancers", "1", "--storage", "2", "--workers", "2", "--slots", "2"];
 
-const TASKS: u64 = 4_000;
+/// Merges of two leave at most one segment on each level, and this job stays below a ninth level.
+const LEVELS: usize = 8;
+
+/// Timing decides how the bytes are spread over the levels. With so many, one must have over 16 MiB.
+const TASKS: u64 = 13_500;
 
 /// The tasks of the job. The output of a hundred makes a segment, and that of four hundred fills
 /// it.
@@ -74,11 +78,10 @@ fn merging_keeps_all_results_even_if_a_worker_is_killed_in_a_merge() {
     });
     client.wait(JobSelector::Id(job)).unwrap();
 
-    // In the end there is one segment per level, at most six in all.
     until("few segments, and a large one", LONG, || {
         let listed = segments(&client, job);
         let is_large = |it: &FileId| client.file_length(*it).unwrap() > 16 << 20;
-        (listed.len() <= 6 && listed.iter().any(is_large)).then_some(())
+        (listed.len() <= LEVELS && listed.iter().any(is_large)).then_some(())
     });
 
     // Every output appears exactly once.
