@@ -10,5 +10,4 @@ mod input;
 pub use self::builder::Command;
 pub(crate) use self::builder::Identity;
 pub use self::check::CheckedCommand;
-pub(crate) use self::check::THREADS_VARIABLE;
 pub use self::input::Input;

@@ -1,5 +1,7 @@
 //! The async handle of a job. It runs the methods of its blocking twin on tokio's pool.
 
+use std::ops::Range;
+
 use uuid::Uuid;
 
 use crate::background::unblock;
@@ -15,7 +17,9 @@ use crate::view::{
 
 /// A job in a cluster. Clones are cheap. Dropping a handle leaves the job alone.
 ///
-/// A *task* here is a position in the job, from 0.
+/// A *task* here is a position in the job, from 0. A handle means the job with all its retries: each
+/// task has its first done outcome, or else its newest. Only the handle of a retry, from
+/// [`Job::retry`], its UUID or `last`, has just the tasks of that retry.
 #[derive(Clone, Debug)]
 pub struct Job(pub(crate) blocking::Job);
 
@@ -107,6 +111,15 @@ impl Job {
         self.call(blocking::Job::cancel).await
     }
 
+    /// Cancels some tasks, and lets the others go on. Those that have ended keep their outcomes.
+    pub async fn cancel_tasks(
+        &self,
+        tasks: impl IntoIterator<Item = Range<u64>>,
+    ) -> Result<JobStatus> {
+        let tasks: Vec<_> = tasks.into_iter().collect();
+        self.call(|it| it.cancel_tasks(tasks)).await
+    }
+
     /// Starts no more tasks until the job is released. Running tasks go on.
     pub async fn hold(&self) -> Result<JobStatus> {
         self.call(blocking::Job::hold).await
@@ -122,13 +135,13 @@ impl Job {
         self.call(move |it| it.set_priority(priority)).await
     }
 
-    /// Removes a job that has ended, with its results.
+    /// Removes one job that has ended, with its results; see [`blocking::Job::forget`] for retries.
     pub async fn forget(&self) -> Result<JobStatus> {
         self.call(blocking::Job::forget).await
     }
 
-    /// Submits a new job that runs some tasks again, and uploads nothing. Returns `None` if there are
-    /// no such tasks. Jobs that wait for this one go on when the retry is done.
+    /// Submits a new job that runs some tasks again. Returns `None` if there are
+    /// no such tasks. Jobs that wait for this one go on when all its tasks are done.
     pub async fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
         let retry = retry.clone();
         Ok(self.call(move |it| it.retry(&retry)).await?.map(Job))
@@ -140,6 +153,11 @@ impl Job {
     /// Returns the job's state and its counts of tasks.
     pub async fn status(&self) -> Result<JobStatus> {
         self.call(blocking::Job::status).await
+    }
+
+    /// Returns what its user must know although tasks are done, such as outputs that were not found.
+    pub async fn notices(&self) -> Result<Vec<String>> {
+        self.call(blocking::Job::notices).await
     }
 
     /// Lists the tasks as runs of equal outcome: all, or those in one state. The masters count

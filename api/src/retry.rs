@@ -1,5 +1,10 @@
 //! Describes a job that runs some tasks of another job again.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use client::{DraftProgram, Repair};
 use uuid::Uuid;
 
 use crate::limits::Limits;
@@ -22,6 +27,8 @@ pub struct Retry {
     pub(crate) id: Option<Uuid>,
     pub(crate) name: Option<String>,
     pub(crate) limits: Limits,
+    pub(crate) repair: Repair,
+    pub(crate) reads_local_files: bool,
 }
 
 impl Retry {
@@ -36,6 +43,8 @@ impl Retry {
             id: None,
             name: None,
             limits: Limits::new(),
+            repair: Repair::default(),
+            reads_local_files: true,
         }
     }
 
@@ -79,6 +88,58 @@ impl Retry {
     /// Changes the limits that are set in `limits`.
     pub fn limits(&mut self, limits: &Limits) -> &mut Retry {
         self.limits.merge(limits);
+        self
+    }
+
+    /// Runs a repaired program with these arguments. A relative path with a slash is taken from this
+    /// machine, as in [`Command::new`](crate::Command::new). The done tasks stay as they are.
+    pub fn program(
+        &mut self,
+        program: impl AsRef<Path>,
+        args: impl IntoIterator<Item: AsRef<OsStr>>,
+    ) -> &mut Retry {
+        let (path, bytes) = (program.as_ref(), program.as_ref().as_os_str().as_bytes());
+        match path.is_relative() && bytes.contains(&b'/') {
+            true => self.command(DraftProgram::Local(path.to_owned()), args),
+            false => self.command(DraftProgram::Installed(bytes.to_vec()), args),
+        }
+    }
+
+    /// Runs a repaired script, which begins with `#!`, with these arguments.
+    pub fn script(
+        &mut self,
+        script: impl Into<Vec<u8>>,
+        args: impl IntoIterator<Item: AsRef<OsStr>>,
+    ) -> &mut Retry {
+        self.command(DraftProgram::Script(script.into()), args)
+    }
+
+    fn command(
+        &mut self,
+        program: DraftProgram,
+        args: impl IntoIterator<Item: AsRef<OsStr>>,
+    ) -> &mut Retry {
+        let arguments = args.into_iter().map(|it| it.as_ref().as_bytes().to_vec());
+        self.repair.command = Some((program, arguments.collect()));
+        self
+    }
+
+    /// Adds or replaces a variable.
+    pub fn env(&mut self, name: impl Into<String>, value: impl AsRef<OsStr>) -> &mut Retry {
+        self.repair.variables.push((name.into(), value.as_ref().as_bytes().to_vec()));
+        self
+    }
+
+    /// Starts the tasks in a copy of this folder as it is now.
+    pub fn workdir(&mut self, folder: impl AsRef<Path>) -> &mut Retry {
+        self.repair.workdir = Some(folder.as_ref().to_owned());
+        self
+    }
+
+    /// Says that the user is on another machine, so that no path of the job is read on this one.
+    #[doc(hidden)]
+    pub fn for_remote_user(&mut self) -> &mut Retry {
+        self.reads_local_files = false;
         self
     }
 

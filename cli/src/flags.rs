@@ -87,7 +87,7 @@ pub(crate) enum Command {
     Events(Events),
     /// Report the progress of a task, from inside the task
     Progress(Progress),
-    /// Cancel the unfinished tasks of a job
+    /// Cancel a job, or some of its tasks
     Cancel(Cancel),
     /// Start no more tasks of a job until it is released; running tasks continue
     Hold(ChangeJob),
@@ -95,7 +95,7 @@ pub(crate) enum Command {
     Release(ChangeJob),
     /// Change the priority of a job
     Priority(Priority),
-    /// Submit the failed or cancelled tasks of a job as a new job
+    /// Run the failed or cancelled tasks of a job again, also with a repaired program
     Retry(Retry),
     /// Remove a finished job and its results from all listings
     Forget(Forget),
@@ -201,7 +201,8 @@ pub(crate) struct OneJob {
 /// `remuda cancel`.
 #[derive(Debug, Args)]
 pub(crate) struct Cancel {
-    /// Jobs: UUID or unique UUID prefix, name, or `last` for each
+    /// Jobs: UUID or unique UUID prefix, name, or `last` for each. JOB/7 or JOB/1,5-9 cancels only
+    /// these tasks, counted from 0 as in `remuda tasks`
     #[arg(required = true, value_name = "JOB")]
     pub(crate) jobs: Vec<String>,
     #[command(flatten)]

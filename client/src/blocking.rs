@@ -27,6 +27,7 @@ use crate::logic::registers::{RegisterRequest, TaggedValue};
 use crate::logic::rings::RingAnswer;
 use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
+use crate::logic::whole::Lineage;
 use crate::modes::Modes;
 use crate::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
@@ -60,6 +61,8 @@ pub struct Client {
     terms: PutTerms,
     /// The permissions of downloads.
     pub(crate) modes: Modes,
+    /// The jobs with retries that were read last. The outcomes of their ended parts never change.
+    pub(crate) wholes: Arc<Mutex<Vec<Lineage>>>,
 }
 
 impl Client {
@@ -118,6 +121,7 @@ impl Client {
             writer,
             terms: PutTerms::default(),
             modes: Modes::Exact,
+            wholes: Arc::default(),
         })
     }
 
@@ -162,6 +166,7 @@ impl Client {
             service: Arc::clone(&self.service),
             contact: Arc::clone(&self.contact),
             credentials: self.credentials.clone(),
+            wholes: Arc::clone(&self.wholes),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self
         }

@@ -187,6 +187,11 @@ impl ClientError {
         self.code() == Some(ErrorCode::Lapsed)
     }
 
+    /// Returns true if the masters do not list the job of the request.
+    pub(crate) fn is_of_missing_job(&self) -> bool {
+        matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::Forgotten))
+    }
+
     /// Returns the error code of the masters if they refused a request.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {

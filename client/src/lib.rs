@@ -11,7 +11,8 @@
 //! - Submitting: [`Draft`] is a job with local program and inputs, and [`Extras`] adds tables,
 //!   limits and dependencies. [`Client::upload`] turns a draft into a submission.
 //! - Controlling: [`Client::change`] holds, releases and forgets jobs. [`Client::retry`] builds a
-//!   submission from the failed tasks of a job. [`Lineage`] is a job with its retries.
+//!   submission from the failed tasks of a job. [`Client::whole`] returns a job with its retries, a
+//!   [`Lineage`], which the methods named `…_in` read. A method that takes a UUID reads one job alone.
 //! - Results: [`Client::outputs`] reads task outputs, [`Results`] reads them as tasks end, and
 //!   [`Client::accounting`] reads resource use.
 //! - Monitoring: [`Client::watch`] waits for changes of many jobs, [`Client::workers`] reports
@@ -88,6 +89,7 @@ mod summaries;
 mod tree;
 mod upload;
 mod watch;
+mod whole;
 mod writer;
 
 pub use crate::accounting::Accounting;
@@ -107,23 +109,24 @@ pub use crate::live::{
 pub use crate::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::lock::Lock;
 pub use crate::logic::lock::{LockMode, LockStatus};
+pub use crate::logic::whole::{Lineage, Part, Portion};
 pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
-pub use crate::outputs::{CutStreams, Lineage, Outputs, output_length};
+pub use crate::outputs::{CutStreams, Outputs, ResultReader, output_length};
 pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
-pub use crate::retry::Retried;
+pub use crate::retry::{Retried, RetryDraft};
 pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
 pub use crate::splice::StoredFile;
 pub use crate::tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
 pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,
-    LinesFrom, Survey, Tasks, Work, check_program, check_script, new_job_id,
+    LinesFrom, Repair, Survey, Tasks, Work, check_program, check_script, new_job_id,
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 pub use crate::writer::FileWriter;

@@ -80,6 +80,11 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
     found
 }
 
+/// Returns the outputs of all tasks in these sections, whether or not the masters accepted them.
+pub(crate) fn all_outputs(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
+    sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
+}
+
 /// Copies an output out of its segment.
 #[must_use]
 pub fn owned_output(output: &OutputRef<'_>) -> Output {

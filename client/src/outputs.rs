@@ -6,6 +6,7 @@
 mod cut;
 mod get;
 mod lineage;
+mod reader;
 mod tree;
 
 use std::collections::VecDeque;
@@ -16,10 +17,11 @@ use proto::segment::{Output, OutputContent, TaskOutputs};
 use proto::status::TaskState;
 
 pub use self::cut::CutStreams;
-pub use self::lineage::Lineage;
+pub use self::reader::ResultReader;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::JobSelector;
+use crate::logic::whole::Lineage;
 use crate::output_paths::{OutputAt, at};
 use crate::sections::Sections;
 
@@ -29,6 +31,12 @@ impl Client {
     #[must_use]
     pub fn outputs(&self, job: JobId, tasks: Range<u64>) -> Outputs<'_> {
         Outputs { client: self, sections: self.sections(job, tasks), ready: VecDeque::new() }
+    }
+
+    /// Works like [`Client::outputs`], for ascending runs of a whole job's tasks.
+    #[must_use]
+    pub fn outputs_in(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Outputs<'_> {
+        Outputs { client: self, sections: self.sections_in(whole, tasks), ready: VecDeque::new() }
     }
 
     /// Returns the outputs of one task, which may be empty.

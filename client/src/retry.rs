@@ -1,23 +1,23 @@
 //! Builds a retry: a new job with selected tasks of another job and the same settings.
 //!
 //! The values of `{index}` and `{line}` come from the original job, so a retry of a retry refers to
-//! that original. The caller submits the result.
+//! that original.
 
-use std::ops::Range;
-
-use proto::description::{FullDescription, JobDescription, Options, Retry, Runtime};
+use node::logic::numbering::Numbering;
+use node::logic::ranges::joined;
+use proto::description::{After, FullDescription, JobDescription, Labels, Options, Retry, Runtime};
 use proto::ids::JobId;
 use proto::limits;
 use proto::messages::job::JobDescribe;
-use proto::status::TaskState;
+use proto::messages::part::RetryTasks;
+use proto::status::{ErrorCode, TaskState};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
-use crate::logic::jobs::{JobSelector, Submission};
-
-/// The number of runs of tasks per request.
-const PAGE: u32 = 1_000;
+use crate::logic::jobs::Submission;
+use crate::logic::whole::Lineage;
+use crate::whole::program_in_place;
 
 /// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
 /// file.
@@ -32,6 +32,29 @@ pub struct Retried {
     pub of: JobId,
     /// The submission of the retry.
     pub submission: Submission,
+}
+
+/// A retry that may still be changed. It begins with the settings of the newest part.
+#[derive(Clone, Debug)]
+pub struct RetryDraft {
+    /// The program, the tasks and the limits.
+    pub description: JobDescription,
+    /// The further settings.
+    pub options: Options,
+    pub(crate) script: Vec<u8>,
+    pub(crate) labels: Labels,
+    first: JobId,
+    task_count: u64,
+    stored_round: u64,
+}
+
+impl RetryDraft {
+    /// Reads the program of `--in-place` on this machine. Without that, the retry of such a job
+    /// counts as another version, because the program may have changed.
+    pub fn look_in_place(&mut self) {
+        self.labels.program_in_place =
+            program_in_place(&self.description.runtime, &self.options.start);
+    }
 }
 
 impl Client {
@@ -69,39 +92,111 @@ impl Client {
         job: JobId,
         change: impl FnOnce(&mut JobDescription, &mut Options),
     ) -> Result<Option<Retried>, ClientError> {
-        let (full, program) = self.describe_fully(other)?;
+        let alone = self.whole(other)?.first_alone();
+        let Some(mut draft) = self.draft_retry(&alone, is_chosen)? else { return Ok(None) };
+        change(&mut draft.description, &mut draft.options);
+        self.retried(draft, job).map(Some)
+    }
+
+    /// Begins a retry of the tasks of a whole job whose outcomes `is_chosen` accepts. Returns `None`
+    /// if there are no such tasks.
+    pub fn draft_retry(
+        &self,
+        whole: &Lineage,
+        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+    ) -> Result<Option<RetryDraft>, ClientError> {
+        let tasks = self.tasks_in(whole, is_chosen)?;
+        let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
+        if task_count == 0 {
+            return Ok(None);
+        }
+        let (full, script) = self.describe_fully(whole.newest().id())?;
         let (mut options, mut description) =
             (full.options(), self.whole_description(full.description)?);
         // The other job may be forgotten before this one is accepted.
         let stored_round = self.sweep_round()?;
         description.files().iter().try_for_each(|named| self.keep(named))?;
-        let tasks = self.tasks_in(other, is_chosen, RUNS)?;
-        let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
-        if task_count == 0 {
-            return Ok(None);
-        }
-        let original = description.retry.as_ref().map(|it| it.job).filter(|it| !it.is_nil());
-        options.made_from = original.map(|_| other);
-        // A job that has started no longer waits for its dependencies.
-        let before = self.status(JobSelector::Id(other))?;
-        if before.done_count + before.failed_count > 0 {
-            options.after.clear();
-        }
-        let retry = match &description.retry {
-            Some(before) => {
-                Retry { job: original.unwrap_or(other), tasks: through(&before.tasks, &tasks) }
-            }
-            None => Retry { job: other, tasks },
+        let before = whole.summary();
+        let first = before.retry_of.unwrap_or(before.job);
+        let sources = whole.parts().iter().zip(whole.counted(&tasks)).filter(|it| !it.1.is_empty());
+        options.made_from = match sources.collect::<Vec<_>>()[..] {
+            [(only, _)] => Some(only.id()).filter(|it| *it != first),
+            _ => None,
         };
-        if retry.tasks.len() > RUNS {
-            return Err(ClientError::TooScattered { runs: retry.tasks.len() });
+        if before.done_count + before.failed_count > 0 {
+            options.after = self.still_running(&options)?;
         }
-        let of = retry.job;
-        description.retry = Some(retry);
+        let numbering = Numbering::or_same(self.retried_tasks(whole.id())?.map(|it| it.tasks));
+        let tasks = joined(tasks.into_iter().flat_map(|run| numbering.numbers(run)));
+        if tasks.len() > RUNS {
+            return Err(ClientError::TooScattered { runs: tasks.len() });
+        }
+        description.retry = Some(Retry { job: first, tasks });
         description.is_held = false;
         // A job of an earlier release may ask for more replicas than a new job can.
         description.replica_count = description.replica_count.min(limits::REPLICAS as u8);
-        change(&mut description, &mut options);
+        let mut labels = self.labels(whole.newest().id())?;
+        labels.program_in_place = None;
+        Ok(Some(RetryDraft {
+            description,
+            options,
+            script,
+            labels,
+            first,
+            task_count,
+            stored_round,
+        }))
+    }
+
+    /// Returns the conditions for the retry of a job that has started. It may have been released
+    /// early, so it needs no success of other jobs, but it does not overtake them.
+    fn still_running(&self, options: &Options) -> Result<Vec<After>, ClientError> {
+        let mut running = Vec::new();
+        for job in options.needed_jobs() {
+            match self.whole(job) {
+                Ok(whole) if whole.summary().state.is_final() => {}
+                Ok(_) => running.push(After { job, is_any_end: true }),
+                Err(error) if error.is_of_missing_job() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        running.sort();
+        running.dedup();
+        Ok(running)
+    }
+
+    /// Submits a retry under the UUID `job`.
+    pub fn submit_retry(&self, draft: RetryDraft, job: JobId) -> Result<(), ClientError> {
+        let (labels, first) = (draft.labels.clone(), draft.first);
+        self.submit(self.retried(draft, job)?.submission)?;
+        self.label(job, &labels);
+        match self.whole(first) {
+            Err(error) if error.is_of_missing_job() => Ok(()),
+            whole => self.name_stored_tasks(&whole?),
+        }
+    }
+
+    /// Tells the masters the tasks of the parts whose descriptions they cannot read, so that those
+    /// add up for the jobs that wait.
+    pub fn name_stored_tasks(&self, whole: &Lineage) -> Result<(), ClientError> {
+        for part in whole.parts().iter().filter(|it| it.entry.lacks_tasks == 1) {
+            let tasks = self.retried_tasks(part.id())?.map(|it| it.tasks).unwrap_or_default();
+            let request = RetryTasks { job_uuid: part.id().to_wire(), ..RetryTasks::default() };
+            match self.send_ranges(&request, &tasks) {
+                Err(it)
+                    if matches!(
+                        it.code(),
+                        Some(ErrorCode::UnknownType | ErrorCode::NotAllowed)
+                    ) => {}
+                sent => sent?,
+            }
+        }
+        Ok(())
+    }
+
+    fn retried(&self, draft: RetryDraft, job: JobId) -> Result<Retried, ClientError> {
+        let RetryDraft { description, options, script, first, task_count, stored_round, .. } =
+            draft;
         // Only a job that runs a program can store its description as a file.
         if matches!(description.runtime, Runtime::Noop(_))
             && description.encode().is_ok_and(|it| it.len() > limits::DESCRIPTION_BYTES)
@@ -109,9 +204,9 @@ impl Client {
             let runs = description.retry.map_or(0, |retry| retry.tasks.len());
             return Err(ClientError::TooScattered { runs });
         }
-        let submission = self.submission_with(job, task_count, (description, &options), program)?;
+        let submission = self.submission_with(job, task_count, (description, &options), script)?;
         let submission = Submission { stored_round, ..submission };
-        Ok(Some(Retried { of, submission }))
+        Ok(Retried { of: first, submission })
     }
 
     /// Returns the description of a job with its options, and its inline script.
@@ -122,94 +217,5 @@ impl Client {
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let full = FullDescription::decode(description).ok().filter(|it| it.validate().is_ok());
         Ok((full.ok_or(ClientError::OtherAnswer)?, program.to_vec()))
-    }
-
-    /// Returns the tasks of a job whose outcomes are chosen. Fails if they form more than `most`
-    /// runs.
-    pub(crate) fn tasks_in(
-        &self,
-        job: JobId,
-        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
-        most: usize,
-    ) -> Result<Vec<Range<u64>>, ClientError> {
-        let mut tasks: Vec<Range<u64>> = Vec::new();
-        let mut first = Some(0);
-        while let Some(from) = first {
-            let page = self.outcomes(job, from, PAGE)?;
-            for run in page.items.into_iter().filter(is_chosen) {
-                push(&mut tasks, run.tasks);
-            }
-            if tasks.len() > most {
-                return Err(ClientError::TooScattered { runs: tasks.len() });
-            }
-            first = page.next;
-        }
-        Ok(tasks)
-    }
-}
-
-/// Appends a run, merging it with the last one if they are adjacent.
-fn push(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
-    match runs.last_mut().filter(|last| last.end == run.start) {
-        Some(last) => last.end = run.end,
-        None => runs.push(run),
-    }
-}
-
-/// Maps tasks of a retry to their indexes in the original job. `tasks` are positions within
-/// `origins`.
-fn through(origins: &[Range<u64>], tasks: &[Range<u64>]) -> Vec<Range<u64>> {
-    let mut found = Vec::new();
-    let mut origins = origins.iter();
-    let (mut run, mut begin) = (0..0, 0);
-    for wanted in tasks {
-        let mut at = wanted.start;
-        while at < wanted.end {
-            if at >= begin + (run.end - run.start) {
-                begin += run.end - run.start;
-                let Some(next) = origins.next() else { return found };
-                run = next.clone();
-                continue;
-            }
-            let first = run.start + (at - begin);
-            let count = (wanted.end - at).min(run.end - first);
-            push(&mut found, first..first + count);
-            at += count;
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::ids::TaskIndex;
-
-    use super::*;
-
-    fn runs(runs: &[(u64, u64)]) -> Vec<Range<u64>> {
-        runs.iter().map(|&(first, end)| first..end).collect()
-    }
-
-    #[test]
-    fn a_retry_of_a_retry_refers_to_the_tasks_of_the_original_job() {
-        let origins = vec![2..5, 70..71, 90..100];
-        for tasks in [
-            &[(0, 14)][..],
-            &[(1, 4)],
-            &[(3, 4)],
-            &[(0, 1), (2, 3), (5, 6), (13, 14)],
-            &[(2, 7), (9, 10)],
-            &[],
-        ] {
-            let tasks = runs(tasks);
-            let found = through(&origins, &tasks);
-            let retry = Retry { job: JobId(1), tasks: origins.clone() };
-            let origin = |task| retry.origin(TaskIndex(task)).map(|it| it.0);
-            let expected: Option<Vec<u64>> = tasks.into_iter().flatten().map(origin).collect();
-            assert_eq!(Some(found.iter().cloned().flatten().collect::<Vec<u64>>()), expected);
-            assert!(found.windows(2).all(|pair| pair[0].end < pair[1].start), "{found:?}");
-        }
-        let beyond = through(&origins, &runs(&[(13, 20)]));
-        assert_eq!(beyond, runs(&[(99, 100)]), "what is not there is left out");
     }
 }

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use node::logic::ranges::gaps;
+use node::logic::numbering::Numbering;
+use node::logic::ranges::{add, within};
 use proto::ids::{FileId, JobId};
 use proto::limits::{SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
 use proto::segment::{
@@ -23,6 +24,7 @@ use proto::segment::{
 
 use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
+use crate::logic::whole::Lineage;
 use crate::output_paths::accepted;
 
 /// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
@@ -66,6 +68,14 @@ impl Client {
         self.listed_sections(job, tasks, 0)
     }
 
+    /// Works like [`Client::sections_of`] for a whole job, one part after the other.
+    #[must_use]
+    pub fn sections_in(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Sections<'_> {
+        let parts = whole.parts().iter().zip(whole.counted(tasks)).filter(|it| !it.1.is_empty());
+        let parts = parts.map(|(part, tasks)| (part.id(), tasks, Arc::clone(&part.numbering)));
+        Sections { parts: parts.collect(), next_page: None, ..self.sections(whole.id(), 0..0) }
+    }
+
     /// Returns a reader of the job's sections in the segments of a merge, in the order of the
     /// masters' list. It is empty if the merge is over.
     #[must_use]
@@ -73,7 +83,8 @@ impl Client {
         self.listed_sections(job, std::iter::once(0..u64::MAX).collect(), fold)
     }
 
-    fn listed_sections(&self, job: JobId, tasks: Vec<Range<u64>>, fold: u64) -> Sections<'_> {
+    fn listed_sections(&self, job: JobId, mut tasks: Vec<Range<u64>>, fold: u64) -> Sections<'_> {
+        tasks.retain(|it| !it.is_empty());
         Sections {
             client: self,
             job,
@@ -88,6 +99,8 @@ impl Client {
             fetched: VecDeque::new(),
             large: None,
             ready: VecDeque::new(),
+            numbering: None,
+            parts: VecDeque::new(),
         }
     }
 }
@@ -103,6 +116,7 @@ pub struct JobSection {
     bytes: Arc<Vec<u8>>,
     /// The range of the section in `bytes`.
     place: Range<usize>,
+    numbering: Option<Arc<Numbering>>,
 }
 
 impl JobSection {
@@ -114,7 +128,7 @@ impl JobSection {
         place: Range<usize>,
     ) -> Result<JobSection, ClientError> {
         let (tasks, bytes) = (Arc::clone(tasks), Arc::clone(bytes));
-        let section = JobSection { position, tasks, head, bytes, place };
+        let section = JobSection { position, tasks, head, bytes, place, numbering: None };
         section.read()?;
         Ok(section)
     }
@@ -127,6 +141,10 @@ impl JobSection {
     fn counts(&self, task: u64) -> bool {
         let behind = self.tasks.partition_point(|range| range.end <= task);
         self.tasks.get(behind).is_some_and(|range| range.contains(&task))
+    }
+
+    fn number(&self, task: u64) -> u64 {
+        self.numbering.as_ref().and_then(|it| it.number(task)).unwrap_or(task)
     }
 
     /// Returns the size of the section in bytes.
@@ -146,13 +164,16 @@ impl JobSection {
                 None => found.push(*entry),
             }
         }
+        found.iter_mut().for_each(|it| it.task_index = self.number(it.task_index));
         Ok(found)
     }
 
     /// Returns the outputs of the last attempt of each accepted task, in task order. Skips tasks
     /// without outputs.
     pub fn outputs(&self) -> Result<Vec<TaskOutputs>, ClientError> {
-        Ok(accepted(&self.read()?, |task| self.counts(task)))
+        let mut found = accepted(&self.read()?, |task| self.counts(task));
+        found.iter_mut().for_each(|it| it.task_index = self.number(it.task_index));
+        Ok(found)
     }
 }
 
@@ -177,6 +198,9 @@ pub struct Sections<'a> {
     fetched: VecDeque<Fetched>,
     large: Option<Large>,
     ready: VecDeque<JobSection>,
+    /// For a whole job: the numbers of the current part's tasks, and the parts after it.
+    numbering: Option<Arc<Numbering>>,
+    parts: VecDeque<(JobId, Vec<Range<u64>>, Arc<Numbering>)>,
 }
 
 /// A segment that is being fetched.
@@ -199,11 +223,28 @@ struct Large {
 impl Sections<'_> {
     /// Returns the next section with accepted tasks, or `None` if no more are available now.
     pub fn next_section(&mut self) -> Result<Option<JobSection>, ClientError> {
+        loop {
+            if let Some(section) = self.next_of_part()? {
+                return Ok(Some(JobSection { numbering: self.numbering.clone(), ..section }));
+            }
+            let Some((job, tasks, numbering)) = self.parts.pop_front() else { return Ok(None) };
+            self.begin_again(job, tasks);
+            self.numbering = Some(numbering);
+        }
+    }
+
+    fn begin_again(&mut self, job: JobId, tasks: Vec<Range<u64>>) {
+        let (numbering, parts) = (self.numbering.take(), std::mem::take(&mut self.parts));
+        let listed_count = self.listed_count;
+        *self = Sections { numbering, parts, listed_count, ..self.client.sections_of(job, tasks) };
+    }
+
+    fn next_of_part(&mut self) -> Result<Option<JobSection>, ClientError> {
         let next = match self.next_listed() {
             Err(error) if error.missing_block().is_some() && self.fold == 0 => {
-                let again = self.client.sections_of(self.job, self.tasks.clone());
-                let (seen, returned) = (self.returned.clone(), std::mem::take(&mut self.returned));
-                *self = Sections { seen, returned, listed_count: self.listed_count, ..again };
+                let returned = std::mem::take(&mut self.returned);
+                self.begin_again(self.job, self.tasks.clone());
+                (self.seen, self.returned) = (returned.clone(), returned);
                 self.next_listed()
             }
             other => other,
@@ -295,12 +336,8 @@ impl Sections<'_> {
         let page = self.client.segments_of_merge(self.job, after, self.fold)?;
         self.next_page = page.next;
         for item in page.items {
-            let rest = &self.tasks[self.tasks.partition_point(|it| it.end <= item.tasks.start)..];
-            let wanted = rest.iter().take_while(|it| it.start < item.tasks.end);
-            let wanted =
-                wanted.map(|it| item.tasks.start.max(it.start)..item.tasks.end.min(it.end));
-            let mut new: Vec<Range<u64>> =
-                wanted.filter(|it| !it.is_empty()).flat_map(|it| add(&mut self.seen, it)).collect();
+            let wanted = within(&self.tasks, item.tasks);
+            let mut new: Vec<Range<u64>> = wanted.flat_map(|it| add(&mut self.seen, it)).collect();
             // A merge counts every segment that it reads, even one without new tasks.
             if new.is_empty() && self.fold == 0 {
                 continue;
@@ -389,24 +426,6 @@ pub(crate) fn begin_section(
         return Err(SegmentError::Section { position: 0 }.into());
     }
     Ok(client.begin_get(file, range, SEGMENT_BYTES as u64))
-}
-
-/// Adds a run to a set of runs and returns the parts that are new.
-pub(crate) fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
-    let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
-    let first = before.map_or(run.start, |(start, _)| *start);
-    // Include adjacent runs, so that they merge into one.
-    let old: Vec<Range<u64>> =
-        seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
-    let new = gaps(run.clone(), old.iter().cloned());
-    if !new.is_empty() {
-        for old in &old {
-            seen.remove(&old.start);
-        }
-        let end = old.last().map_or(run.end, |old| old.end.max(run.end));
-        seen.insert(first, end);
-    }
-    new
 }
 
 #[cfg(test)]

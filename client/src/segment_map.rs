@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use node::logic::ranges::add;
 use proto::ids::{FileId, JobId};
 use proto::segment::{Section, Segment, SegmentSection};
 
@@ -13,7 +14,7 @@ use crate::blocking::{Client, PendingResult};
 use crate::completion::completion;
 use crate::error::ClientError;
 use crate::logic::answers::SegmentTasks;
-use crate::sections::{Ahead, add, begin_section, begin_segment, fetch_index};
+use crate::sections::{Ahead, begin_section, begin_segment, fetch_index};
 
 /// The size limit of the segment cache, in bytes. Workers finish tasks in turns, so neighbouring
 /// tasks are spread over as many segments as there are workers.

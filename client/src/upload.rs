@@ -8,9 +8,11 @@ mod draft;
 mod error;
 mod lines;
 mod list;
+mod old_outputs;
 mod pairing;
 mod placeholders;
 mod program;
+mod repair;
 mod reuse;
 mod survey;
 mod table;
@@ -36,6 +38,7 @@ pub use self::draft::{
 pub use self::error::{DraftError, LinesFrom};
 use self::lines::LineIndex;
 pub use self::program::{check_program, check_script};
+pub use self::repair::Repair;
 pub use self::survey::{Extent, Survey};
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -116,7 +119,7 @@ impl Client {
             let submission = self.upload(draft.clone(), job, progress)?;
             match self.submit(submission) {
                 Err(error) if error.is_lapsed() => {}
-                result => return result,
+                result => return result.inspect(|_| self.label(job, draft.labels())),
             }
         }
     }

@@ -38,7 +38,8 @@ export function controls(job) {
     /** @param {string} verb */
     const post = (verb) => () => request("POST", `jobs/${job.job}/${verb}`);
     if (hasEnded(job)) {
-        const text = "The job and its results are deleted. This cannot be undone.";
+        const rest = job.retries.length > 0 ? " Its retries stay, each with its own tasks." : "";
+const text = `The job and its results are deleted. This cannot be undone.${rest}`;
         const forget = () => request("DELETE", `jobs/${job.job}`).then(() => location.hash = "#/jobs");
         return [
             job.done < job.tasks && retry(job),
@@ -70,7 +71,7 @@ export function retry(job, group, advice) {
         ? [group.cause && `--cause ${group.cause}`, `--exit-code ${group.exit_code}`]
         : ["--cancelled"];
     const flags = ["--failed", ...which, advice?.flag].filter(Boolean).join(" ");
-    const text = `A new job runs ${counted(group?.tasks ?? job.tasks - job.done, "task")} again.`;
+    const text = `A new job runs ${counted(group?.tasks ?? job.tasks - job.done, "task")} again, with the stored program.`;
     const label = value ? `Retry with ${value}` : group ? "Retry" : "Retry all";
     return confirmed(job, { label, verb: "retry", text, flags }, async () => {
         // With its UUID, a second click or a repeated request starts no second job.
@@ -78,7 +79,7 @@ export function retry(job, group, advice) {
             it.toString(16).padStart(2, "0")
         ).join("");
         const retried = await (await request("POST", `jobs/${job.job}/retry`, body)).json();
-        location.hash = `#/jobs/${retried.job}`;
+        if (job.retry_of) location.hash = `#/jobs/${retried.job}`;
     });
 }
 

@@ -20,7 +20,7 @@ import {
     table,
     titleOf,
 } from "./parts.js";
-import { advice, failures, usage } from "./report.js";
+import { advice, failures, notices, usage } from "./report.js";
 import { use } from "./server.js";
 import { output, reasons } from "./task.js";
 
@@ -38,10 +38,13 @@ export function jobPage(id, query) {
     const [path, isOver, readsAll] = [`jobs/${job.job}`, hasEnded(job), query.has("all")];
     document.title = `${titleOf(job)} · Remuda`;
     if (shown?.status.job !== job.job) shown = undefined;
-    const isSettled = isOver && shown?.usage.is_complete && shown.usage.tasks === job.done + job.failed;
+    const isCurrent = shown?.status.state === job.state && shown.status.retries.length === job.retries.length;
+const isSettled = isOver && isCurrent && shown?.usage.is_complete && shown.usage.tasks === job.done + job.failed;
     /** @type {Polled<Report>} */
     const { value: report = shown } = use(`${path}/report${readsAll ? "?all=true" : ""}`, isSettled ? 30 : 1);
     shown = report;
+    // The counts are those of the report, so that they agree with its sections.
+    const counts = report ? { ...report.status, held: job.held } : job;
     /** @type {Partial<Polled<RunningTask[]>>} */
     const { value: running = [] } = isOver ? {} : use(`${path}/running`);
     /** @type {Partial<Polled<Explanation>>} */
@@ -56,10 +59,12 @@ export function jobPage(id, query) {
             report && h("code", report.description.command),
             named(job.owner),
             `submitted ${ago(job.age_seconds)}`,
-            job.retry_of && link(`#/jobs/${job.retry_of}`, "retry of an earlier job"),
+            job.retry_of && link(`#/jobs/${job.retry_of}`, "a retry; see the whole job"),
+...job.retries.map((it, at) => link(`#/jobs/${it}`, `retry ${at + 1}`)).slice(-5),
             job.priority !== 0 && `priority ${job.priority}`,
         ], controls(job)),
-        standing(job, explanation && reasons(explanation), running),
+        standing(counts, explanation && reasons(explanation), running),
+report && notices(report),
         report &&
         failures(report, address, (group) =>
             retry(
@@ -131,14 +136,14 @@ function runningSection(job, running, address) {
     if (tail) followed.shown = output(tail, `Output of task ${followed.task}`);
     const oldest = byAge.slice(0, 5);
     const rows = oldest.map((it) => [
-        link(address(it.task, 1), `Task ${it.task}`),
+        [link(address(it.task, 1), `Task ${it.task}`), it.row && h("small", " ", named(it.row))],
         named(it.worker_name),
         h("div.meter", it.progress !== null && bar([["running", it.progress]], 1), named(it.text)),
         span(Date.now() / 1e3 - it.start_unix_us / 1e6),
     ]);
     return section(
         "Running",
-        running.length > oldest.length && `the oldest ${oldest.length} of ${count(running.length)}`,
+        running.length > oldest.length && `the oldest ${oldest.length}`,
         h(
             "div.card.flush",
             table([

@@ -27,7 +27,7 @@ export function overviewPage() {
     const [slots, busy] = [sum(workers.map((it) => it.slots)), sum(workers.map((it) => it.busy_slots ?? 0))];
     const [stored, free] = [
         sum(storage?.nodes.map((it) => it.used_bytes ?? 0) ?? []),
-        sum(storage?.nodes.map((it) => it.free_bytes ?? 0) ?? []),
+        storage?.free_bytes ?? 0,
     ];
     const rate = sum(active?.map((it) => pace(it)?.rate ?? 0) ?? []);
     const more = next ? "+" : "";

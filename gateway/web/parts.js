@@ -102,12 +102,12 @@ export const titleOf = (job) => plain(job.name) || job.job.slice(0, 8);
 export const progress = (job) =>
     bar([["done", job.done], ["failed", job.failed], ["running", job.running]], job.tasks);
 
-/** The ages and finished counts of each unfinished job in the last minute. @type {Map<string, number[][]>} */
+/** The run times and finished counts of each unfinished job in the last minute. @type {Map<string, number[][]>} */
 const history = new Map();
 
 /** Returns the tasks a second, if the page has seen enough of them end. @param {JobStatus} job */
 function recentRate(job) {
-    const [age, ended] = [job.age_seconds, job.done + job.failed];
+    const [age, ended] = [job.run_seconds, job.done + job.failed];
     const seen = (history.get(job.job) ?? []).filter(([then]) => then > age - 60);
     if (seen.at(-1)?.[0] !== age) seen.push([age, ended]);
     history.set(job.job, seen);
@@ -119,13 +119,13 @@ function recentRate(job) {
 export function pace(job) {
     const ended = job.done + job.failed;
     if (stateOf(job) !== "running" || ended === 0) return undefined;
-    const rate = recentRate(job) ?? ended / job.age_seconds;
-    return { rate, left: Number(((job.tasks - ended) / rate).toPrecision(2)) };
+    const rate = recentRate(job) ?? ended / job.run_seconds;
+    return { rate, left: Number(((job.tasks - ended - job.cancelled) / rate).toPrecision(2)) };
 }
 
 /** Says in one sentence how a job stands. @param {JobStatus} job */
 function verdict(job) {
-    const [took, estimate] = [time(job.seconds ?? 0), pace(job)];
+    const [took, estimate] = [time(job.run_seconds), pace(job)];
     const ofAll = `of ${counted(job.tasks, "task")}`;
     if (job.state === "done") {
         return `${job.tasks > 1 ? `All ${count(job.tasks)} tasks` : "Its task"} succeeded in ${took}.`;
@@ -150,7 +150,7 @@ function verdict(job) {
     if (job.held) return "On hold. No further task starts until the job is released.";
     if (job.after?.length) return `Waiting for ${counted(job.after.length, "other job")}.`;
     return job.running
-        ? `Running for ${span(job.age_seconds)}. No task has ended yet.`
+        ? `Running for ${span(job.run_seconds)}. No task has ended yet.`
         : "No task is running.";
 }
 
@@ -165,10 +165,7 @@ export function standing(job, more = null, running = []) {
     // The list may be older than the counts, and only an ended task counts in full.
     const begun = Math.min(sum(running.map((it) => it.progress ?? 0)), 0.99 * job.running);
     /** @type {[string, number][]} */
-    const counts = [["done", job.done], ["failed", job.failed], ["running", job.running], [
-        hasEnded(job) ? "cancelled" : "queued",
-        job.tasks - ended - job.running,
-    ]];
+    const counts = [["done", job.done], ["failed", job.failed], ["running", job.running], ["cancelled", job.cancelled], ["queued", job.tasks - ended - job.running - job.cancelled]];
     const repeated = job.lost_attempts + job.crashed_attempts;
     return h(
         "div.card.standing",

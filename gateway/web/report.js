@@ -5,7 +5,7 @@
 /** @import { Child } from "./dom.js" */
 import { histogram, timeline } from "./charts.js";
 import { element, h } from "./dom.js";
-import { bytes, count, counted, percent, rough, sum, time } from "./format.js";
+import { bytes, count, counted, percent, rough, sentence, sum, time } from "./format.js";
 import { badge, command, link, named, section } from "./parts.js";
 
 /** @param {Report} report @param {Address} address @param {(group: FailureGroup) => Child} action */
@@ -13,12 +13,12 @@ export function failures({ failures }, address, action) {
     /** @param {FailureGroup} group */
     const row = (group) => {
         const isSample = group.sampled < group.tasks;
-        const messages = group.messages.map(({ text, tasks, task, line }) =>
+        const messages = group.messages.map(({ text, tasks, task, row }) =>
             h(
                 "li",
                 h("span.amount", isSample ? percent(tasks, group.sampled) : count(tasks)),
                 text ? h("code", h("bdi", text)) : h("span.muted", "Nothing on standard error"),
-                h("span.example", link(address(task, 1), `task ${task}`), line && [" · ", named(line)]),
+                h("span.example", link(address(task, 1), `task ${task}`), row && [" · ", named(row)]),
             )
         );
         const remarks = [
@@ -48,13 +48,17 @@ export function failures({ failures }, address, action) {
 }
 
 /** @param {Report} report */
+export const notices = ({ notices }) =>
+    notices.length > 0 && section("Notices", null, h("div.card.rows", notices.map((it) => h("p", named(sentence(it))))));
+
+/** @param {Report} report */
 export function advice({ advice }) {
     const rows = advice.map((it) => h("div.heading", h("p", it.text), command(it.flag)));
     return advice.length > 0 && section("Advice", null, h("div.card.rows", rows));
 }
 
 /** @param {Report} report @param {RunningTask[]} running @param {Address} address @param {Child} readAll */
-export function usage({ status, description, usage }, running, address, readAll) {
+export function usage({ status, description, usage, rows }, running, address, readAll) {
     const ended = status.done + status.failed;
     const isPartial = !usage.is_complete && usage.tasks < ended;
     const coverage = isPartial
@@ -64,7 +68,7 @@ export function usage({ status, description, usage }, running, address, readAll)
     const micros = (us) => time(us / 1e6);
     /** @param {Extreme[]} tasks @param {(value: number) => string} text */
     const highest = (tasks, text) =>
-        tasks.map((it) => [link(address(it.task, 1), `Task ${it.task}`), text(it.value)]);
+        tasks.map((it) => [link(address(it.task, 1), rows[it.task] ? named(rows[it.task]) : `Task ${it.task}`), text(it.value)]);
     const { time_limit_seconds: timeLimit, memory_bytes: memory, cpus } = description;
     return [
         (usage.tasks > 0 || running.length > 0) && section(

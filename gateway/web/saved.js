@@ -5,7 +5,7 @@ import { taskMap } from "./charts.js";
 import { h, show } from "./dom.js";
 import { counted, date } from "./format.js";
 import { badge, head, named, section, standing, stateOf, titleOf } from "./parts.js";
-import { advice, failures, usage } from "./report.js";
+import { advice, failures, notices, usage } from "./report.js";
 
 /** @type {{ report: Report, map: TaskMap, saved_unix_us: number }} */
 const { report, map, saved_unix_us } = JSON.parse(document.getElementById("data")?.textContent ?? "");
@@ -21,6 +21,7 @@ show(document.querySelector("main") ?? document.body, [
         `as of ${date(saved_unix_us)}`,
     ]),
     standing(job),
+    notices(report),
     failures(report, nowhere, nowhere),
     advice(report),
     section("Tasks", `${counted(map.cell_tasks, "task")} a square`, h("div.card", taskMap(map, [], nowhere))),

@@ -19,7 +19,7 @@ export function storagePage(query) {
     /** @type {Polled<Health>} */
     const { value: health } = use("health", 3);
     if (!storage) return head("Storage", []);
-    /** @param {"used_bytes" | "free_bytes" | "blocks" | "lacking"} field */
+    /** @param {"used_bytes" | "blocks" | "lacking"} field */
     const total = (field) => sum(storage.nodes.map((it) => it[field] ?? 0));
     const silent = storage.nodes.filter((it) => !it.answers).length;
     const nodes = storage.nodes.map((node) => {
@@ -55,7 +55,7 @@ export function storagePage(query) {
         health && complaints({ ...health, tiers: health.tiers.filter((it) => it.tier === "storage") }),
         tiles([
             ["Stored", bytes(total("used_bytes")), `in ${counted(total("blocks"), "block")}, with replicas`],
-            ["Free", bytes(total("free_bytes")), `on ${counted(storage.nodes.length - silent, "node")}`],
+            ["Free", bytes(storage.free_bytes), `on ${counted(storage.nodes.length - silent, "node")}`],
             ["Replicas", storage.replicas, "of a file, by default"],
             [
                 "To repair",

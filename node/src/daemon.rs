@@ -268,6 +268,9 @@ impl Daemon {
         if let Some(free) = self.disk.free_bytes {
             status += &format!(r#","disk_free_bytes":{free}"#);
         }
+        if let Some(id) = &self.disk.id {
+            status += &format!(r#","disk":"{id}""#);
+        }
         if let Some(warning) = &self.disk.warning {
             status += &format!(r#","disk_warning":{}"#, json_string(warning));
         }

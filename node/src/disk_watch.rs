@@ -20,6 +20,8 @@ pub(crate) struct DiskWatch {
     check_due: Instant,
     announcement_due: Instant,
     pub(crate) free_bytes: Option<u64>,
+    /// A text that is equal for the nodes that share the file system.
+    pub(crate) id: Option<String>,
     /// The current warning.
     pub(crate) warning: Option<String>,
 }
@@ -34,12 +36,17 @@ impl DiskWatch {
             let (time, free) = line.strip_suffix('\n')?.split_once(' ')?;
             Some((time.parse().ok()?, free.parse().ok()?))
         });
+        let boot = crate::machine::id("");
         DiskWatch {
             folder: folder.to_owned(),
             forecast: DiskForecast(samples.take(365).collect()),
             check_due: Instant(0),
             announcement_due: Instant(0),
             free_bytes: None,
+            id: rustix::fs::stat(folder)
+                .ok()
+                .filter(|_| !boot.is_nil())
+                .map(|it| format!("{boot}/{}", it.st_dev)),
             warning: None,
         }
     }

@@ -26,6 +26,7 @@ pub mod log;
 pub mod logic;
 pub mod machine;
 pub mod network;
+pub mod pattern;
 mod polled;
 pub mod pool;
 pub mod process;

@@ -180,6 +180,14 @@ struct open_count {
     uint64_t running_count;
 };
 
+/* The facts about a job that `job_status` lacks. */
+struct part_entry {
+    uint64_t ready_us;
+    uint64_t cancelled_count;
+    uint64_t noticed_count;
+    uint8_t lacks_tasks;
+};
+
 /* A key and its rights. */
 struct permit {
     uint8_t public_key[32];
@@ -328,6 +336,12 @@ struct task_outcome {
     uint8_t cause;
     int32_t exit_code;
     uint32_t earlier_attempts;
+};
+
+/* Consecutive tasks of a job. */
+struct task_range {
+    uint64_t first_task;
+    uint64_t task_count;
 };
 
 /* Consecutive tasks of one job handled together. */
@@ -2349,6 +2363,95 @@ struct loss_state {
     uint64_t examples_length;
 };
 
+/* Requests jobs together with their retries. Answered by `part_list`. */
+struct part_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+    uint64_t job_count;
+};
+
+/* Answers `part_query`, with the listed jobs in the order of their submission. */
+struct part_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t entry_count;
+    uint64_t statuses_length;
+};
+
+/* Requests what the masters keep about a job for people. Answered by `job_details`. */
+struct detail_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+};
+
+/* Answers `detail_query`. */
+struct job_details {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t labels_length;
+    uint64_t trouble_length;
+    uint64_t noticed_count;
+};
+
+/* Sets the labels of a job: names for people, which do not change what it computes. */
+struct job_label {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t labels_length;
+};
+
+/* Records that a job takes the place of a new submission. `last` and the name select it from now
+ * on, and its retention starts again. */
+struct job_reuse {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint8_t is_removal;
+    uint64_t name_length;
+};
+
+/* Names some tasks of a retry whose description is stored as a file, which the masters cannot
+ * read. Once they know all of them, the retry adds up with others. */
+struct retry_tasks {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t range_count;
+};
+
+/* Cancels some tasks of a job. Tasks with an outcome keep it. */
+struct task_cancel {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t range_count;
+};
+
+/* Says why a worker has given up an attempt through no fault of its task. */
+struct job_trouble {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t text_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2530,6 +2633,15 @@ enum remuda_message_type {
     REMUDA_LOSS_GIVE_UP = 0xeb,
     REMUDA_LOSS_QUERY = 0xec,
     REMUDA_LOSS_STATE = 0xed,
+    REMUDA_PART_QUERY = 0xf0,
+    REMUDA_PART_LIST = 0xf1,
+    REMUDA_DETAIL_QUERY = 0xf2,
+    REMUDA_JOB_DETAILS = 0xf3,
+    REMUDA_JOB_LABEL = 0xf4,
+    REMUDA_JOB_REUSE = 0xf5,
+    REMUDA_RETRY_TASKS = 0xf6,
+    REMUDA_TASK_CANCEL = 0xf7,
+    REMUDA_JOB_TROUBLE = 0xf8,
 };
 
 enum remuda_role {
@@ -2797,6 +2909,8 @@ enum remuda_feed_kind {
     REMUDA_FEED_KIND_JOB_CHANGED = 2,
     /* The weights or ranks changed; `job_offset` leads to an `owner_shares` record. */
     REMUDA_FEED_KIND_SHARES = 3,
+    /* A range of a job's tasks was cancelled. */
+    REMUDA_FEED_KIND_TASKS_CANCELLED = 4,
 };
 
 enum remuda_job_change_kind {
@@ -2983,6 +3097,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
+static_assert(sizeof(struct part_entry) == 25, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
@@ -2998,6 +3113,7 @@ static_assert(sizeof(struct storage_counters) == 56, "packed");
 static_assert(sizeof(struct storage_progress) == 160, "packed");
 static_assert(sizeof(struct task_activity) == 44, "packed");
 static_assert(sizeof(struct task_outcome) == 26, "packed");
+static_assert(sizeof(struct task_range) == 16, "packed");
 static_assert(sizeof(struct task_run) == 41, "packed");
 static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
@@ -3181,5 +3297,14 @@ static_assert(sizeof(struct loss_report) == 114, "packed");
 static_assert(sizeof(struct loss_give_up) == 89, "packed");
 static_assert(sizeof(struct loss_query) == 65, "packed");
 static_assert(sizeof(struct loss_state) == 136, "packed");
+static_assert(sizeof(struct part_query) == 73, "packed");
+static_assert(sizeof(struct part_list) == 81, "packed");
+static_assert(sizeof(struct detail_query) == 81, "packed");
+static_assert(sizeof(struct job_details) == 89, "packed");
+static_assert(sizeof(struct job_label) == 89, "packed");
+static_assert(sizeof(struct job_reuse) == 90, "packed");
+static_assert(sizeof(struct retry_tasks) == 89, "packed");
+static_assert(sizeof(struct task_cancel) == 89, "packed");
+static_assert(sizeof(struct job_trouble) == 89, "packed");
 
 #endif

@@ -37,6 +37,10 @@ use crate::messages::node::{
     WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
+use crate::messages::part::{
+    DetailQuery, JobDetails, JobLabel, JobReuse, JobTrouble, PartList, PartQuery, RetryTasks,
+    TaskCancel,
+};
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use crate::messages::recovery::{
     BackupHold, BackupPiece, BackupQuery, MemberEntry, MemberQuery, MemberRemove,
@@ -303,6 +307,16 @@ catalogue! {
     0xeb loss_give_up               LossGiveUp               admin    -> master: Again => Done;
     0xec loss_query                 LossQuery                client   -> master: Read => LossState;
     0xed loss_state                 LossState                master   -> client;
+    // Whole jobs and their parts.
+    0xf0 part_query                 PartQuery                reader   -> master: Read => PartList;
+    0xf1 part_list                  PartList                 master   -> client;
+    0xf2 detail_query               DetailQuery              reader   -> master: Read => JobDetails;
+    0xf3 job_details                JobDetails               master   -> client;
+    0xf4 job_label                  JobLabel                 client   -> master: Again => Done;
+    0xf5 job_reuse                  JobReuse                 client   -> master: Again => Done;
+    0xf6 retry_tasks                RetryTasks               client   -> master: Again => Done;
+    0xf7 task_cancel                TaskCancel               client   -> master: Again => Done;
+    0xf8 job_trouble                JobTrouble               runner   -> master: Again => Done;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

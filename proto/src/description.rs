@@ -7,6 +7,7 @@
 
 mod calls;
 mod files;
+mod labels;
 mod noop;
 mod options;
 mod settings;
@@ -22,12 +23,13 @@ use serde::{Deserialize, Serialize};
 
 pub use self::calls::{Calls, PYTHON, RESULT_OUTPUT};
 pub use self::files::NamedFile;
+pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
     After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, IMAGE_INPUT,
     IN_START_FOLDER, MACHINE_CREDENTIALS_VARIABLE, Options, ResultsInput, STDIN_INPUT, Settings,
-    Start, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE,
-    WORKDIR_INPUT,
+    Start, THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE,
+    VARIABLES_FILE, WORKDIR_INPUT,
 };
 pub use self::settings::FullDescription;
 pub use self::validation::{Invalid, is_resource_name};

@@ -29,6 +29,9 @@ pub const MAGIC: [u8; 8] = *b"RmdSegm\x01";
 /// outputs of a task that has too many to list. No other output is below `stdout`.
 pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 
+/// The beginning of each line that a worker appends to the standard error of a task.
+pub const NOTICE_PREFIX: &str = "remuda: ";
+
 /// The size of an [`AccountingEntry`] in bytes.
 pub const ENTRY_BYTES: usize = size_of::<AccountingEntry>();
 const _: () = assert!(ENTRY_BYTES == 64);

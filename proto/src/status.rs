@@ -388,6 +388,8 @@ wire_enum! {
         JobChanged = 2 "job_changed",
         /// The weights or ranks changed; `job_offset` leads to an `owner_shares` record.
         Shares = 3 "shares",
+        /// A range of a job's tasks was cancelled.
+        TasksCancelled = 4 "tasks_cancelled",
     }
 }
 

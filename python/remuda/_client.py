@@ -15,13 +15,13 @@ from . import _commands, _notebook, _remote, _resume, _task
 from ._call import Call
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
-from ._errors import ClusterError, ClusterNotFound
+from ._errors import ClusterError, ClusterNotFound, warn
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
-from ._parts import Part, pieces_of
+from ._parts import Part, pieces_of, whole
 from ._stored import File, Ref, Stored, read_pieces
 from ._stream import Stream
 from ._submission import Arguments, name_of, nested, prepare_map
@@ -270,7 +270,7 @@ class Client:
         arguments = Arguments(
             arguments.form,
             [it for at, it in enumerate(arguments.iterables) if at not in sources],
-            [Source(at, pieces_of(it._parts)) for at, it in sources.items()],
+            [Source(at, pieces_of(it._current_parts())) for at, it in sources.items()],
         )
         if named:
             upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources.values()]
@@ -304,18 +304,24 @@ class Client:
         lines: Iterable[StrPath] | None = None,
         inputs: Mapping[str, StrPath | File] | None = None,
         outputs: Iterable[str] = (),
+        only_changed: bool = False,
         name: str | None = None,
     ) -> Job[TaskOutput]:
         """Runs a program `count` times, or once for each of `lines`, as `remuda submit` does.
 
         "{index}" and "{line}" in the arguments are replaced. "./program" is uploaded. Tasks find
         `inputs` in $REMUDA_INPUTS; each is a path, a URL, a `File` or "name:NAME/path". `outputs`
-        are patterns of files to keep in addition to $REMUDA_OUTPUTS.
+        are patterns of files to keep in addition to $REMUDA_OUTPUTS; with `only_changed`, they match
+        only what a task has made or changed.
         """
         options = nested(self._options)
         job = _commands.describe(args, count, lines, inputs or {}, outputs, name or "", options)
         _commands.import_inputs(self._connection(), job)
-        return self.job(self._connection().jobs.submit_command(job))._own()
+        job.only_changed = only_changed
+        submitted, notes = self._connection().jobs.submit_command(job)
+        for note in notes:
+            warn(note)
+        return self.job(submitted)._own()
 
     def scatter(self, value: object) -> Ref:
         """Stores a value once, for many calls. The calls on a machine share its arrays' memory."""
@@ -380,13 +386,17 @@ class Client:
         return Lock(self._connection(), name, shared, timeout)
 
     def job(self, job: str | uuid.UUID) -> Job[Any]:
-        """Returns a job by its UUID, its name (the newest of that name) or "last"."""
+        """Returns a job by its UUID, its name (the last one submitted under it) or "last".
+
+        It includes its retries. Only a retry's own UUID, or "last", gives just the retried tasks.
+        """
         connection = self._connection()
-        found = connection.jobs.status(str(job))
+        found, parts, _ = whole(connection, str(job))
         program, _ = connection.jobs.describe(found.id)
-        parts, key = _resume.parts_of(connection, found.id, program)
-        parts = parts or [Part.of(found.id, [(0, found.total)])]
-        handle = Job[Any](self, parts, found.name, program is not None)
+        resumed, key = _resume.parts_of(connection, found.id, program)
+        handle = Job[Any](self, resumed or parts, found.name, program is not None)
+        if not resumed or str(job) == found.id:
+            handle.id = uuid.UUID(found.id)
         handle._key = key or found.id
         return handle
 

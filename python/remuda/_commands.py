@@ -26,6 +26,7 @@ class CommandJob:
     lines: bytes | None
     inputs: list[tuple[str, str, str, str]]
     outputs: list[str]
+    only_changed: bool = False
 
 
 def describe(

@@ -19,10 +19,10 @@ from typing import Any, Callable, Generic, Literal, Protocol, TypeVar, overload
 from . import _lookout, _native, _notebook, _progress, _task
 from ._connection import Connection, Connector
 from ._echo import Echo
-from ._errors import ClusterError, ClusterNotFound, say
+from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, warn
 from ._options import Options
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
-from ._parts import Part, joined
+from ._parts import Part, joined, whole
 from ._status import Status
 
 T = TypeVar("T")
@@ -110,6 +110,9 @@ class Job(Generic[T]):
         self._new_parts: set[str] = set()
         self._was_heard = False
         self.name = name or None
+        # True once all tasks are known to be done, so that no retry can change a result.
+        self._is_done = False
+        self._told: set[str] = set()
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
 
@@ -134,6 +137,20 @@ class Job(Generic[T]):
         if self._known_calls is None:
             self._known_calls = self._connection.jobs.describe(str(self.id))[0] is not None
         return self._known_calls
+
+    def _current_parts(self) -> list[Part]:
+        """Returns the parts, with the retries that anybody has submitted since the last look."""
+        if not self._is_done:
+            self.status()
+        return self._parts
+
+    def _tell_notices(self) -> None:
+        """Warns once of what workers have said about the tasks."""
+        with contextlib.suppress(ClusterError, JobNotFound):
+            for text in self._connection.jobs.notices(self._parts[0].job) if self._parts else ():
+                if text not in self._told:
+                    self._told.add(text)
+                    warn(f"the job {self.name or self.id}: {text}")
 
     def __repr__(self) -> str:
         return f"<remuda.Job {self.name or ''}{' ' if self.name else ''}{self.id}>"
@@ -165,7 +182,7 @@ class Job(Generic[T]):
                 (min(wanted[0], wanted[-1]), max(wanted[0], wanted[-1]) + 1) if wanted else (0, 0)
             )
             runs = [ends] if abs(wanted.step) == 1 else joined([(n, n + 1) for n in wanted])
-            chunks = self._read([part.only_items(runs) for part in self._parts], True)
+            chunks = self._read([part.only_items(runs) for part in self._current_parts()], True)
             values = [value for _, value in self._values(chunks, False, Deadline(None))]
             return values if wanted.step > 0 else values[::-1]
         decoder, task, entry = self._entry(index)
@@ -260,18 +277,19 @@ class Job(Generic[T]):
         if not -len(self) <= position < len(self):
             raise IndexError(f"the job has {len(self)} tasks, and no task {index}")
         position %= len(self)
-        parts = [part.only_items([(position, position + 1)]) for part in self._parts]
+        parts = [part.only_items([(position, position + 1)]) for part in self._current_parts()]
         with _Interruptible(self), contextlib.closing(self._read(parts, True)) as chunks:
             _, decoder, task, entries = next(filter(None, chunks))
         return decoder, task, entries[0]
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
         left = len(self)
-        for chunk in self._read(self._parts, in_order):
+        for chunk in self._read(self._current_parts(), in_order):
             left -= len(chunk[3]) if chunk else 0
             if not left:
                 # A reader that knows the length does not ask beyond the last result.
                 self._end_listening()
+                self._tell_notices()
             yield chunk
 
     def _end_listening(self) -> None:
@@ -355,32 +373,16 @@ class Job(Generic[T]):
 
     def status(self) -> Status:
         """Returns the counts of tasks, and the reasons why some wait."""
-        connection = self._connection
-        summaries = [connection.jobs.status(part.job) for part in self._parts]
-        states = [summary.state for summary in summaries]
-        done = sum(it.done for it in summaries)
-        failed = sum(it.failed for it in summaries)
-        running = sum(it.running for it in summaries)
-        if len(summaries) > 1:
-            parts = (part.in_states(connection, ("failed",)) for part in self._parts)
-            failed = sum(count for part in parts for _, count, _ in part.pieces)
-        active = [part.job for part, it in zip(self._parts, summaries) if it.is_active]
-        if active:
-            state = "queued" if states == ["queued"] else "running"
-        else:
-            state = (
-                "done"
-                if done == len(self)
-                else "cancelled"
-                if "cancelled" in states[-1:]
-                else "failed"
-            )
+        if not self._parts:
+            return Status(self.name or str(self.id), "done", 0, 0, 0, 0, str)
+        summary, self._parts, active = whole(self._connection, self._parts[0].job)
+        self._is_done = summary.state == "done"
 
         def explain() -> str:
             return "".join(self._connection.run("explain", job) for job in active)
 
-        counts = (len(self), done, failed, running)
-        return Status(self.name or str(self.id), state, *counts, explain, self._obstacles)
+        counts = (summary.total, summary.done, summary.failed, summary.running)
+        return Status(self.name or str(self.id), summary.state, *counts, explain, self._obstacles)
 
     def _obstacles(self) -> str:
         """Says why no task of the job, or of a job that it waits for, can start."""
@@ -404,6 +406,7 @@ class Job(Generic[T]):
                     show(status)
                 if status.has_ended:
                     collections.deque(ticks, maxlen=0)
+                    self._tell_notices()
                     return status
                 self._check(deadline)
                 if next(ticks, True):
@@ -415,13 +418,16 @@ class Job(Generic[T]):
 
     def cancel(self) -> None:
         """Stops the tasks that have not ended. Finished results stay."""
-        for part in self._parts:
+        for part in self._current_parts():
             self._connection.jobs.cancel(part.job)
 
     def retry(self) -> Job[T]:
-        """Submits the failed tasks again, and returns the new job, which has only those."""
+        """Submits the failed tasks again, and returns the new job, which has only those.
+
+        This handle then has their new outcomes too.
+        """
         jobs = self._connection.jobs
-        job = jobs.retry(str(self.id)) if self._parts else None
+        job = jobs.retry(self._parts[0].job) if self._parts else None
         parts = [Part.of(job, [(0, jobs.status(job).total)])] if job else []
         return Job[T](self._client, parts, self.name, self._known_calls)._own()
 

@@ -127,7 +127,7 @@ class Decoder:
 
     def _cancelled(self, task: int) -> CancelledError:
         return CancelledError(
-            f"task {task} of {self._label} did not run: the job was cancelled or reached max_fails"
+            f"task {task} of {self._label} did not run: it was cancelled, or the job reached max_fails"
         )
 
     def read(self, task: int, entry: Entry, returns_errors: bool = False) -> Any:

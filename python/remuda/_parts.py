@@ -1,6 +1,6 @@
-"""The jobs behind one `Job`. A resumed map has one for each start that found tasks missing.
+"""The jobs behind one `Job`. There is one for each retry, and each resumed start that missed tasks.
 
-An item's result comes from the last job that has the item. Runs are ascending (start, end) pairs.
+The native module decides which of them has an item's result. Runs are ascending (start, end) pairs.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import dataclasses
 from collections.abc import Iterator
 
 from ._connection import Connection
+from ._records import Summary
 
 Run = tuple[int, int]
 
@@ -75,6 +76,13 @@ class Part:
             found += [(it.start, it.end) for it in page if it.state in states]
             at = page[-1].end
         return self._keep(self.tasks(), found, inside=True)
+
+
+def whole(connection: Connection, job: str) -> tuple[Summary, list[Part], list[str]]:
+    """Returns the status of a job with its retries, its parts, and those that have not ended."""
+    summary, parts = connection.jobs.whole(job)
+    active = [it.id for it, _ in parts if it.is_active]
+    return summary, [Part(it.id, pieces) for it, pieces in parts], active
 
 
 def joined(runs: list[Run]) -> list[Run]:

@@ -11,7 +11,6 @@ class Summary(NamedTuple):
     done: int
     failed: int
     running: int
-    submitted_us: int
 
     @property
     def is_active(self) -> bool:

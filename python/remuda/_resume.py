@@ -20,7 +20,7 @@ from ._connection import Connection
 from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
 from ._options import Options
-from ._parts import Part, joined
+from ._parts import Part, joined, whole
 from ._stored import Stored, read_whole, store_bytes
 from ._submission import Arguments, Calls, name_of, prepare_map
 
@@ -58,36 +58,26 @@ def _mark(program: bytes | None) -> Mark:
 
 
 def _history(connection: Connection, key: str, last: int | None = None) -> History:
-    parts: list[Part] = []
-    marks: list[Mark] = []
-    since = 0
+    first = None
     for counter in itertools.count() if last is None else range(last + 1):
         job = _job_id(key, counter)
         try:
-            summary = connection.jobs.status(job)
-            count, submitted = summary.total, summary.submitted_us
-            program, items = connection.jobs.describe(job)
+            if connection.jobs.describe(job)[1] is None:
+                first = job
         except JobNotFound as error:
             if error.code != "forgotten" and last is None:
                 break
             # Its results are gone, and later jobs hold only the rest.
-            parts, marks = [], []
-            continue
-        if items is None:
-            parts, marks = [Part.of(job, [(0, count)])], []
-        elif parts and submitted >= since:
-            parts = [*(part.without_items(items) for part in parts), Part.of(job, items)]
-        else:
-            continue
-        marks.append(_mark(program))
-        since = submitted
+            first = None
+    parts = whole(connection, first)[1] if first else []
+    marks = [_mark(connection.jobs.describe(part.job)[0]) for part in parts]
     return History(key, parts, marks, counter)
 
 
 def parts_of(
     connection: Connection, job: str, program: bytes | None
 ) -> tuple[list[Part], str | None]:
-    """Returns the parts up to `job` of the named map that it belongs to, and the map's key."""
+    """Returns the parts of the named map that `job` belongs to, and the map's key."""
     mark = _mark(program)
     if not mark or _job_id(mark["key"], mark["counter"]) != job:
         return [], None
@@ -179,10 +169,14 @@ class NamedMap:
                 return []
             if not parts:
                 return [Part.of(job, [(0, len(calls))])]
-        summaries = [connection.jobs.status(part.job) for part in parts]
-        self.ended = [it.id for it in summaries if it.state in _FINAL]
-        done = sum(it.done for it in summaries)
+        elif all(part.job != self._namesake for part in parts):
+            if not connection.jobs.record_reuse(parts[0].job, self._name):
+                warn(f"the name {self._name!r} stays with job {self._namesake} until the masters are upgraded")
+        summary, _, active = whole(connection, parts[0].job)
+        self.ended = [part.job for part in parts if part.job not in active]
         again = sum(end - start for start, end in missing)
+        # The new part may have done some of its tasks already.
+        done = min(summary.done, len(calls) - again)
         counts = {"still to come": len(calls) - done - again, "submitted again": again}
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
         # A script of release 0.2.0 does not expect the line.
@@ -259,5 +253,5 @@ def _listed(changes: list[str], function: str) -> str:
 def _missing(connection: Connection, part: Part) -> Part:
     """The tasks that failed, and those that will not run any more."""
     has_ended = connection.jobs.status(part.job).state in _FINAL
-    unfinished = ("cancelled", "queued", "running") if has_ended else ()
-    return part.in_states(connection, ("failed", *unfinished))
+    unfinished = ("queued", "running") if has_ended else ()
+    return part.in_states(connection, ("failed", "cancelled", *unfinished))

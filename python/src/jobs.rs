@@ -7,7 +7,9 @@ use std::path::PathBuf;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks, Work};
+use client::{
+    Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Portion, Tasks, Work,
+};
 use node::text::tidy_path;
 use proto::description::{
     After, Array, Calls, IN_START_FOLDER, Input, InputSource, JobDescription, Lines, PYTHON, Retry,
@@ -26,6 +28,9 @@ use crate::records::{Outcome, Summary};
 
 /// Runs of tasks as `(start, end)` pairs.
 type Runs = Vec<(u64, u64)>;
+
+/// The first task, the count and the first item of each run for which a part counts.
+type Pieces = Vec<(u64, u64, u64)>;
 
 /// Returns the user and the machine of this process.
 #[pyfunction]
@@ -131,6 +136,7 @@ struct CommandJob {
     /// and a path inside the source.
     inputs: Vec<(String, String, OsString, OsString)>,
     outputs: Vec<String>,
+    only_changed: bool,
 }
 
 fn summary(job: JobSummary) -> Summary {
@@ -142,7 +148,6 @@ fn summary(job: JobSummary) -> Summary {
         done: job.done_count,
         failed: job.failed_count,
         running: job.running_count,
-        submitted_us: job.submitted.as_micros(),
     }
 }
 
@@ -198,7 +203,8 @@ impl Jobs {
         })
     }
 
-    fn submit_command(&self, py: Python<'_>, job: CommandJob) -> PyResult<String> {
+    /// Returns the UUID, and notes for the user.
+    fn submit_command(&self, py: Python<'_>, job: CommandJob) -> PyResult<(String, Vec<String>)> {
         let path = PathBuf::from(&job.program);
         let program = job.program.into_vec();
         let inside = job.options.workdir.as_ref().map(|it| it.join(&path)).filter(|it| it.exists());
@@ -214,6 +220,7 @@ impl Jobs {
         let mut draft = Draft::new(Work::Command { program, arguments });
         let mut extras = Extras::default();
         job.options.add_to(&mut extras.options);
+        extras.options.keeps_only_changed = job.only_changed;
         if let Some(folder) = job.options.workdir.clone() {
             let (name, from) = (WORKDIR_INPUT.to_owned(), InputFrom::Local(folder));
             draft.inputs.push(DraftInput { name, from, entry: String::new() });
@@ -237,7 +244,9 @@ impl Jobs {
         let draft = draft.check_with(extras).map_err(|error| draft_exception(&error))?;
         self.0.run(py, move |client| {
             let job = client::new_job_id()?;
-            client.upload_and_submit(&draft, job, &mut |_| {}).map(|_| job.to_string())
+            client
+                .upload_and_submit(&draft, job, &mut |_| {})
+                .map(|_| (job.to_string(), draft.notes().to_vec()))
         })
     }
 
@@ -258,12 +267,37 @@ impl Jobs {
         let other = id(job)?;
         self.0.run(py, move |client| {
             let job = client::new_job_id()?;
-            let retried = client.retry(other, &[TaskState::Failed], job, |_| {})?;
-            retried.map(|it| client.submit(it.submission).map(|_| job.to_string())).transpose()
+            let draft =
+                client.draft_retry(&client.whole(other)?, &|it| it.state == TaskState::Failed)?;
+            let Some(mut draft) = draft else { return Ok(None) };
+            draft.look_in_place();
+            client.submit_retry(draft, job).map(|()| Some(job.to_string()))
         })
     }
 
-    /// Returns the status of the job that a UUID, a UUID prefix, a name or `last` selects.
+    /// Returns the status of a job with its retries, and each of these parts.
+    fn whole(&self, py: Python<'_>, job: String) -> PyResult<(Summary, Vec<(Summary, Pieces)>)> {
+        let whole = self.0.run(py, move |client| client.whole(client.find_job(&job)?.0))?;
+        let mut parts = Vec::from_iter(
+            whole.parts().iter().map(|it| (summary(it.summary.clone()), Vec::new())),
+        );
+        for Portion { part, first, tasks, .. } in whole.portions(0..u64::MAX) {
+            parts[part].1.push((tasks.start, tasks.end - tasks.start, first));
+        }
+        Ok((summary(whole.summary()), parts))
+    }
+
+    fn notices(&self, py: Python<'_>, job: &str) -> PyResult<Vec<String>> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.notices(&client.whole(job)?))
+    }
+
+    fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.record_reuse(job, &name))
+    }
+
+    /// Returns the status of the one part that a UUID, a UUID prefix, a name or `last` selects.
     fn status(&self, py: Python<'_>, job: String) -> PyResult<Summary> {
         let selector = job.parse().map_or(JobSelector::Text(job), JobSelector::Id);
         self.0.run(py, |client| client.status(selector)).map(summary)

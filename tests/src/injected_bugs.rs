@@ -94,6 +94,8 @@ mistakes! {
     SharedLock = "shared-lock" Pipeline "invariant 12",
     /// The masters apply a cancellation without the key that sent it.
     IgnoredOwner = "ignored-owner" Pipeline "",
+    /// The masters cancel the task before each one that was named.
+    ShiftedCancellation = "shifted-cancellation" Pipeline "a cancellation of tasks",
     /// A balancer takes the running attempts of a worker for queued ones.
     KilledElder = "killed-elder" Pipeline "is killed for a younger one",
     /// A worker does not learn that its stop came with a signal to its tasks.

@@ -202,6 +202,9 @@ fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
         // Each task takes a round trip, and all must fit in the time after the faults end.
         (first.at_most, first.task_count) = (Some(2), 100);
     }
+    if second.noop.seed % 11 == 1 {
+        (second.cancels_tasks, second.noop.failed_per_million) = (true, 0);
+    }
     vec![first, second]
 }
 

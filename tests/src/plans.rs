@@ -2,11 +2,15 @@
 
 use client::logic::files::FilePlanner;
 use client::logic::jobs::{Change, RingOrder, Submission};
+use client::logic::session::Exchange;
 use fastrand::Rng;
 use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::ids::{FileId, JobId};
+use proto::messages::part::{TaskCancel, TaskRange};
+use proto::record::encode;
 use proto::status::RingAction;
 use proto::time::Duration;
+use proto::wire::bytes_of;
 
 use crate::injected_bugs::InjectedBug;
 use crate::process::id::node_id;
@@ -26,6 +30,8 @@ pub(crate) struct JobPlan {
     pub(crate) task_count: u64,
     /// The delay between the job's acceptance and its cancellation, if any.
     pub(crate) cancel_after: Option<Duration>,
+    /// True if the client cancels every third task, at its first look at the job.
+    pub(crate) cancels_tasks: bool,
     /// Other changes, each with its delay after acceptance. Every hold is followed by a release.
     pub(crate) changes: Vec<(Duration, Change)>,
     /// True if the client has the job forgotten after reading its results.
@@ -52,6 +58,7 @@ impl JobPlan {
             retries: 0,
             task_count,
             cancel_after: None,
+            cancels_tasks: false,
             changes: Vec::new(),
             is_forgotten: false,
             gpus: 0,
@@ -60,6 +67,17 @@ impl JobPlan {
             at_most: None,
             duplicate_after: 0,
         }
+    }
+
+    pub(crate) fn tasks_to_cancel(&self) -> impl Iterator<Item = u64> {
+        (1..self.task_count.min(3_000)).step_by(3).filter(|_| self.cancels_tasks)
+    }
+
+    pub(crate) fn task_cancellation(&self) -> Exchange {
+        let ranges: Vec<_> =
+            self.tasks_to_cancel().map(|task| TaskRange::of(&(task..task + 1))).collect();
+        let cancel = TaskCancel { job_uuid: self.job.to_wire(), ..TaskCancel::default() };
+        Exchange::new(encode(&cancel, &[bytes_of(&ranges)]), None).expect("a request")
     }
 
     pub(crate) fn submission(&self) -> Submission {

@@ -198,6 +198,8 @@ pub(crate) struct MemoryCounters {
     /// The peak memory use, including the page cache. Old kernels with version 2 only give the
     /// current use. 0 until a process has entered the cgroup.
     pub(crate) peak_bytes: u64,
+    /// The memory in use now, without the cache of files.
+    pub(crate) held_bytes: u64,
     /// True if the kernel killed a process because of this limit, and not because the machine ran
     /// out of memory.
     pub(crate) is_exceeded: bool,
@@ -213,6 +215,8 @@ impl Cgroup {
     pub(crate) fn charge(&self) -> MemoryCounters {
         let read = |file: &str| fs::read_to_string(self.path.join(file)).unwrap_or_default();
         let number = |file: &str| read(file).trim().parse::<u64>().unwrap_or(0);
+        let counters = read("memory.stat");
+        let held = |own: &str| entry(&counters, own) + entry(&counters, "shmem");
         match self.version {
             Version::V1 => {
                 let peak_bytes = number("memory.max_usage_in_bytes");
@@ -221,12 +225,17 @@ impl Cgroup {
                 let near = (self.limit_bytes / 16).max(NEAR_BYTES);
                 let is_at_limit = peak_bytes.saturating_add(near) >= self.limit_bytes;
                 let kills = entry(&read("memory.oom_control"), "oom_kill");
-                MemoryCounters { peak_bytes, is_exceeded: kills > 0 && is_at_limit }
+                MemoryCounters {
+                    peak_bytes,
+                    held_bytes: held("rss"),
+                    is_exceeded: kills > 0 && is_at_limit,
+                }
             }
             Version::V2 => {
                 let events = read("memory.events");
                 MemoryCounters {
                     peak_bytes: number("memory.peak").max(number("memory.current")),
+                    held_bytes: held("anon"),
                     is_exceeded: entry(&events, "oom_kill") > 0 && entry(&events, "oom") > 0,
                 }
             }

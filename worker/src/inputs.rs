@@ -17,6 +17,7 @@ mod lines;
 pub(crate) mod locality;
 mod mounted;
 pub(crate) mod placeholders;
+mod read_only;
 mod results;
 pub(crate) mod sharing;
 #[cfg(test)]
@@ -104,6 +105,7 @@ impl Drop for Owner {
         self.0.state().is_closed = true;
         self.0.changed.notify_all();
         self.0.mounted.iter().for_each(Mounted::end);
+        read_only::unbind(&self.0.folder, 1);
     }
 }
 
@@ -639,6 +641,7 @@ fn remove_others(all: &Path, own: &Path) -> io::Result<()> {
 }
 
 fn remove_if_there(folder: &Path) -> io::Result<()> {
+    read_only::unbind(folder, 0);
     match remove_folder(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),

@@ -427,7 +427,7 @@ impl Service {
         let inputs = self.inputs.status();
         let status = json!({
             "slots": self.slot_count,
-            "free_slots": self.logic.free_slot_count(),
+            "free_slots": self.logic.usable_slot_count(),
             "held_runs": self.logic.held().run_count(),
             "waiting_tasks": self.logic.held().waiting_count(),
             "ended_tasks": self.logic.ended_count(),

@@ -556,7 +556,7 @@ impl Running {
     pub(crate) fn resume_helper(&mut self) -> bool {
         // The process ID stays valid until the last owner reaps the helper. This call reports only
         // stops, not exits.
-        let helper = Pid::from_child(&self.helper.child);
+        let helper = self.helper_pid();
         let stopped = waitid(WaitId::Pid(helper), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
         if stopped.is_ok_and(|it| it.is_some_and(|status| status.stopped())) {
             self.stops += 1;
@@ -566,10 +566,14 @@ impl Running {
         self.stops <= STOPS
     }
 
+    pub(crate) fn helper_pid(&self) -> Pid {
+        Pid::from_child(&self.helper.child)
+    }
+
     /// Kills the helper, but not its children.
     pub(crate) fn kill_helper(&self) {
         // The process ID stays valid until the last owner reaps the helper.
-        let _ = kill_process(Pid::from_child(&self.helper.child), Signal::KILL);
+        let _ = kill_process(self.helper_pid(), Signal::KILL);
     }
 }
 

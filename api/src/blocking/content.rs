@@ -75,9 +75,9 @@ impl Cluster {
     /// `kind` is that of the error for a folder or a link.
     fn content(&self, source: &Source, kind: ErrorKind) -> Result<Content> {
         let (stored, cut) = if let Root::Job(job) = &source.root {
-            let job = self.job(job)?.id;
+            let job = self.job(job)?.whole()?;
             let found = task_and_path(&source.path)?
-                .map(|(task, path)| self.client().output_at(job, task, path));
+                .map(|(task, path)| self.client().output_in(&job, task, path));
             let Some(OutputAt::One(output)) = found.transpose()? else {
                 return Err(Error::invalid("the outputs of a task are a folder")
                     .with_hint("print a file of it: remuda cat job:JOB/TASK/stdout"));

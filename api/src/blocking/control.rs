@@ -1,6 +1,11 @@
 //! The changes that a job's handle can make.
 
-use client::logic::jobs::Change;
+use std::ops::Range;
+
+use client::logic::jobs::{Change, JobSelector};
+use client::{ClientError, Part};
+use proto::ids::{JobId, TaskIndex};
+use proto::status::ErrorCode;
 
 use super::job::Job;
 use crate::error::Result;
@@ -10,7 +15,19 @@ use crate::view::JobStatus;
 impl Job {
     /// Stops the running tasks, and starts no others.
     pub fn cancel(&self) -> Result<JobStatus> {
-        Ok(JobStatus::of(&self.client().cancel(self.id)?))
+        self.change_parts(|part| self.client().cancel(part).map(drop))
+    }
+
+    /// Cancels some tasks, and lets the others go on. Those that have ended keep their outcomes.
+    pub fn cancel_tasks(&self, tasks: impl IntoIterator<Item = Range<u64>>) -> Result<JobStatus> {
+        let (whole, tasks) = (self.whole()?, node::logic::ranges::joined(tasks));
+        if let Some(beyond) = tasks.last().filter(|it| it.end > whole.task_count()) {
+            return Err(
+                ClientError::NoTask { job: self.id, task: TaskIndex(beyond.end - 1) }.into()
+            );
+        }
+        self.client().cancel_tasks(&whole, &tasks)?;
+        Ok(JobStatus::of_whole(&self.whole()?))
     }
 
     /// Starts no more tasks until the job is released.
@@ -28,12 +45,38 @@ impl Job {
         self.change(Change::Priority(priority))
     }
 
-    /// Removes a job that has ended, with its results.
+    /// Removes one job that has ended, with its results. For a handle that was found by a name, that
+    /// is the newest part with the name. A job that was only reused under it just loses the name.
     pub fn forget(&self) -> Result<JobStatus> {
-        self.change(Change::Forget)
+        let client = self.client();
+        let forget = |job| Ok(JobStatus::of(&client.change(job, Change::Forget)?));
+        let Some(name) = &self.name else { return forget(self.id) };
+        let whole = self.whole()?;
+        for part in whole.parts().iter().rev() {
+            if client.status(JobSelector::Id(part.id()))?.name == **name {
+                return forget(part.id());
+            }
+        }
+        client.forget_reuse(self.id, name)?;
+        Ok(JobStatus::of_whole(&whole))
     }
 
     fn change(&self, change: Change) -> Result<JobStatus> {
-        Ok(JobStatus::of(&self.client().change(self.id, change)?))
+        self.change_parts(|part| self.client().change(part, change).map(drop))
+    }
+
+    /// Changes each unfinished part. Without any, the masters say what that means for the newest.
+    fn change_parts(&self, change: impl Fn(JobId) -> Result<(), ClientError>) -> Result<JobStatus> {
+        let whole = self.whole()?;
+        let mut parts: Vec<JobId> = whole.open_parts().map(Part::id).collect();
+        parts.extend(parts.is_empty().then(|| whole.newest().id()));
+        for part in &parts {
+            match change(*part) {
+                // This part has ended meanwhile.
+                Err(error) if error.code() == Some(ErrorCode::Invalid) && parts.len() > 1 => {}
+                changed => changed?,
+            }
+        }
+        Ok(JobStatus::of_whole(&self.whole()?))
     }
 }

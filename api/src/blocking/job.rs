@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use client::Client;
 use client::logic::answers::JobSummary;
-use client::logic::jobs::JobSelector;
+use client::{Client, Lineage};
 use proto::ids::JobId;
 use uuid::Uuid;
 
@@ -17,6 +16,8 @@ use crate::source::Source;
 pub struct Job {
     pub(crate) cluster: Cluster,
     pub(crate) id: JobId,
+    /// The name by which it was found.
+    pub(crate) name: Option<Arc<str>>,
     pub(crate) notes: Arc<[String]>,
 }
 
@@ -24,14 +25,14 @@ pub struct Job {
 impl Cluster {
     /// Finds a job by its UUID, a prefix of that, its name, or `last`.
     pub fn job(&self, job: &str) -> Result<Job> {
-        let find = |_| self.client().status(JobSelector::Text(job.to_owned())).map(|it| it.job);
-        Ok(self.job_with_id(job.parse::<JobId>().or_else(find)?.to_uuid()))
+        let (id, is_name) = self.client().find_job(job)?;
+        Ok(Job { name: is_name.then(|| job.into()), ..self.job_with_id(id.to_uuid()) })
     }
 
     /// Returns the handle of the job with this UUID, without asking whether it exists.
     #[must_use]
     pub fn job_with_id(&self, job: Uuid) -> Job {
-        Job { cluster: self.clone(), id: JobId(job.as_u128()), notes: Arc::default() }
+        Job { cluster: self.clone(), id: JobId(job.as_u128()), name: None, notes: Arc::default() }
     }
 }
 
@@ -59,7 +60,48 @@ impl Job {
         self.cluster.client()
     }
 
+    /// Returns the job with its retries, in the form of package `client`.
+    #[doc(hidden)]
+    pub fn whole(&self) -> Result<Lineage> {
+        Ok(self.client().whole(self.id)?)
+    }
+
     pub(crate) fn summary(&self) -> Result<JobSummary> {
-        Ok(self.client().status(JobSelector::Id(self.id))?)
+        Ok(self.whole()?.summary())
+    }
+
+    /// Returns the handle of the whole job if this is one of its retries, and otherwise this one.
+    pub fn whole_job(&self) -> Result<Job> {
+        Ok(self.cluster.job_with_id(self.client().first_job(&self.summary()?)?.to_uuid()))
+    }
+
+    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks.
+    pub fn part_note(&self) -> Result<Option<String>> {
+        let Some(first) = self.summary()?.retry_of else { return Ok(None) };
+        let rest = match self.whole_job()? {
+            whole if whole.id == first => {
+                let JobSummary { done_count, task_count, .. } = whole.summary()?;
+                format!(
+                    "the whole job is {}, with {done_count} of {task_count} tasks done",
+                    whole.label()
+                )
+            }
+            _ => format!("the other tasks were forgotten with job {first}"),
+        };
+        Ok(Some(format!(
+            "job {} is a retry, and counts only its own tasks, from 0; {rest}",
+            self.id
+        )))
+    }
+
+    /// Returns the job's shell-quoted name if that selects it, and otherwise its UUID.
+    pub(crate) fn label(&self) -> String {
+        let own = || self.summary().map(|it| it.name).unwrap_or_default();
+        let name = self.name.as_deref().map_or_else(own, str::to_owned);
+        let is_usable = !name.is_empty() && !name.contains('/') && !name.starts_with('-');
+        match is_usable && self.client().find_job(&name).is_ok_and(|it| it == (self.id, true)) {
+            true => node::text::quoted(&name),
+            false => self.id.to_string(),
+        }
     }
 }

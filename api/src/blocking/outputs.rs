@@ -25,8 +25,10 @@ impl Cluster {
         let Root::Job(job) = &outputs.root else {
             return Err(Error::invalid(format!("{outputs} is not the output of a job")));
         };
-        let (job, client) =
-            (self.job_to_use(job)?.summary()?, self.client().with_replicas(replica_count));
+        let (job, client) = (
+            self.job_to_use(job)?.whole_job()?.summary()?,
+            self.client().with_replicas(replica_count),
+        );
         let (lineage, mut cut) = (client.lineage(job.job)?, CutStreams::default());
         let (pointer, round) = client.put_results_with(&lineage, &outputs.path, &mut cut)?;
         client.set_name(name, pointer, round)?;
@@ -54,7 +56,7 @@ impl Cluster {
         gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<(Pointer, Option<String>), E>,
     ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
-        let job = self.job_to_use(job)?.summary()?;
+        let job = self.job_to_use(job)?.whole_job()?.summary()?;
         let (pointer, cut) = gather(job.job, &source.path)?;
         Ok((self.client().resolve(pointer, b"").map_err(Error::from)?, incomplete(&job, cut)))
     }
@@ -62,8 +64,8 @@ impl Cluster {
 
 fn incomplete(job: &JobSummary, cut: Option<String>) -> Vec<String> {
     let is_partial = job.state.is_final() && job.done_count < job.task_count;
-    let partial = "only the tasks that are done are in it, also those of retries";
-    [unfinished(job), is_partial.then(|| partial.to_owned()), cut].into_iter().flatten().collect()
+    let partial = format!("only the {} done tasks of {} are in it", job.done_count, job.task_count);
+    [unfinished(job), is_partial.then_some(partial), cut].into_iter().flatten().collect()
 }
 
 impl Job {
@@ -73,29 +75,37 @@ impl Job {
         to: &Path,
         progress: &mut dyn FnMut(Transferred),
     ) -> Result<Vec<String>> {
-        let client = self.cluster.with_umask();
+        let (client, whole) = (self.cluster.with_umask(), self.whole()?);
         let Some((task, path)) = task_and_path(path)? else {
-            let job = self.summary()?;
+            let job = whole.summary();
             refuse_used(to)?;
             let mut report = |it| progress(Transferred::of_folder(it));
             let mut cut = CutStreams::default();
-            client.get_job_outputs_with(self.id, to, &mut report, &mut cut)?;
-            let retried = job.retry_of.map(|original| format!(
-                "this job retries tasks of job {original}; for all tasks under their first index: remuda put job:{original} NAME; remuda get name:NAME"
-            ));
+            client.get_outputs_in(&whole, to, &mut report, &mut cut)?;
+            let undone = (job.state.is_final() && job.done_count < job.task_count).then(|| {
+                format!(
+                    "only {} of {} tasks are done; failed ones have folders too",
+                    job.done_count, job.task_count
+                )
+            });
             let empty = no_files(to, 1).filter(|_| job.done_count + job.failed_count > 0);
-            return Ok([unfinished(&job), cut.note(), empty, retried]
+            return Ok([unfinished(&job), cut.note(), empty, undone, self.part_note()?]
                 .into_iter()
                 .flatten()
                 .collect());
         };
-        let output = match client.output_at(self.id, task, path)? {
+        let output = match client.output_in(&whole, task, path)? {
             OutputAt::One(output) => output,
             OutputAt::Folder(outputs) => {
                 refuse_used(to)?;
                 client.get_outputs(&outputs, to, &mut |it| progress(Transferred::of_folder(it)))?;
                 let empty = path.is_empty().then(|| no_files(to, 0)).flatten();
-                return Ok(outputs.iter().filter_map(cut).chain(empty).collect());
+                return Ok(outputs
+                    .iter()
+                    .filter_map(cut)
+                    .chain(empty)
+                    .chain(self.part_note()?)
+                    .collect());
             }
         };
         match &output.content {
@@ -111,14 +121,14 @@ impl Job {
             }
             _ => client.get_output(&output, to, &mut |it| progress(Transferred::of_file(it)))?,
         }
-        Ok(cut(&output).into_iter().collect())
+        Ok(cut(&output).into_iter().chain(self.part_note()?).collect())
     }
 
     pub(super) fn list(&self, path: &[u8]) -> Result<Vec<Entry>> {
         let Some((task, path)) = task_and_path(path)? else {
             return Ok(self.output_sizes()?.iter().map(|it| Entry::of_task(it.task)).collect());
         };
-        let mut outputs = match self.client().output_at(self.id, task, path)? {
+        let mut outputs = match self.client().output_in(&self.whole()?, task, path)? {
             OutputAt::Folder(outputs) => outputs,
             OutputAt::One(output) => vec![output],
         };

@@ -1,11 +1,8 @@
 //! Reads the results of a job as its tasks end, and the output of a running task.
 
-use std::ops::Range;
-
 use client::logic::answers::OutcomeRun;
 use client::logic::live::OutputEvent;
 use client::{ClientError, FollowEvent, Results};
-use proto::description::Array;
 use proto::ids::TaskIndex;
 use proto::segment::Output;
 use proto::status::OutputKind;
@@ -18,7 +15,7 @@ use crate::command::Command;
 use crate::error::Result;
 use crate::feed::Outlet;
 use crate::results::{Log, TaskResult};
-use crate::view::{Cause, Entry, Outcomes, TaskState};
+use crate::view::{Cause, Entry, Outcomes, Rows, TaskState};
 
 /// The longest wait for results before a reader checks that it is wanted, and not stuck.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,24 +51,25 @@ impl Job {
     /// Returns the result of one task, or `None` if it has not ended.
     pub fn result(&self, task: u64) -> Result<Option<TaskResult>> {
         // The outcome comes first: it is never recorded before its outputs.
-        let run = Outcomes::new(self.client(), self.id, task..task.saturating_add(1)).of(task)?;
+        let (part, position) = self.whole()?.locate(task);
+        let run = Outcomes::of_task(self.client(), part, position)?;
         let outputs = match TaskState::of(run.state) {
             TaskState::Queued => return Ok(None),
             TaskState::Cancelled => Vec::new(),
-            TaskState::Done | TaskState::Failed => {
-                self.client().task_outputs(self.id, TaskIndex(task))?
-            }
+            TaskState::Done | TaskState::Failed => self.client().task_outputs(part, position)?,
         };
-        self.task_result(task, &Indexes::of(self)?, &run, outputs).map(Some)
+        self.task_result(task, &self.rows()?, &run, outputs).map(Some)
     }
 
     /// Returns the output of one task while it runs, from its first byte to its end.
     pub fn logs(&self, task: u64) -> Feed<Log> {
         self.feed(move |job, outlet| {
-            if task >= job.summary()?.task_count {
+            let whole = job.whole()?;
+            if task >= whole.task_count() {
                 return Err(ClientError::NoTask { job: job.id, task: TaskIndex(task) }.into());
             }
-            let mut follow = job.client().follow_task(job.id, TaskIndex(task))?;
+            let (part, position) = whole.locate(task);
+            let mut follow = job.client().follow_task(part, position)?;
             while let Some(event) = follow.next_event_while(&|| outlet.is_open())? {
                 outlet.send(match event {
                     FollowEvent::Shown(OutputEvent::Attempt { instead_of: None, .. }) => continue,
@@ -120,26 +118,34 @@ impl Job {
         is_wanted: &dyn Fn() -> bool,
         take: &mut dyn FnMut(TaskResult),
     ) -> Result<()> {
-        let (client, reader) = (self.client(), Results::default());
-        let (mut left, indexes) = (self.summary()?.task_count, Indexes::of(self)?);
-        reader.add(self.id, std::slice::from_ref(&(0..left)), order == Order::OfTasks);
-        let mut may_be_waiting = true;
-        while left > 0 && is_wanted() {
+        let (client, whole, rows) = (self.client(), self.whole()?, self.rows()?);
+        let (parts, in_order) = (whole.parts(), order == Order::OfTasks);
+        // In order, each part has a reader, and the next task says whose turn it is.
+        let readers: Vec<Results> = parts.iter().map(|_| Results::default()).collect();
+        let reader_of = |part: usize| &readers[if in_order { part } else { 0 }];
+        let mut tasks = vec![Vec::new(); parts.len()];
+        whole.portions(0..u64::MAX).into_iter().for_each(|it| tasks[it.part].push(it.tasks));
+        (0..parts.len()).for_each(|at| reader_of(at).add(parts[at].id(), &tasks[at], in_order));
+        let (mut count, mut may_be_waiting) = (0, true);
+        while count < whole.task_count() && is_wanted() {
+            let reader = reader_of(whole.part_of(count));
             let Some(arrival) = reader.next(client, CHECK_INTERVAL).map_err(|it| it.1)? else {
                 may_be_waiting = may_be_waiting && self.check_dependencies()?;
                 continue;
             };
-            let mut outcomes = Outcomes::new(client, self.id, arrival.tasks.clone());
+            let part =
+                parts.iter().find(|it| it.id() == arrival.job).ok_or(ClientError::OtherAnswer)?;
+            let mut outcomes = Outcomes::new(client, part.id(), arrival.tasks.clone());
             let mut written = arrival.outputs.into_iter().peekable();
             for task in arrival.tasks.take_while(|_| is_wanted()) {
                 let outputs = written.next_if(|it| it.task_index == task).map(|it| it.outputs);
                 take(self.task_result(
-                    task,
-                    &indexes,
+                    part.number(task),
+                    &rows,
                     &outcomes.of(task)?,
                     outputs.unwrap_or_default(),
                 )?);
-                left -= 1;
+                count += 1;
             }
         }
         Ok(())
@@ -148,7 +154,7 @@ impl Job {
     fn task_result(
         &self,
         task: u64,
-        indexes: &Indexes,
+        rows: &Rows<'_>,
         run: &OutcomeRun,
         mut outputs: Vec<Output>,
     ) -> Result<TaskResult> {
@@ -156,7 +162,7 @@ impl Job {
         let state = TaskState::of(run.state);
         let mut result = TaskResult {
             task,
-            index: indexes.index(task),
+            index: rows.index(task),
             state,
             exit_code: matches!(state, TaskState::Done | TaskState::Failed)
                 .then_some(run.exit_code),
@@ -180,29 +186,5 @@ impl Job {
             }
         }
         Ok(result)
-    }
-}
-
-/// The values of `{index}` of a job's tasks.
-struct Indexes {
-    array: Array,
-    /// For a job of chosen tasks: the position of each run's first task, and the run.
-    chosen: Vec<(u64, Range<u64>)>,
-}
-
-impl Indexes {
-    fn of(job: &Job) -> Result<Indexes> {
-        let description = job.definition()?;
-        let runs = description.retry.into_iter().flat_map(|it| it.tasks);
-        let chosen = runs.scan(0, |next: &mut u64, run| {
-            Some((std::mem::replace(next, *next + (run.end - run.start)), run))
-        });
-        Ok(Indexes { array: description.array, chosen: chosen.collect() })
-    }
-
-    fn index(&self, task: u64) -> u64 {
-        let before = &self.chosen[..self.chosen.partition_point(|(first, _)| *first <= task)];
-        let origin = before.last().map_or(task, |(first, run)| run.start + (task - first));
-        self.array.number(TaskIndex(origin))
     }
 }

@@ -2,14 +2,14 @@
 
 use client::ClientError;
 use node::display::span;
-use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Options};
+use proto::description::{DEFAULT_CPU_MILLI, THREADS_VARIABLE};
 use proto::ids::JobId;
 use proto::status::ErrorCode;
 
 use super::cluster::Cluster;
 use super::job::Job;
-use crate::command::{CheckedCommand, Command, Identity, THREADS_VARIABLE};
-use crate::error::Result;
+use crate::command::{CheckedCommand, Command, Identity};
+use crate::error::{Error, Result};
 use crate::retry::Retry;
 use crate::transfer::Transferred;
 use crate::view::JobStatus;
@@ -36,11 +36,12 @@ impl Cluster {
             let (submission, remarks) =
                 client.upload_with_notes(draft.clone(), job, &mut report)?;
             let accepted = match identity {
-                Identity::OfContent => client.submit_once(&submission),
+                Identity::OfContent => client.submit_once_with(&submission, &mut notes),
                 _ => client.submit(submission).map(|_| (job, None)),
             };
             match accepted {
                 Ok((job, equal)) => {
+                    client.label(job, draft.labels());
                     notes.extend(remarks);
                     notes.extend(client.pairing_notes(job, &draft.options().results));
                     notes.extend(equal.map(|it| {
@@ -79,33 +80,50 @@ impl Job {
     /// Submits a new job that runs some tasks again. Returns `None` if there are no such tasks.
     pub fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
         retry.limits.check()?;
-        let change = |settings: &mut JobDescription, options: &mut Options| {
-            // A request for one CPU set this variable. For any other number, the workers set it.
-            if settings.cpu_milli == DEFAULT_CPU_MILLI
-                && retry.limits.cpu_milli.is_some_and(|it| it != DEFAULT_CPU_MILLI)
-            {
-                settings
-                    .environment
-                    .retain(|(name, value)| (&**name, &**value) != (THREADS_VARIABLE, "1"));
-            }
-            retry.limits.apply(settings, options);
-            settings.owner = client::owner::of_this_process();
-            settings.name = retry.name.clone().unwrap_or(std::mem::take(&mut settings.name));
-        };
         let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
-        let before = self.summary()?;
-        let Some(retried) =
-            self.client().retry_chosen(self.id, &|run| retry.selects(run), job, change)?
-        else {
-            return Ok(None);
-        };
-        self.client().submit(retried.submission)?;
-        let note = (!before.state.is_final()).then(|| {
-            format!(
-                "job {} is still {}; tasks that fail from now on are not retried",
-                self.id, before.state
-            )
-        });
-        Ok(Some(self.cluster.noted_job(job, note.into_iter().collect())))
+        // A repeated request must choose the same tasks.
+        let (client, whole, mut notes) = (self.client(), self.whole()?.before(job), Vec::new());
+        let mut draft = client.draft_retry(&whole, &|run| retry.selects(run))?;
+        if draft.is_none() && self.name.is_none() && whole.has_retries() {
+            draft = client.draft_retry(&whole.first_alone(), &|run| retry.selects(run))?;
+            notes.push(
+                "these tasks were retried before; the first done outcome of each counts".into(),
+            );
+        }
+        let Some(mut draft) = draft else { return Ok(None) };
+        let settings = &mut draft.description;
+        // A request for one CPU set this variable. For any other number, the workers set it.
+        if settings.cpu_milli == DEFAULT_CPU_MILLI
+            && retry.limits.cpu_milli.is_some_and(|it| it != DEFAULT_CPU_MILLI)
+        {
+            settings
+                .environment
+                .retain(|(name, value)| (&**name, &**value) != (THREADS_VARIABLE, "1"));
+        }
+        retry.limits.apply(settings, &mut draft.options);
+        settings.owner = client::owner::of_this_process();
+        if let Some(name) = retry.name.as_deref().or(self.name.as_deref()) {
+            name.clone_into(&mut settings.name);
+        }
+        notes.extend(self.renaming_note(&settings.name)?);
+        notes.extend(client.repair::<Error>(&mut draft, &retry.repair)?);
+        if retry.reads_local_files {
+            draft.look_in_place();
+        }
+        client.submit_retry(draft, job)?;
+        let state = whole.summary().state;
+        notes.extend((!state.is_final()).then(|| {
+            format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)
+        }));
+        Ok(Some(self.cluster.noted_job(job, notes)))
+    }
+
+    /// Warns if a retry takes its name from another job.
+    fn renaming_note(&self, name: &str) -> Result<Option<String>> {
+        let first = self.whole_job()?.id;
+        let other = self.client().find_job(name).ok().filter(|it| it.1 && it.0 != first);
+        Ok(other.map(|(other, _)| {
+            format!("the name {name:?} now means job {first}, no longer job {other}")
+        }))
     }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::Client;
 use client::logic::answers::{JobSummary, OutcomeRun};
-use client::logic::jobs::JobSelector;
+use client::{Awaited, Client, Part};
 use node::clock::Clock;
 use proto::description::{Program, Runtime, Start};
 use proto::ids::JobId;
@@ -71,14 +70,21 @@ impl Job {
     /// cancelled, because only a retry or a release would then end the wait.
     pub fn check_dependencies(&self) -> Result<bool> {
         let client = self.client();
-        let awaited = client.awaited_deeply(self.id)?;
+        let awaited = self.awaited_deeply()?;
         let Some(stuck) = awaited.iter().find(|it| it.state.is_final()) else {
             return Ok(!awaited.is_empty());
         };
-        let (job, stuck) = (self.summary()?, client.status(JobSelector::Id(stuck.job))?);
+        let other = self.cluster.job_with_id(stuck.job.to_uuid()).whole_job()?;
+        let whole = other.whole()?;
+        // The client of a retry may have died before it could do this.
+        client.name_stored_tasks(&whole)?;
+        if !self.awaited_deeply()?.contains(stuck) {
+            return Ok(true);
+        }
+        let stuck = whole.summary();
         let (missing, all) = (stuck.task_count - stuck.done_count, stuck.task_count);
         let how = if stuck.state == JobState::Failed { "failed" } else { "was cancelled" };
-        let [own, other] = [&job, &stuck].map(|it| label(client, it));
+        let [own, other] = [self, &other].map(Job::label);
         let text =
             format!("job {own} waits for job {other}, which {how}: {missing} of {all} tasks");
         Err(Error::new(ErrorKind::Unsuccessful, text).with_hint(format!(
@@ -87,14 +93,23 @@ impl Job {
         )))
     }
 
+    fn awaited_deeply(&self) -> Result<Vec<Awaited>> {
+        let whole = self.whole()?;
+        let of_parts = whole.open_parts().map(|part| self.client().awaited_deeply(part.id()));
+        Ok(of_parts.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
     pub(crate) fn look(&self) -> Result<Look> {
-        let status = self.status()?;
+        let whole = self.whole()?;
+        let status = self.status_of(&whole)?;
         if status.state.is_final() {
             return Ok(Look::Ended(Box::new(status)));
         }
         let is_waiting = status.is_waiting && self.check_dependencies()?;
-        let pause = if is_waiting { AWAITED_INTERVAL } else { IDLE_INTERVAL };
-        Ok(Look::Open { ending: self.cluster.ending(self.id)?, pause })
+        let open = whole.open_parts().next().map_or(self.id, Part::id);
+        let pause =
+            if is_waiting || whole.has_retries() { AWAITED_INTERVAL } else { IDLE_INTERVAL };
+        Ok(Look::Open { ending: self.cluster.ending(open)?, pause })
     }
 
     /// Returns the status of a job that has ended, or the error that says why it is not done.
@@ -102,7 +117,7 @@ impl Job {
         let JobStatus { job, state, done, tasks, .. } = status;
         match state {
             view::JobState::Done => Ok(status),
-            view::JobState::Failed => Err(failure(self.client(), &self.summary()?)),
+            view::JobState::Failed => Err(failure(self, &self.whole()?)),
             _ => {
                 let text = format!("job {job} is {state}: {done} of {tasks} tasks are done");
                 Err(Error::new(ErrorKind::Unsuccessful, text))
@@ -111,23 +126,29 @@ impl Job {
     }
 }
 
-fn failure(client: &Client, job: &JobSummary) -> Error {
+fn failure(handle: &Job, whole: &client::Lineage) -> Error {
+    let (client, job) = (handle.client(), &whole.summary());
     let JobSummary { job: id, task_count, done_count, failed_count, .. } = *job;
     // The details are optional, so ignore errors while fetching them.
-    let runs = Outcomes::new(client, id, 0..task_count).map_while(Result::ok);
+    let runs = Outcomes::of_whole(client, whole, 0..task_count).map_while(Result::ok);
     let runs: Vec<_> = runs.filter(|run| run.state == TaskState::Failed).take(EXAMPLES).collect();
     let has = |cause| runs.iter().any(|run| run.cause == cause);
     let change = [(Cause::MemoryLimit, " --mem MORE"), (Cause::TimeLimit, " --time-limit LONGER")];
     let change: String = change.iter().filter(|it| has(it.0)).map(|it| it.1).collect();
-    let (name, first) = (label(client, job), runs.first().map_or(0, |run| run.tasks.start));
+    let (name, first) = (handle.label(), runs.first().map_or(0, |run| run.tasks.start));
     let mut hint = format!(
-        "see what they printed: remuda logs {name}/{first}\n      see which failed: remuda tasks {name} --failed\n      run them again: remuda retry {name} {}{change}",
+        "see what they printed: remuda logs {name}/{first}\n      see which failed: remuda tasks {name} --failed\n      run them again: remuda retry {} {}{change}",
+        handle.whole_job().map_or_else(|_| name.clone(), |it| it.label()),
         retry_flags(job)
     );
-    if done_count == 0 && change.is_empty() && was_sent_alone(client, id) {
+    if done_count == 0
+        && job.retry_of.is_none()
+        && change.is_empty()
+        && was_sent_alone(client, whole.newest().id())
+    {
         hint += "\n      the program was sent alone; if it needs the files next to it, submit with --workdir .";
     }
-    let place = FailedWorkers::of(client, job).and_then(|mut failed| {
+    let place = FailedWorkers::of(client, whole).and_then(|mut failed| {
         let names: Vec<_> = runs.iter().flat_map(|it| failed.of_tasks(it.tasks.clone())).collect();
         (!names.is_empty()).then(|| format!(" on {}", node::text::first_few(names)))
     });
@@ -155,14 +176,6 @@ fn retry_flags(job: &JobSummary) -> &'static str {
         (0, _) => "--cancelled",
         _ => "--failed --cancelled",
     }
-}
-
-/// Returns the job's shell-quoted name if the name selects this job, otherwise its UUID.
-fn label(client: &Client, job: &JobSummary) -> String {
-    let is_meant =
-        || client.status(JobSelector::Text(job.name.clone())).is_ok_and(|it| it.job == job.job);
-    let is_usable = !job.name.is_empty() && !job.name.contains('/') && !job.name.starts_with('-');
-    if is_usable && is_meant() { node::text::quoted(&job.name) } else { job.job.to_string() }
 }
 
 fn was_sent_alone(client: &Client, job: JobId) -> bool {

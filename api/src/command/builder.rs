@@ -43,6 +43,7 @@ use crate::source::Source;
 #[derive(Clone, Debug, Default)]
 pub struct Command {
     pub(super) program: Program,
+    pub(super) script_name: String,
     pub(super) arguments: Vec<OsString>,
     pub(super) uploads_program: bool,
     pub(super) variables: Vec<(String, OsString)>,
@@ -57,6 +58,7 @@ pub struct Command {
     pub(super) inputs: Vec<(String, Input)>,
     pub(super) stdin: Option<Input>,
     pub(super) outputs: Vec<String>,
+    pub(super) keeps_only_changed: bool,
     pub(super) start: Start,
     pub(super) after: Vec<After>,
     /// The jobs whose outputs may be read although not all their tasks are done.
@@ -128,6 +130,12 @@ impl Command {
     /// Describes a job that runs a script, which begins with `#!`. Its text is never changed.
     pub fn script(text: impl Into<Vec<u8>>) -> Command {
         Command { program: Program::Script(text.into()), ..Command::default() }
+    }
+
+    /// Sets the name under which reports and pages show the script.
+    pub fn script_name(&mut self, name: impl Into<String>) -> &mut Command {
+        self.script_name = name.into();
+        self
     }
 
     /// Describes a job for benchmarks, whose tasks do nothing.
@@ -298,6 +306,12 @@ impl Command {
     /// Also keeps the files in a task's folder that match a pattern, such as `*.csv`.
     pub fn output(&mut self, pattern: impl Into<String>) -> &mut Command {
         self.outputs.push(pattern.into());
+        self
+    }
+
+    /// Lets [`Command::output`] match only the files that a task has made or changed.
+    pub fn only_changed(&mut self, only_changed: bool) -> &mut Command {
+        self.keeps_only_changed = only_changed;
         self
     }
 

@@ -7,15 +7,14 @@ use client::{CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, W
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
-    IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, UMASK_VARIABLE, WORKDIR_INPUT,
+    IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
+    WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 
 use super::builder::{Command, Identity, Program, Start, Tasks};
 use super::input::{Drafted, Input};
 use crate::error::{Error, Result};
-
-pub(crate) const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
 #[derive(Clone, Debug)]
@@ -64,6 +63,7 @@ impl Command {
         let mut notes = Vec::new();
         let (mut draft, mut extras) = (Draft::new(self.work(&mut notes)?), Extras::default());
         (extras.is_table, extras.keeps_links) = (self.has_table(), self.keeps_links);
+        extras.labels.program.clone_from(&self.script_name);
         self.set_fields(&mut draft.settings, &mut extras.options);
         let implied = self.set_variables(&mut draft.settings, &mut extras.options);
         draft.tasks = self.draft_tasks()?;
@@ -128,6 +128,7 @@ impl Command {
         options.secrets = self.secrets.iter().cloned().collect();
         options.is_transfer = self.is_transfer;
         options.has_access = self.has_access;
+        options.keeps_only_changed = self.keeps_only_changed;
         job.name.clone_from(&self.name);
         job.registers.clone_from(&self.registers);
         job.outputs = self.outputs.iter().map(pattern).collect();

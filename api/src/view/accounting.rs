@@ -58,6 +58,10 @@ pub struct TaskUsage {
     pub cpu: Duration,
     /// The most memory that it held at once.
     pub peak_memory_bytes: u64,
+    /// Its row, such as `sample=s17 dose=3`, its line, or its number if that is not its position.
+    pub row: Option<String>,
+    /// The version of the program: 1, or higher in a retry that has repaired it.
+    pub version: u32,
 }
 
 /// Statistics over the tasks of a job.
@@ -95,14 +99,19 @@ impl Job {
         &self,
         mut each: impl FnMut(TaskUsage) -> Result<(), E>,
     ) -> Result<UsageSummary, E> {
-        let (client, job) = (self.client(), self.summary()?);
-        let mut entries = client.accounting(self.id).map_err(Error::from)?;
-        let roster =
-            entries.await_late(&job).and_then(|()| client.roster()).map_err(Error::from)?;
-        let mut outcomes = Outcomes::new(client, self.id, 0..job.task_count);
+        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
+        let entries = client.accounting_in(&whole).map_err(Error::from)?;
+        let roster = client.roster().map_err(Error::from)?;
+        let versions = client.versions(&whole).map_err(Error::from)?;
+        let mut outcomes = Outcomes::of_whole(client, &whole, 0..whole.task_count());
         let [mut wall, mut cpu, mut memory] = [(); 3].map(|()| Histogram::default());
-        while let Some(entry) = entries.next_entry().map_err(Error::from)? {
+        for entry in entries {
+            let entry = entry.map_err(Error::from)?;
             let (run, node) = (outcomes.of(entry.task_index)?, NodeId::from(entry.node_uuid));
+            if TaskState::of(run.state) == TaskState::Queued {
+                // It has ended after the outcomes were read.
+                continue;
+            }
             wall.add(entry.wall_us);
             cpu.add(entry.cpu_us);
             memory.add(entry.peak_memory_bytes);
@@ -118,6 +127,8 @@ impl Job {
                 wall: Duration::from_micros(entry.wall_us),
                 cpu: Duration::from_micros(entry.cpu_us),
                 peak_memory_bytes: entry.peak_memory_bytes,
+                row: rows.row(entry.task_index),
+                version: versions[whole.part_of(entry.task_index)],
             })?;
         }
         // Read all outcomes to count the tasks without accounting.

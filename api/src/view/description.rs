@@ -1,12 +1,10 @@
-//! The program of a job, the resources that it requests, and the inputs of single tasks.
+//! The program of a job, and the resources that it requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{Client, ClientError};
 use node::text::quoted;
-use proto::description::{ALL_CPUS, Array, JobDescription, Program, Runtime};
-use proto::ids::TaskIndex;
+use proto::description::{ALL_CPUS, Array, IN_START_FOLDER, JobDescription, Program, Runtime};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -15,7 +13,7 @@ use super::text::short_line;
 use crate::blocking::Job;
 use crate::error::Result;
 
-/// The most characters of a command or a line that a view shows.
+/// The most characters of a command that a view shows.
 const SHOWN: usize = 1_000;
 
 /// The program of a job and its requests. It leaves out the variables, which may be confidential.
@@ -45,19 +43,16 @@ pub struct Description {
 
 /// # The description
 impl Job {
-    /// Returns the job's program and requests.
+    /// Returns the job's program and requests. After retries, they are those of the newest.
     pub fn description(&self) -> Result<Description> {
-        Ok(Description::of(&self.definition()?))
-    }
-
-    pub(crate) fn definition(&self) -> Result<JobDescription> {
-        let description = self.client().describe_fully(self.id)?.0.description;
-        Ok(self.client().whole_description(description)?)
+        let (client, newest) = (self.client(), self.whole()?.newest().id());
+        let job = client.whole_description(client.describe_fully(newest)?.0.description)?;
+        Ok(Description::of(&job, &client.labels(newest)?.program))
     }
 }
 
 impl Description {
-    pub(super) fn of(job: &JobDescription) -> Description {
+    pub(super) fn of(job: &JobDescription, local_name: &str) -> Description {
         // A placeholder needs no quotes.
         let word = |bytes: &Vec<u8>| match String::from_utf8_lossy(bytes) {
             word if !quoted(&word.replace(['{', '}'], "")).starts_with('\'') => word.into_owned(),
@@ -66,7 +61,11 @@ impl Description {
         let command = match &job.runtime {
             Runtime::Command { program, arguments } => {
                 let program = match program {
-                    Program::Path(path) => word(path),
+                    Program::Path(path) => match path.strip_prefix(IN_START_FOLDER) {
+                        Some(inside) => word(&[b"./", inside].concat()),
+                        None => word(path),
+                    },
+                    _ if !local_name.is_empty() => quoted(local_name),
                     Program::File(_) => "(uploaded program)".to_owned(),
                     Program::Inline => "(script)".to_owned(),
                 };
@@ -94,22 +93,4 @@ impl Description {
             }),
         }
     }
-}
-
-/// Returns the position that a task has among the numbers or lines, which differs in a retry.
-pub(super) fn origin(job: &JobDescription, task: u64) -> TaskIndex {
-    job.retry.as_ref().and_then(|it| it.origin(TaskIndex(task))).unwrap_or(TaskIndex(task))
-}
-
-/// Returns the beginning of a task's line or row. The items of Python calls are never read.
-pub(super) fn line(client: &Client, job: &JobDescription, task: u64) -> Result<Option<String>> {
-    let (Some(lines), Runtime::Command { .. }) = (job.lines, &job.runtime) else { return Ok(None) };
-    let at = origin(job, task).0.saturating_mul(8);
-    let offsets = client.get_range(lines.offsets, at..at.saturating_add(16))?;
-    let &[start, end] = offsets.as_chunks().0 else { return Err(ClientError::OtherAnswer.into()) };
-    let (start, end) = (u64::from_le_bytes(start), u64::from_le_bytes(end));
-    let end = end.min(start.saturating_add(4 * SHOWN as u64 + 4)).max(start);
-    let mut line = client.get_range(lines.text, start..end)?;
-    line.iter_mut().filter(|it| **it == 0).for_each(|it| *it = b'\t');
-    Ok(Some(short_line(line.trim_ascii_end(), SHOWN)))
 }

@@ -3,9 +3,9 @@
 
 mod sentences;
 
-use client::ClientError;
 use client::logic::explain::ReportedReason;
 use client::logic::jobs::JobSelector;
+use client::{ClientError, Lineage, Part, TaskExplanation};
 use node::clock::time_of_day;
 use proto::ids::{NodeId, TaskIndex};
 use proto::status::{self as wire, Role};
@@ -98,12 +98,8 @@ pub struct UnresponsiveNode {
 impl Job {
     /// Says why the job, or one task, is in its state, and what to do.
     pub fn explain(&self, task: Option<u64>) -> Result<Explanation> {
-        let found = match self.client().explain(JobSelector::Id(self.id), task.map(TaskIndex)) {
-            Err(error @ ClientError::NoTask { .. }) => {
-                return Err(Error::invalid(error.to_string()).with_hint("task indexes start at 0"));
-            }
-            other => other?,
-        };
+        let whole = self.whole()?;
+        let found = self.explain_parts(&whole, task)?;
         let roster = self.client().roster()?;
         let sentences = Sentences {
             explained: &found,
@@ -111,19 +107,20 @@ impl Job {
             is_of_task: task.is_some(),
             now: time_of_day(),
         };
-        let reasons = found.told.iter().map(|it| Reason {
-            reason: it.reason.name(),
-            first_task: it.first_task,
-            tasks: it.task_count,
-            reported_by: Tier::of(it.tier),
-            node: it.by.to_uuid(),
-            subject: it.subject.map(NodeId::to_uuid),
-            subject_name: it.subject.map(|node| roster.name(node)),
-            number: it.number,
-            text: it.text.clone(),
-            words: sentences.words(it),
-            advice: sentences.advice(it),
-        });
+        let reasons =
+            found.told.iter().map(|it| (it, self.with_job_name(it))).map(|(it, named)| Reason {
+                reason: it.reason.name(),
+                first_task: it.first_task,
+                tasks: it.task_count,
+                reported_by: Tier::of(it.tier),
+                node: it.by.to_uuid(),
+                subject: it.subject.map(NodeId::to_uuid),
+                subject_name: it.subject.map(|node| roster.name(node)),
+                number: it.number,
+                text: it.text.clone(),
+                words: sentences.words(&named),
+                advice: sentences.advice(&named),
+            });
         let unresponsive = found.silent.iter().map(|node| UnresponsiveNode {
             node: node.node.to_uuid(),
             name: roster.name(node.node),
@@ -132,7 +129,7 @@ impl Job {
             place: roster.place(node),
             is_auxiliary: node.role == Role::Balancer && !node.leads,
         });
-        let status = JobStatus::of(&found.job);
+        let status = JobStatus::of_whole(&whole);
         let is_running = found.told.iter().any(|it| it.reason == wire::Reason::Running);
         let state = match &found.task {
             Some(run) if run.state == wire::TaskState::Queued && is_running => "running",
@@ -168,6 +165,65 @@ impl Job {
             pools,
             status,
         })
+    }
+
+    /// Asks about the parts that decide the state, and gives the tasks their numbers in the whole.
+    fn explain_parts(&self, whole: &Lineage, task: Option<u64>) -> Result<TaskExplanation> {
+        let of_part = |part: &Part, task: Option<TaskIndex>| {
+            let mut found = match self.client().explain(JobSelector::Id(part.id()), task) {
+                Err(error @ ClientError::NoTask { .. }) => {
+                    return Err(
+                        Error::invalid(error.to_string()).with_hint("task indexes start at 0")
+                    );
+                }
+                other => other?,
+            };
+            found.told.iter_mut().for_each(|it| it.first_task = part.number(it.first_task));
+            found.running.iter_mut().for_each(|(_, it)| it.task.0 = part.number(it.task.0));
+            Ok(if whole.has_retries() {
+                TaskExplanation { job: whole.summary(), ..found }
+            } else {
+                found
+            })
+        };
+        if let Some(task) = task {
+            return of_part(&whole.parts()[whole.part_of(task)], Some(whole.locate(task).1));
+        }
+        let mut open = whole.open_parts();
+        let mut all = of_part(open.next().unwrap_or(whole.newest()), None)?;
+        for part in open {
+            let found = of_part(part, None)?;
+            all.told.extend(found.told);
+            all.running.extend(found.running);
+        }
+        if whole.has_retries()
+            && all.job.state.is_final()
+            && let Some(told) = all.told.pop()
+        {
+            let cancelled = whole.cancelled_count();
+            let counts = [
+                (wire::Reason::Cancelled, cancelled),
+                (wire::Reason::Finished, whole.task_count() - cancelled),
+            ];
+            let reason = |(reason, task_count)| ReportedReason {
+                reason,
+                first_task: 0,
+                task_count,
+                ..told.clone()
+            };
+            all.told = counts.into_iter().filter(|it| it.1 > 0).map(reason).collect();
+        }
+        Ok(all)
+    }
+
+    /// Replaces the UUID of an awaited job by the name of its whole.
+    fn with_job_name(&self, reason: &ReportedReason) -> ReportedReason {
+        let awaited = reason.text.parse().ok().filter(|_| reason.reason == wire::Reason::After);
+        let whole = awaited.and_then(|job| self.cluster.job_with_id(job).whole_job().ok());
+        ReportedReason {
+            text: whole.map_or_else(|| reason.text.clone(), |it| it.label()),
+            ..reason.clone()
+        }
     }
 }
 

@@ -4,36 +4,43 @@
 
 use std::ops::Range;
 
-use client::logic::answers::JobSummary;
-use client::{Accounting, Client, Roster};
-use proto::ids::{NodeId, TaskIndex};
+use client::{Accounting, Client, Lineage, Roster};
+use proto::ids::NodeId;
 
 /// The most tasks whose accounting one command reads.
 const TASKS: usize = 1_000;
 
 /// A reader of the workers of a job's failed tasks.
 pub(crate) struct FailedWorkers<'a> {
-    accounting: Accounting<'a>,
+    whole: &'a Lineage,
+    parts: Vec<Accounting<'a>>,
     roster: Roster,
     left: usize,
 }
 
 impl FailedWorkers<'_> {
     /// Returns `None` if no task has failed.
-    pub(crate) fn of<'a>(client: &'a Client, job: &JobSummary) -> Option<FailedWorkers<'a>> {
-        let mut accounting = (job.failed_count > 0).then(|| client.accounting(job.job))?.ok()?;
-        // If all tasks have failed, the worker hardly matters, and the user should not wait for it.
-        if job.done_count > 0 {
-            accounting.await_late(job).ok()?;
-        }
-        Some(FailedWorkers { accounting, roster: client.roster().ok()?, left: TASKS })
+    pub(crate) fn of<'a>(client: &'a Client, whole: &'a Lineage) -> Option<FailedWorkers<'a>> {
+        let job = Some(whole.summary()).filter(|it| it.failed_count > 0)?;
+        let parts = match job.done_count {
+            // The worker hardly matters then, and the user should not wait for it.
+            0 => whole.parts().iter().map(|part| client.accounting(part.id())).collect(),
+            _ => client.accounting_of_parts(whole),
+        };
+        Some(FailedWorkers {
+            whole,
+            parts: parts.ok()?,
+            roster: client.roster().ok()?,
+            left: TASKS,
+        })
     }
 
     /// Returns the names of the workers of the last attempts of these tasks, one for each worker.
     pub(crate) fn of_tasks(&mut self, tasks: Range<u64>) -> Vec<String> {
         let mut workers = Vec::new();
         for task in tasks.take(self.left) {
-            let Ok(entries) = self.accounting.entries_of(TaskIndex(task)) else {
+            let accounting = &mut self.parts[self.whole.part_of(task)];
+            let Ok(entries) = accounting.entries_of(self.whole.locate(task).1) else {
                 self.left = 0;
                 break;
             };

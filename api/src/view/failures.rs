@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use client::Lineage;
 use proto::ids::NodeId;
 use proto::messages::summary::FailureCount;
 use proto::segment::Output;
@@ -10,7 +11,6 @@ use proto::status::{self as wire, OutputKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::description::line;
 use super::text::{plain_text, short_line, tail};
 use super::words::{Cause, failure_text};
 use crate::blocking::Job;
@@ -51,7 +51,8 @@ pub struct FailureGroup {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FailureMessage {
-    /// The last line of the example; empty if it printed no error.
+    /// The last line of the example, or the error above a closing line such as `Execution halted`;
+    /// empty if it printed no error.
     pub text: String,
     /// The number of sampled tasks.
     pub tasks: u64,
@@ -59,6 +60,8 @@ pub struct FailureMessage {
     pub task: u64,
     /// The line or row of the example.
     pub line: Option<String>,
+    /// The same with the names of its columns, such as `sample=s17 dose=3`.
+    pub row: Option<String>,
 }
 
 impl FailureGroup {
@@ -82,15 +85,15 @@ impl Job {
     /// Groups the failed tasks, the largest group first. The counts are exact. The messages come
     /// from up to 1,000 evenly spread tasks, or 64 in a job of more than a million.
     pub fn failures(&self) -> Result<Vec<FailureGroup>> {
-        let client = self.client();
-        let sample_count = if self.summary()?.task_count <= SMALL_JOB_TASKS { 1_000 } else { 64 };
-        let counts = client.failure_counts(self.id, sample_count)?;
+        let (client, whole) = (self.client(), self.whole()?);
+        let sample_count = if whole.task_count() <= SMALL_JOB_TASKS { 1_000 } else { 64 };
+        let counts = client.failure_counts_in(&whole, sample_count)?;
         if counts.is_empty() {
             return Ok(Vec::new());
         }
         let samples =
-            self.samples(counts.iter().flat_map(|(_, tasks)| tasks).copied().collect())?;
-        let (job, roster) = (self.definition()?, client.roster()?);
+            self.samples(&whole, counts.iter().flat_map(|(_, tasks)| tasks).copied().collect())?;
+        let (mut rows, roster) = (self.rows()?, client.roster()?);
         let worker_count = roster.nodes.iter().filter(|it| it.role == wire::Role::Worker).count();
         let mut groups = Vec::new();
         for (count, tasks) in counts {
@@ -108,17 +111,17 @@ impl Job {
             });
         }
         for message in groups.iter_mut().flat_map(|it| &mut it.messages).take(LINES) {
-            message.line = line(client, &job, message.task)?;
+            (message.line, message.row) = (rows.line(message.task), rows.row(message.task));
         }
         Ok(groups)
     }
 
     /// Reads the workers and last lines of tasks. It leaves out those beyond [`READ_BYTES`].
-    fn samples(&self, mut tasks: Vec<u64>) -> Result<BTreeMap<u64, Sample>> {
+    fn samples(&self, whole: &Lineage, mut tasks: Vec<u64>) -> Result<BTreeMap<u64, Sample>> {
         tasks.sort_unstable();
         let client = self.client();
         let mut sections =
-            client.sections_of(self.id, tasks.iter().map(|it| *it..it + 1).collect());
+            client.sections_in(whole, &Vec::from_iter(tasks.iter().map(|it| *it..it + 1)));
         let (mut samples, mut byte_count) = (BTreeMap::<u64, Sample>::new(), 0);
         while let Some(section) = sections.next_section()? {
             for entry in section.entries()? {
@@ -132,9 +135,8 @@ impl Job {
                     continue;
                 }
                 let text = plain_text(&tail(client, stderr, 4_096)?.1);
-                let last = text.lines().map(str::trim).rfind(|it| !it.is_empty());
                 samples.entry(task.task_index).or_default().last_line =
-                    short_line(last.unwrap_or_default().as_bytes(), 300);
+                    short_line(error_in(&text).as_bytes(), 300);
                 // Storage sends a whole block for its last bytes.
                 byte_count += client::output_length(stderr).min(proto::limits::BLOCK_BYTES as u64);
             }
@@ -149,10 +151,40 @@ impl Job {
     }
 }
 
+/// The beginnings of the lines with which R, Java, Node.js, Rust, Julia and make end any error.
+const CLOSINGS: [&str; 7] = [
+    "Execution halted",
+    "at ",
+    "... ",
+    "Node.js v",
+    "note: run with",
+    "in expression starting",
+    "make: ***",
+];
+
+/// Returns the last line of a standard error, or the error above it if that line says nothing.
+fn error_in(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
+    let is_closing = |line: &&str| CLOSINGS.iter().any(|it| line.starts_with(it));
+    let names_error = |line: &&str| {
+        let lower = line.to_lowercase();
+        let is_trace =
+            is_closing(line) || line.starts_with(['[', '@']) || line.starts_with("Calls:");
+        !is_trace && ["error", "exception", "panicked"].iter().any(|it| lower.contains(it))
+    };
+    let last = lines.last().copied().unwrap_or_default();
+    match lines.iter().rposition(names_error).filter(|_| is_closing(&last)) {
+        Some(at) if lines[at].ends_with(':') => lines[at..=at + 1].join(" "),
+        Some(at) => lines[at].to_owned(),
+        None => last.to_owned(),
+    }
+}
+
 fn messages(samples: &[(u64, &Sample)]) -> Vec<FailureMessage> {
     let mut by_pattern = BTreeMap::new();
     for &(task, Sample { last_line, .. }) in samples {
-        let first = || FailureMessage { text: last_line.clone(), tasks: 0, task, line: None };
+        let first =
+            || FailureMessage { text: last_line.clone(), tasks: 0, task, line: None, row: None };
         by_pattern.entry(pattern(last_line)).or_insert_with(first).tasks += 1;
     }
     let mut messages: Vec<FailureMessage> = by_pattern.into_values().collect();
@@ -178,6 +210,21 @@ fn usual_worker(samples: &[(u64, &Sample)]) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_error_is_found_above_a_closing_line() {
+        for (text, error) in [
+            (
+                "Error in f(x) :\n  no DESeq2\nCalls: f -> error\nExecution halted\n",
+                "Error in f(x) : no DESeq2",
+            ),
+            ("java.io.IOException: full\n\tat Error.main(A.java:3)", "java.io.IOException: full"),
+            ("0 errors\nno such sample", "no such sample"),
+            ("Execution halted", "Execution halted"),
+        ] {
+            assert_eq!(error_in(text), error);
+        }
+    }
 
     #[test]
     fn lines_that_differ_in_numbers_and_paths_have_one_pattern() {

@@ -170,7 +170,7 @@ impl Job {
     pub fn output_sizes(&self) -> Result<Vec<OutputSize>> {
         // Tasks arrive in the order in which they were recorded.
         let mut sizes = BTreeMap::new();
-        let mut written = self.client().outputs(self.id, 0..u64::MAX);
+        let mut written = self.client().outputs_in(&self.whole()?, client::Lineage::ALL);
         while let Some(it) = written.next_task()? {
             let (task, bytes) = (it.task_index, it.outputs.iter().map(output_length).sum());
             sizes.insert(task, OutputSize { task, outputs: it.outputs.len(), bytes });

@@ -17,6 +17,7 @@ use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::storage::free_on_disks;
 use super::survey::Survey;
 use super::words::{HealthState, Tier};
 use super::{losses, ring};
@@ -334,7 +335,7 @@ fn storage(survey: &Survey) -> TierHealth {
     let (mut storage, nodes) = tier(Role::Storage, survey);
     let states = || nodes.iter().filter_map(|it| Some((it, it.storage?)));
     if let Some(least) = states().map(|(_, it)| it.free_bytes).min() {
-        let free: u64 = states().map(|(_, it)| it.free_bytes).sum();
+        let free = free_on_disks(states().map(|(node, it)| (survey.status(node), it.free_bytes)));
         storage.text = format!("{} free", format_bytes(free));
         let full =
             states().filter(|(_, it)| it.free_bytes < LITTLE_SPACE).map(|(it, _)| it.node.node);

@@ -1,16 +1,17 @@
 //! The status of one job, and lists of jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::JobRetention;
 use client::logic::answers::JobSummary;
+use client::{JobRetention, Lineage};
 use proto::ids::{JobId, LogIndex};
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::numbers::seconds;
+use super::text::plain_text;
 use super::words::JobState;
 use crate::blocking::{Cluster, Job};
 use crate::error::Result;
@@ -74,6 +75,15 @@ pub struct JobStatus {
     )]
     #[schemars(with = "f64")]
     pub kept: Option<Duration>,
+    /// The tasks that were cancelled, or that the job has ended without.
+    pub cancelled: u64,
+    /// The jobs that retry its tasks, the oldest first. The other fields include them.
+    pub retries: Vec<Uuid>,
+    /// The time in which its tasks could run: without the wait for other jobs, for its first release
+    /// and for retries. A report also leaves out the wait for a first slot.
+    #[serde(rename = "run_seconds", serialize_with = "seconds")]
+    #[schemars(with = "f64")]
+    pub run_time: Duration,
     /// True if it has ended, and stays until it is removed. Only `status` sets this.
     #[serde(skip)]
     pub is_kept_until_removed: bool,
@@ -114,15 +124,28 @@ impl JobStatus {
         })
     }
 
-    pub(crate) fn of(job: &JobSummary) -> JobStatus {
+    pub(crate) fn of_whole(whole: &Lineage) -> JobStatus {
         JobStatus {
+            cancelled: whole.cancelled_count(),
+            retries: whole.parts()[1..].iter().map(|part| part.id().to_uuid()).collect(),
+            run_time: whole.run_time().to_std(),
+            ..JobStatus::of(&whole.summary())
+        }
+    }
+
+    pub(crate) fn of(job: &JobSummary) -> JobStatus {
+        let left = job.task_count - job.done_count - job.failed_count;
+        JobStatus {
+            cancelled: if job.state.is_final() { left } else { 0 },
+            retries: Vec::new(),
+            run_time: job.finished.map_or(job.age, |at| at - job.submitted).to_std(),
             job: job.job.to_uuid(),
             name: job.name.clone(),
             state: JobState::of(job.state),
             tasks: job.task_count,
             done: job.done_count,
             failed: job.failed_count,
-            running: job.running_count,
+            running: job.running_count.min(left),
             lost_attempts: job.lost_attempts,
             crashed_attempts: job.crashed_attempts,
             priority: job.priority,
@@ -219,13 +242,22 @@ pub struct JobSearch {
 impl Job {
     /// Returns the job's state and its counts of tasks.
     pub fn status(&self) -> Result<JobStatus> {
-        let job = self.summary()?;
-        let mut status = JobStatus::of(&job);
-        let queued = (status.state == JobState::Queued).then_some(self.id);
-        let awaited = self.client().awaited(queued.as_slice())?;
-        status.is_waiting = !awaited.is_empty();
-        status.after = Some(awaited.iter().map(|it| it.job.to_uuid()).collect());
-        match self.client().kept(&job)? {
+        self.status_of(&self.whole()?)
+    }
+
+    /// Returns what its user must know although tasks are done, such as outputs that were not found.
+    /// Each sentence has the number of tasks.
+    pub fn notices(&self) -> Result<Vec<String>> {
+        let notices = self.client().notices(&self.whole()?)?;
+        Ok(notices.iter().map(|it| plain_text(it.as_bytes())).collect())
+    }
+
+    pub(crate) fn status_of(&self, whole: &Lineage) -> Result<JobStatus> {
+        let mut status = self.cluster.statuses(std::slice::from_ref(whole))?.remove(0);
+        if let Some(name) = &self.name {
+            status.name = name.to_string();
+        }
+        match self.client().kept(&whole.summary())? {
             Some(JobRetention::For(span)) => status.kept = Some(span.to_std()),
             kept => status.is_kept_until_removed = kept.is_some(),
         }
@@ -244,14 +276,12 @@ impl Cluster {
         while let Some(index) = before.filter(|_| jobs.len() <= limit) {
             let page = self.client().jobs(index, page_size as u32)?;
             before = page.next.filter(|_| !page.items.is_empty());
-            jobs.extend(
-                page.items.iter().filter(|it| is_all || !it.state.is_final()).map(JobStatus::of),
-            );
+            jobs.extend(page.items.into_iter().filter(|it| is_all || !it.state.is_final()));
         }
         let is_cut = jobs.len() > limit;
         jobs.truncate(limit);
-        let awaited = self.awaited_by(&jobs)?;
-        jobs.iter_mut().for_each(|it| it.is_waiting = awaited.contains_key(&it.job));
+        let mut jobs = self.statuses(&self.client().wholes(&jobs)?)?;
+        jobs.iter_mut().for_each(|it| it.after = None);
         Ok(JobList { jobs, is_cut, next: None })
     }
 
@@ -264,23 +294,30 @@ impl Cluster {
             (states.filter(is_wanted).collect(), LogIndex(search.before.unwrap_or(0)));
         let page =
             self.client().search_jobs(&states, &search.owner, &search.name, before, limit)?;
-        let mut jobs: Vec<JobStatus> = page.items.iter().map(JobStatus::of).collect();
-        let mut awaited = self.awaited_by(&jobs)?;
-        for job in &mut jobs {
-            job.is_waiting = awaited.contains_key(&job.job);
-            job.after = Some(awaited.remove(&job.job).unwrap_or_default());
-        }
+        let mut wholes = self.client().wholes(&page.items)?;
+        // The masters test the state of the first job, which its retries may have changed.
+        wholes.retain(|it| !it.has_retries() || is_wanted(&it.summary().state));
+        let jobs = self.statuses(&wholes)?;
         Ok(JobList { jobs, is_cut: page.next.is_some(), next: page.next.map(|it| it.0) })
     }
 
-    /// Maps each waiting job to the jobs that it still waits for.
-    fn awaited_by(&self, jobs: &[JobStatus]) -> Result<BTreeMap<Uuid, Vec<Uuid>>> {
-        let queued = jobs.iter().filter(|it| it.state == JobState::Queued);
-        let queued: Vec<JobId> = queued.map(|it| JobId(it.job.as_u128())).collect();
-        let mut awaited = BTreeMap::<Uuid, Vec<Uuid>>::new();
-        for it in self.client().awaited(&queued)? {
-            awaited.entry(it.by.to_uuid()).or_default().push(it.job.to_uuid());
+    /// Returns the status of each job, with the jobs that it still waits for.
+    fn statuses(&self, wholes: &[Lineage]) -> Result<Vec<JobStatus>> {
+        let parts = wholes.iter().flat_map(Lineage::open_parts).map(|part| &part.summary);
+        let queued = parts.filter(|it| JobState::of(it.state) == JobState::Queued).map(|it| it.job);
+        let mut awaited = BTreeMap::<JobId, Vec<Uuid>>::new();
+        for it in self.client().awaited(&Vec::from_iter(queued.collect::<BTreeSet<_>>()))? {
+            awaited.entry(it.by).or_default().push(it.job.to_uuid());
         }
-        Ok(awaited)
+        let status = |whole: &Lineage| {
+            let after = whole.open_parts().filter_map(|part| awaited.get(&part.id()));
+            let after: Vec<Uuid> = after.flatten().copied().collect();
+            JobStatus {
+                is_waiting: !after.is_empty(),
+                after: Some(after),
+                ..JobStatus::of_whole(whole)
+            }
+        };
+        Ok(wholes.iter().map(status).collect())
     }
 }

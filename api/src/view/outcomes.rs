@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use client::logic::answers::OutcomeRun;
-use client::{Client, ClientError};
+use client::{Client, ClientError, Lineage};
 use proto::ids::{JobId, TaskIndex};
 use proto::status::TaskState;
 
@@ -28,6 +28,28 @@ impl Outcomes<'_> {
         Outcomes { client, job, runs: VecDeque::new(), unread: tasks, finished_count: 0 }
     }
 
+    pub(crate) fn of_whole<'a>(
+        client: &'a Client,
+        whole: &Lineage,
+        tasks: Range<u64>,
+    ) -> Outcomes<'a> {
+        let mut outcomes = Outcomes::new(client, whole.id(), tasks);
+        if whole.has_retries() {
+            let tasks = std::mem::take(&mut outcomes.unread);
+            outcomes.add(whole.outcomes(tasks).map(|(run, _)| run).collect());
+        }
+        outcomes
+    }
+
+    /// Returns the outcome of one task of one job.
+    pub(crate) fn of_task(
+        client: &Client,
+        job: JobId,
+        TaskIndex(task): TaskIndex,
+    ) -> Result<OutcomeRun> {
+        Outcomes::new(client, job, task..task.saturating_add(1)).of(task)
+    }
+
     /// Returns the run that contains `task`. Tasks must be requested in increasing order.
     pub(crate) fn of(&mut self, task: u64) -> Result<OutcomeRun> {
         let run = self.find(|it| it.as_ref().map_or(true, |run| task < run.tasks.end));
@@ -36,14 +58,18 @@ impl Outcomes<'_> {
         Ok(run)
     }
 
+    fn add(&mut self, runs: Vec<OutcomeRun>) {
+        let finished =
+            runs.iter().filter(|it| matches!(it.state, TaskState::Done | TaskState::Failed));
+        self.finished_count += finished.map(|run| run.tasks.end - run.tasks.start).sum::<u64>();
+        self.runs.extend(runs);
+    }
+
     fn read(&mut self) -> Result<()> {
         let unread = std::mem::take(&mut self.unread);
         let limit = (unread.end - unread.start).min(PAGE) as u32;
         let page = self.client.outcomes(self.job, unread.start, limit)?;
-        let finished =
-            page.items.iter().filter(|it| matches!(it.state, TaskState::Done | TaskState::Failed));
-        self.finished_count += finished.map(|run| run.tasks.end - run.tasks.start).sum::<u64>();
-        self.runs.extend(page.items);
+        self.add(page.items);
         self.unread = page.next.unwrap_or(unread.end)..unread.end;
         Ok(())
     }

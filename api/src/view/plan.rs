@@ -66,6 +66,8 @@ pub struct Plan {
     pub held: bool,
     /// True if the working folders are kept.
     pub keep_scratch: bool,
+    /// True if the patterns of outputs match only what a task has made or changed.
+    pub only_changed: bool,
     /// True if each task may overwrite its inputs.
     pub writable_inputs: bool,
     /// The chosen numbers of `--array`, unless they are a plain range.
@@ -196,6 +198,7 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         priority: settings.priority,
         held: settings.is_held,
         keep_scratch: settings.keep_scratch,
+        only_changed: options.keeps_only_changed,
         writable_inputs: settings.writable_inputs,
         numbers: settings.retry.as_ref().map(|it| numbers(&it.tasks, first_index.unwrap_or(0))),
         columns: options.columns.as_ref().map(|all| all.iter().map(|it| it.1.clone()).collect()),

@@ -3,10 +3,12 @@
 //! The tasks are divided into stripes. Steps read the stripes in an order that spreads them over the
 //! job, so that a partial report is a fair sample.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use node::clock::Clock;
+use client::{Lineage, Part};
+use node::clock::{Clock, time_of_day};
 use proto::ids::NodeId;
 use proto::segment::AccountingEntry;
 use proto::status::TaskState;
@@ -52,6 +54,11 @@ pub struct Report {
     pub usage: Usage,
     /// The changes to consider for the next run.
     pub advice: Vec<Advice>,
+    /// What its user must know although tasks are done, each with the number of tasks.
+    pub notices: Vec<String>,
+    /// The rows of the slowest and the largest tasks, such as `sample=s17 dose=3`.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub rows: BTreeMap<u64, String>,
 }
 
 /// Reads the accounting of a job, and reports on the part that it has read. It counts each task
@@ -59,6 +66,8 @@ pub struct Report {
 #[derive(Debug)]
 pub struct Scan {
     job: Job,
+    /// The job as of the last step. Another retry makes the scan begin again.
+    whole: Lineage,
     description: Description,
     counted: RoaringBitmap,
     /// The stripes that this round has read. A round passes each once, because the accounting of
@@ -72,6 +81,10 @@ pub struct Scan {
     polled_bytes: u64,
     /// The failures, and the number of failed tasks when they were read.
     failures: (Vec<FailureGroup>, u64),
+    /// The notices, and the number of done tasks and lost attempts when they were read.
+    notices: (Vec<String>, u64),
+    /// The rows in the last report.
+    rows: BTreeMap<u64, String>,
 }
 
 fn tasks_of(stripe: u32) -> RangeInclusive<u32> {
@@ -93,7 +106,7 @@ impl Job {
 
     fn report_from(&self, limit_bytes: u64) -> Result<Report> {
         let (mut scan, mut byte_count) = (self.scan()?, 0);
-        self.client().accounting(self.id)?.await_late(&self.summary()?)?;
+        self.client().accounting_of_parts(&scan.whole)?;
         while !scan.is_complete() && byte_count < limit_bytes {
             byte_count += scan.step()?;
         }
@@ -102,17 +115,21 @@ impl Job {
 
     /// Begins a report.
     pub fn scan(&self) -> Result<Scan> {
+        let whole = self.whole()?;
         Ok(Scan {
             job: self.clone(),
             description: self.description()?,
             counted: RoaringBitmap::new(),
             visited: BTreeSet::new(),
             tally: Tally::default(),
-            entries: (self.summary()?.task_count <= BAR_TASKS).then(Vec::new),
+            entries: (whole.task_count() <= BAR_TASKS).then(Vec::new),
             is_complete: false,
             clock: Clock::start(),
             polled_bytes: 0,
             failures: (Vec::new(), 0),
+            notices: (Vec::new(), 0),
+            rows: BTreeMap::new(),
+            whole,
         })
     }
 }
@@ -125,9 +142,19 @@ impl Scan {
         if self.polled_bytes < USUAL_BYTES + seconds * POLLED_BYTES_PER_SECOND {
             self.polled_bytes += self.step()?;
         } else {
-            self.is_complete &= self.job.summary()?.state.is_final();
+            self.look_again()?;
+            self.is_complete &= self.whole.summary().state.is_final();
         }
         self.report()
+    }
+
+    fn look_again(&mut self) -> Result<()> {
+        let whole = self.job.whole()?;
+        match whole.parts().iter().map(Part::id).eq(self.whole.parts().iter().map(Part::id)) {
+            true => self.whole = whole,
+            false => *self = self.job.scan()?,
+        }
+        Ok(())
     }
 
     /// Returns true if the last step found no further accounting.
@@ -138,6 +165,7 @@ impl Scan {
 
     /// Reads the accounting of up to half a million further tasks. Returns the bytes that it read.
     pub fn step(&mut self) -> Result<u64> {
+        self.look_again()?;
         let job = self.job.clone();
         let (stripes, is_last) = self.next_stripes()?;
         let mut unread = RoaringBitmap::new();
@@ -145,7 +173,8 @@ impl Scan {
         let mut unread = (unread - &self.counted).into_iter();
         let runs = std::iter::from_fn(|| unread.next_range());
         let runs = runs.map(|it| u64::from(*it.start())..u64::from(*it.end()) + 1);
-        let (mut sections, mut byte_count) = (job.client().sections_of(job.id, runs.collect()), 0);
+        let (mut sections, mut byte_count) =
+            (job.client().sections_in(&self.whole, &Vec::from_iter(runs)), 0);
         let before = self.counted.len();
         while !stripes.is_empty()
             && byte_count < STEP_BYTES
@@ -171,8 +200,8 @@ impl Scan {
 
     /// Returns the next stripes with unread outcomes, and true if they end this round.
     fn next_stripes(&self) -> Result<(Vec<u32>, bool)> {
-        let (client, task_count) = (self.job.client(), self.job.summary()?.task_count);
-        let cells = client.task_map(self.job.id, 0..task_count, STRIPE_TASKS)?;
+        let (client, task_count) = (self.job.client(), self.whole.task_count());
+        let cells = client.task_map_in(&self.whole, 0..task_count, STRIPE_TASKS)?;
         let unread = (0..).zip(cells).map(|(stripe, cell)| {
             let counted = self.counted.range_cardinality(tasks_of(stripe));
             (stripe, (cell.done_count + cell.failed_count).saturating_sub(counted))
@@ -192,10 +221,20 @@ impl Scan {
     }
 
     fn report(&mut self) -> Result<Report> {
-        let status = self.job.status()?;
+        self.look_again()?;
+        let mut status = self.job.status_of(&self.whole)?;
         self.update_failures(&status)?;
+        self.update_notices(&status)?;
+        if !status.state.is_final() {
+            // More tasks may have failed since the status was read.
+            status.failed = self.failures.0.iter().map(|it| it.tasks).sum();
+            let ended = status.done + status.failed + status.cancelled;
+            status.running = status.running.min(status.tasks.saturating_sub(ended));
+        }
         let roster = self.job.client().roster()?;
         let usage = self.tally.usage(&roster, self.bars(&status)?, self.is_complete);
+        status.run_time = status.run_time.min(self.busy_time(&status).unwrap_or(Duration::MAX));
+        self.update_rows(&usage)?;
         let (description, mut failures) = (self.description.clone(), self.failures.0.clone());
         for group in &mut failures {
             // A worker that also ran most of the other tasks is not a suspect.
@@ -203,7 +242,44 @@ impl Scan {
             group.worker.take_if(|it| self.tally.share(&roster, it) - part >= (1.0 - part) / 2.0);
         }
         let advice = advice(&status, &description, &failures, &usage);
-        Ok(Report { status, description, failures, usage, advice })
+        Ok(Report {
+            status,
+            description,
+            failures,
+            usage,
+            advice,
+            notices: self.notices.0.clone(),
+            rows: self.rows.clone(),
+        })
+    }
+
+    /// Returns the time since the first task started, if the accounting covers all attempts.
+    fn busy_time(&self, status: &JobStatus) -> Option<Duration> {
+        let others = status.cancelled + status.lost_attempts + status.crashed_attempts;
+        let is_covered = others == 0 && self.description.retries == 0 && !self.whole.has_retries();
+        let span_us = self.tally.span_us().filter(|_| self.is_complete && is_covered)?;
+        let now_us = if status.state.is_final() { 0 } else { time_of_day().as_micros() };
+        Some(Duration::from_micros(span_us.end.max(now_us) - span_us.start))
+    }
+
+    /// Reads the rows of the slowest and the largest tasks, as far as they are new.
+    fn update_rows(&mut self, usage: &Usage) -> Result<()> {
+        let (mut rows, mut known) = (self.job.rows()?, std::mem::take(&mut self.rows));
+        let tasks =
+            BTreeSet::from_iter(usage.slowest.iter().chain(&usage.largest).map(|it| it.task));
+        let with_row = |task| Some((task, known.remove(&task).or_else(|| rows.row(task))?));
+        self.rows = tasks.into_iter().filter_map(with_row).collect();
+        Ok(())
+    }
+
+    /// Reads the notices again when the job has ended, or has got a quarter further.
+    fn update_notices(&mut self, status: &JobStatus) -> Result<()> {
+        let (count, read_count) = (status.done + status.lost_attempts, self.notices.1);
+        if count != read_count && (status.state.is_final() || count >= read_count + read_count / 4)
+        {
+            self.notices = (self.job.notices()?, count);
+        }
+        Ok(())
     }
 
     /// Keeps the counts exact. While many tasks fail, it reads their messages again only for a new
@@ -213,7 +289,7 @@ impl Scan {
         if status.failed == *read_count {
             return Ok(());
         } else if !status.state.is_final() && status.failed < *read_count + *read_count / 4 {
-            let counts = self.job.client().failure_counts(self.job.id, 1)?;
+            let counts = self.job.client().failure_counts_in(&self.whole, 1)?;
             if counts.len() == groups.len() {
                 for (count, _) in counts {
                     let same = groups.iter_mut().filter(|it| it.is_counted_by(&count));
@@ -230,7 +306,7 @@ impl Scan {
     fn bars(&self, status: &JobStatus) -> Result<Vec<(NodeId, Bar)>> {
         let Some(entries) = &self.entries else { return Ok(Vec::new()) };
         let mut failed = BTreeSet::new();
-        for run in Outcomes::new(self.job.client(), self.job.id, 0..status.tasks) {
+        for run in Outcomes::of_whole(self.job.client(), &self.whole, 0..status.tasks) {
             let run = run?;
             if run.state == TaskState::Failed {
                 failed.extend(run.tasks);

@@ -1,8 +1,11 @@
 //! The space on the storage nodes, and the shares and use of owners.
 
+use std::collections::BTreeSet;
+
 use client::{Client, OwnerUsage};
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::ring::report_if_quick;
@@ -20,6 +23,8 @@ pub struct Storage {
     pub nodes: Vec<StorageNode>,
     /// The people of a closed cluster, and the other owners of unfinished jobs.
     pub owners: Vec<Owner>,
+    /// The free space of the nodes that answer. A disk that several share counts once.
+    pub free_bytes: u64,
     /// The number of blocks that have fewer replicas than they should.
     #[serde(skip)]
     pub lacking: u64,
@@ -73,7 +78,7 @@ pub struct Owner {
     pub jobs: u64,
     /// The limit of `jobs`.
     pub max_jobs: Option<u64>,
-    /// The stored bytes at the last garbage collection, in a closed cluster.
+    /// The stored bytes at the last garbage collection, in a closed cluster. Missing until one has found any.
     pub bytes: Option<u64>,
     /// The limit of `bytes`.
     pub max_bytes: Option<u64>,
@@ -88,7 +93,16 @@ impl Cluster {
         let client = self.client();
         let replicas = client.ring()?.replica_count;
         let (ring, roster) = (report_if_quick(client), client.roster()?);
-        let nodes = client.storage()?.into_iter().map(|(node, state)| {
+        let states = client.storage()?;
+        let (answering, free): (Vec<_>, Vec<u64>) = states
+            .iter()
+            .filter_map(|(node, it)| Some((node.clone(), it.as_ref()?.free_bytes)))
+            .unzip();
+        let parse =
+            |it: Option<String>| serde_json::from_str(&it.unwrap_or_default()).unwrap_or_default();
+        let statuses: Vec<Value> = client.statuses(&answering)?.into_iter().map(parse).collect();
+        let free_bytes = free_on_disks(statuses.iter().zip(free));
+        let nodes = states.into_iter().map(|(node, state)| {
             let on_ring = ring.as_ref().and_then(|it| it.node(node.node));
             StorageNode {
                 node: node.node.to_uuid(),
@@ -108,8 +122,17 @@ impl Cluster {
         let mut nodes: Vec<StorageNode> = nodes.collect();
         nodes.sort_by(|one, other| one.address.cmp(&other.address));
         let lacking = ring.map_or(0, |it| it.lacking_count());
-        Ok(Storage { replicas, nodes, owners: owners(client), lacking })
+        Ok(Storage { replicas, nodes, owners: owners(client), free_bytes, lacking })
     }
+}
+
+/// Adds up the free bytes of nodes, once for each disk that their statuses name.
+pub(super) fn free_on_disks<'a>(nodes: impl Iterator<Item = (&'a Value, u64)>) -> u64 {
+    let mut seen = BTreeSet::new();
+    nodes
+        .filter(|(status, _)| status["disk"].as_str().is_none_or(|it| seen.insert(it)))
+        .map(|it| it.1)
+        .sum()
 }
 
 /// Lists the owners. The list is empty if the masters are too old to know them.
@@ -126,7 +149,7 @@ pub(super) fn owners(client: &Client) -> Vec<Owner> {
         running: it.entry.running_count,
         jobs: it.entry.job_count,
         max_jobs: Some(it.entry.job_limit).filter(|limit| *limit > 0),
-        bytes: (it.entry.is_person == 1).then_some(it.entry.byte_count),
+        bytes: Some(it.entry.byte_count).filter(|count| *count > 0),
         max_bytes: Some(it.entry.byte_limit).filter(|limit| *limit > 0),
         system_user: Some(it.system_user.clone()).filter(|user| !user.is_empty()),
     };

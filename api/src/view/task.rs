@@ -1,16 +1,16 @@
 //! One task: its input, outcome, attempts and files, and the end of its output.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use client::{ClientError, JobSection};
-use proto::ids::TaskIndex;
+use proto::ids::{JobId, TaskIndex};
 use proto::limits::{OUTPUT_CHUNK_BYTES, STREAM_BYTES};
 use proto::segment::{AccountingEntry, Output};
 use proto::status::OutputKind;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::description::{line, origin};
 use super::files::Entry;
 use super::numbers::{micros, time_of, unix_micros};
 use super::outcomes::Outcomes;
@@ -46,6 +46,10 @@ pub struct Task {
     pub outputs: Vec<Entry>,
     /// The number of all its outputs.
     pub output_count: usize,
+    /// Its row, such as `sample=s17 dose=3`, its line, or its number if that is not its position.
+    pub row: Option<String>,
+    /// The version of the program: 1, or higher in a retry that has repaired it.
+    pub version: u32,
 }
 
 /// An attempt that did not give its task an outcome.
@@ -99,11 +103,11 @@ pub struct Tail {
 impl Job {
     /// Returns the facts about one task.
     pub fn task(&self, task: u64) -> Result<Task> {
-        let (client, job) = (self.client(), self.definition()?);
-        let tasks = task..task.saturating_add(1);
-        let run = Outcomes::new(client, self.id, tasks.clone()).of(task)?;
+        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
+        let (part, position) = whole.locate(task);
+        let run = Outcomes::of_task(client, part, position)?;
         let state = TaskState::of(run.state);
-        let (entry, outputs) = self.recorded(task)?;
+        let (entry, outputs) = self.recorded(part, position)?;
         let used = |it: AccountingEntry| -> Result<Used> {
             Ok(Used {
                 worker: client.roster()?.name(it.node_uuid.into()),
@@ -113,14 +117,16 @@ impl Job {
                 peak_memory_bytes: it.peak_memory_bytes,
             })
         };
-        let attempts = client.other_attempts(self.id, tasks)?.into_iter().map(|it| Attempt {
+        let attempts = client.other_attempts(part, one(position))?.into_iter().map(|it| Attempt {
             number: it.number,
             ending: failure_text(it.ended.exit_code, Cause::of(it.ended.cause)),
         });
         Ok(Task {
             task,
-            index: job.array.number(origin(&job, task)).to_string(),
-            line: line(client, &job, task)?,
+            index: rows.index(task).to_string(),
+            line: rows.line(task),
+            row: rows.row(task),
+            version: client.versions(&whole)?[whole.part_of(task)],
             state,
             failure: (state == TaskState::Failed)
                 .then(|| failure_text(run.exit_code, Cause::of(run.cause))),
@@ -135,22 +141,22 @@ impl Job {
     /// Returns the end of a task's output, also while it runs. `attempt` selects an earlier attempt
     /// by its [number](Attempt::number).
     pub fn tail(&self, task: u64, stream: Stream, attempt: Option<u32>) -> Result<Tail> {
-        let (client, tasks) = (self.client(), task..task.saturating_add(1));
+        let (client, (part, position)) = (self.client(), self.whole()?.locate(task));
         let kind = if stream == Stream::Stdout { OutputKind::Stdout } else { OutputKind::Stderr };
-        let state = || Outcomes::new(client, self.id, tasks.clone()).of(task).map(|it| it.state);
+        let state = || Outcomes::of_task(client, part, position).map(|it| it.state);
         let outputs = match attempt {
             Some(number) => {
-                let attempts = client.other_attempts(self.id, tasks.clone())?;
+                let attempts = client.other_attempts(part, one(position))?;
                 let text = format!("task {task} has no earlier attempt {number} with output");
                 let found = attempts.iter().find(|it| it.number == number);
                 client.attempt_streams(found.ok_or(Error::new(ErrorKind::NotFound, text))?)?
             }
             None if TaskState::of(state()?) == TaskState::Queued
-                && let Some(live) = self.live_tail(TaskIndex(task), kind)? =>
+                && let Some(live) = self.live_tail(part, position, kind)? =>
             {
                 return Ok(live);
             }
-            None => self.recorded(task)?.1,
+            None => self.recorded(part, position)?.1,
         };
         let Some(output) = outputs.iter().find(|it| it.kind == kind) else {
             return Ok(Tail::default());
@@ -159,11 +165,16 @@ impl Job {
         Ok(Tail { text: plain_text(&bytes), offset, ..Tail::default() })
     }
 
-    fn live_tail(&self, task: TaskIndex, kind: OutputKind) -> Result<Option<Tail>, ClientError> {
+    fn live_tail(
+        &self,
+        part: JobId,
+        task: TaskIndex,
+        kind: OutputKind,
+    ) -> Result<Option<Tail>, ClientError> {
         let mut workers = self.client().workers()?;
-        let Some(worker) = workers.find(self.id, task, 0)? else { return Ok(None) };
+        let Some(worker) = workers.find(part, task, 0)? else { return Ok(None) };
         let running_on = Some(self.client().roster()?.name(worker.node));
-        Ok(workers.tail(&worker, self.id, task, kind).map(|(offset, bytes)| Tail {
+        Ok(workers.tail(&worker, part, task, kind).map(|(offset, bytes)| Tail {
             text: plain_text(&bytes),
             offset,
             running_on,
@@ -172,13 +183,21 @@ impl Job {
     }
 
     /// Returns the accounting and the outputs of a task, as far as they are stored.
-    fn recorded(&self, task: u64) -> Result<(Option<AccountingEntry>, Vec<Output>), ClientError> {
+    fn recorded(
+        &self,
+        part: JobId,
+        task: TaskIndex,
+    ) -> Result<(Option<AccountingEntry>, Vec<Output>), ClientError> {
         let read = |section: JobSection| {
             let mut outputs = section.outputs()?.pop().map(|it| it.outputs).unwrap_or_default();
             self.client().expand(&mut outputs)?;
             Ok((section.entries()?.pop(), outputs))
         };
-        let mut sections = self.client().sections(self.id, task..task.saturating_add(1));
+        let mut sections = self.client().sections(part, one(task));
         sections.next_section()?.map_or(Ok((None, Vec::new())), read)
     }
+}
+
+fn one(TaskIndex(task): TaskIndex) -> Range<u64> {
+    task..task.saturating_add(1)
 }

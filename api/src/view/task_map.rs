@@ -34,10 +34,11 @@ impl Job {
     /// Counts the outcomes of a range of tasks. The range is widened to whole cells, and clipped to
     /// the job.
     pub fn map(&self, tasks: Range<u64>) -> Result<TaskMap> {
-        let task_count = self.summary()?.task_count;
+        let whole = self.whole()?;
+        let task_count = whole.task_count();
         let tasks = tasks.start.min(task_count)..tasks.end.min(task_count);
         let cell_tasks = round_size(tasks.end.saturating_sub(tasks.start).div_ceil(CELLS));
-        let cells = self.client().task_map(self.id, tasks.clone(), cell_tasks)?;
+        let cells = self.client().task_map_in(&whole, tasks.clone(), cell_tasks)?;
         let each = |count: fn(&MapCell) -> u64| cells.iter().map(count).collect();
         Ok(TaskMap {
             first_task: tasks.start,

@@ -1,7 +1,9 @@
 //! The outcomes of a job's tasks, and its running tasks.
 
+use std::ops::Range;
 use std::time::SystemTime;
 
+use client::Lineage;
 use client::logic::answers::OutcomeRun;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -13,6 +15,11 @@ use super::outcomes::Outcomes;
 use super::words::{Cause, TaskState};
 use crate::blocking::Job;
 use crate::error::Result;
+
+/// The most rows of a run in a list of all states, of a list, and of a page.
+const RUN_ROWS: usize = 100;
+const LIST_ROWS: usize = 100_000;
+const PAGE_ROWS: usize = 1_000;
 
 /// Consecutive tasks with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -36,6 +43,12 @@ pub struct TaskRun {
     /// The names of the workers on which they failed; known for the first 1,000 failed tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_on: Vec<String>,
+    /// The rows of its first tasks, such as `sample=s17 dose=3`: up to 100, or all in a list of one
+    /// state. A list has at most 100,000, and a page 1,000.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<String>,
+    /// The version of the program: 1, or higher in a retry that has repaired it.
+    pub version: u32,
 }
 
 /// A task that is running.
@@ -58,6 +71,8 @@ pub struct RunningTask {
     pub progress: Option<f64>,
     /// The text of its progress report.
     pub text: String,
+    /// Its row, such as `sample=s17 dose=3`, its line, or its number if that is not its position.
+    pub row: Option<String>,
 }
 
 /// The running tasks of a job.
@@ -71,7 +86,7 @@ pub struct RunningTasks {
 }
 
 impl TaskRun {
-    fn of(run: &OutcomeRun) -> TaskRun {
+    fn of(run: &OutcomeRun, version: u32) -> TaskRun {
         TaskRun {
             first_task: run.tasks.start,
             task_count: run.tasks.end - run.tasks.start,
@@ -80,6 +95,27 @@ impl TaskRun {
             earlier_attempts: run.earlier_attempts,
             cause: Cause::of(run.cause),
             failed_on: Vec::new(),
+            rows: Vec::new(),
+            version,
+        }
+    }
+
+    fn tasks(&self) -> Range<u64> {
+        self.first_task..self.first_task + self.task_count
+    }
+
+    /// Appends the run to a list. Different parts of a job may have equal runs in a row.
+    fn add_to(self, runs: &mut Vec<TaskRun>) {
+        let goes_on = |last: &&mut TaskRun| {
+            self == TaskRun {
+                first_task: last.tasks().end,
+                task_count: self.task_count,
+                ..(*last).clone()
+            }
+        };
+        match runs.last_mut().filter(goes_on) {
+            Some(last) => last.task_count += self.task_count,
+            None => runs.push(self),
         }
     }
 }
@@ -88,19 +124,15 @@ impl TaskRun {
 impl Job {
     /// Lists the tasks as runs of equal outcome: all, or those in one state.
     pub fn tasks(&self, state: Option<TaskState>) -> Result<Vec<TaskRun>> {
-        let (job, is_wanted) = (self.summary()?, |seen| state.is_none_or(|it| it == seen));
-        let mut failed =
-            is_wanted(TaskState::Failed).then(|| FailedWorkers::of(self.client(), &job)).flatten();
-        let mut runs = Vec::new();
-        for run in Outcomes::new(self.client(), self.id, 0..job.task_count) {
-            let run = run?;
-            let state = TaskState::of(run.state);
-            if is_wanted(state) {
-                let failed = failed.as_mut().filter(|_| state == TaskState::Failed);
-                let failed_on = failed.map(|it| it.of_tasks(run.tasks.clone())).unwrap_or_default();
-                runs.push(TaskRun { failed_on, ..TaskRun::of(&run) });
-            }
+        let whole = self.whole()?;
+        let (mut runs, _) = self.runs(&whole, 0, state, (usize::MAX, usize::MAX))?;
+        let failed: Vec<_> = runs.iter_mut().filter(|it| it.state == TaskState::Failed).collect();
+        if !failed.is_empty()
+            && let Some(mut workers) = FailedWorkers::of(self.client(), &whole)
+        {
+            failed.into_iter().for_each(|run| run.failed_on = workers.of_tasks(run.tasks()));
         }
+        self.add_rows(&mut runs, state, LIST_ROWS);
         Ok(runs)
     }
 
@@ -112,26 +144,51 @@ impl Job {
         state: Option<TaskState>,
         limit: usize,
     ) -> Result<(Vec<TaskRun>, Option<u64>)> {
-        let task_count = self.summary()?.task_count;
-        let (mut runs, mut next) = (Vec::new(), first_task);
+        let (mut runs, next) = self.runs(&self.whole()?, first_task, state, (10_000, limit))?;
+        self.add_rows(&mut runs, state, PAGE_ROWS);
+        Ok((runs, next))
+    }
+
+    fn runs(
+        &self,
+        whole: &Lineage,
+        first_task: u64,
+        state: Option<TaskState>,
+        (most_read, most_listed): (usize, usize),
+    ) -> Result<(Vec<TaskRun>, Option<u64>)> {
+        let (task_count, versions) = (whole.task_count(), self.client().versions(whole)?);
+        let (mut runs, mut next) = (Vec::new(), first_task.min(task_count));
         let mut outcomes =
-            Outcomes::new(self.client(), self.id, first_task.min(task_count)..task_count)
-                .take(10_000);
-        while runs.len() < limit
+            Outcomes::of_whole(self.client(), whole, next..task_count).take(most_read);
+        while runs.len() < most_listed
             && let Some(run) = outcomes.next().transpose()?
         {
             next = run.tasks.end;
-            runs.extend(
-                Some(TaskRun::of(&run)).filter(|run| state.is_none_or(|it| it == run.state)),
-            );
+            if state.is_none_or(|it| it == TaskState::of(run.state)) {
+                TaskRun::of(&run, versions[whole.part_of(run.tasks.start)]).add_to(&mut runs);
+            }
         }
         Ok((runs, Some(next).filter(|it| *it < task_count)))
     }
 
+    fn add_rows(&self, runs: &mut [TaskRun], state: Option<TaskState>, mut left: usize) {
+        let Ok(mut rows) = self.rows() else { return };
+        for run in runs {
+            let most = if state.is_some() { left } else { left.min(RUN_ROWS) };
+            run.rows = run.tasks().take(most).map_while(|task| rows.row(task)).collect();
+            left -= run.rows.len();
+        }
+    }
+
     /// Asks all workers for the job's running tasks.
     pub fn running(&self) -> Result<RunningTasks> {
-        let (job, roster) = (self.summary()?, self.client().roster()?);
-        let mut found = self.client().workers()?.activities(Some(job.job))?;
+        let (whole, roster, mut rows) = (self.whole()?, self.client().roster()?, self.rows().ok());
+        let only = (!whole.has_retries()).then_some(self.id);
+        let mut found = self.client().workers()?.activities(only)?;
+        found.tasks.retain_mut(|(_, it)| {
+            let part = whole.parts().iter().find(|part| part.id() == it.job);
+            part.map(|part| it.task.0 = part.number(it.task.0)).is_some()
+        });
         found.tasks.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
         let tasks = found.tasks.into_iter().map(|(worker, activity)| RunningTask {
             task: activity.task.0,
@@ -141,6 +198,7 @@ impl Job {
             started: time_of(activity.start_unix_us),
             progress: activity.progress.map(|thousandths| f64::from(thousandths) / 1_000.0),
             text: activity.text,
+            row: rows.as_mut().and_then(|it| it.row(activity.task.0)),
         });
         let unresponsive = found.silent.iter().map(|it| roster.name(it.node)).collect();
         Ok(RunningTasks { tasks: tasks.collect(), unresponsive })

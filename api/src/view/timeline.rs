@@ -56,7 +56,7 @@ pub struct Bar {
 pub(super) struct BusyTime {
     /// A bin lasts 2^`shift` microseconds, and bin N begins at N times that.
     shift: u32,
-    span_us: Option<Range<u64>>,
+    pub(super) span_us: Option<Range<u64>>,
     /// The microseconds of each lane. Bin N is at position N modulo [`BINS`].
     lanes: Vec<[f64; BINS as usize]>,
     /// The order in which the workers appeared. Modulo [`LANES`] it is their lane.

@@ -1,6 +1,7 @@
 //! Summarises the accounting of any number of tasks in little memory.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use client::Roster;
 use proto::ids::NodeId;
@@ -97,6 +98,11 @@ impl Tally {
             timeline: self.busy.timeline(|it| roster.name(it), bars),
             slow_worker: self.slow_worker().map(|(worker, factor)| (roster.name(worker), factor)),
         }
+    }
+
+    /// Returns the time from the first start to the last end.
+    pub(super) fn span_us(&self) -> Option<Range<u64>> {
+        self.busy.span_us.clone()
     }
 
     /// Returns the part of the tasks that a worker ran, from 0 to 1.

@@ -127,6 +127,7 @@ impl Balancer {
                 self.tasks.begin_doubt(index);
             }
         }
+        let mut cancelled = Vec::new();
         for item in items {
             if !self.feed.is_new(batch, item) {
                 continue;
@@ -134,6 +135,10 @@ impl Balancer {
             match FeedKind::from_wire(item.kind) {
                 Some(FeedKind::Grant) => feed::take_grant(item, jobs, &mut self.tasks),
                 Some(FeedKind::JobEnded) => self.end_job(now, item.job_uuid.into(), effects),
+                Some(FeedKind::TasksCancelled) => {
+                    let tasks = item.first_task..item.first_task.saturating_add(item.task_count);
+                    cancelled.extend(self.tasks.cancel(item.job_uuid.into(), &tasks));
+                }
                 Some(FeedKind::JobChanged) => {
                     self.tasks.change(item.job_uuid.into(), item.priority, item.is_held == 1);
                 }
@@ -144,17 +149,27 @@ impl Balancer {
                 None => {}
             }
         }
+        self.kill(now, cancelled, effects);
         self.tasks.set_moved_deadline(now + self.workers.stretch().once(WORKER_TIMEOUT));
         self.feed.advance(batch);
         self.replan = Replan::Everyone;
     }
 
-    /// Forgets a finished job and immediately orders workers to kill its tasks. A worker that
-    /// misses the order gets it in the reply to its next heartbeat.
+    /// Forgets a finished job and has its tasks killed.
     fn end_job(&mut self, now: Instant, job: JobId, effects: &mut Vec<NetworkEffect>) {
         let mut busy = self.tasks.end_job(job);
         // Include tasks that another group dispatched, because that group may be gone.
         busy.extend(self.workers.end_foreign(job));
+        self.kill(now, busy, effects);
+    }
+
+    /// Orders workers to kill runs. One that misses the order gets it with its next heartbeat.
+    fn kill(
+        &mut self,
+        now: Instant,
+        mut busy: Vec<(NodeId, TaskRun)>,
+        effects: &mut Vec<NetworkEffect>,
+    ) {
         busy.sort_by_key(|(worker, _)| *worker);
         let Some(role) = self.role.as_ref().filter(|role| role.holds_lease(now)) else {
             return;

@@ -298,6 +298,7 @@ impl Balancer {
                     job.refused_by.insert(worker);
                     continue;
                 }
+                _ if !job.cancelled.within(&range_of(run)).is_empty() => continue,
                 _ => RunEnd::Failed,
             };
             if let Some(stragglers) = job.stragglers.as_mut().filter(|_| end == RunEnd::Done) {

@@ -71,6 +71,8 @@ pub struct JobTasks {
     pub(super) granted: Ranges,
     /// The tasks that wait for dispatch.
     pub(super) waiting: Waiting,
+    /// The cancelled tasks. A dispatched one keeps its slot until its worker has stopped it.
+    pub(super) cancelled: Ranges,
     /// The ranges that moved here from another group.
     pub(super) moves: Moves,
     /// The dispatched runs that are not settled, by first task.
@@ -120,6 +122,7 @@ impl JobTasks {
             near: InputLocality::default(),
             granted: Ranges::default(),
             waiting: Waiting::default(),
+            cancelled: Ranges::default(),
             moves: Moves::default(),
             dispatched: BTreeMap::new(),
             busy_count: 0,

@@ -98,7 +98,7 @@ impl Dispatching<'_> {
 /// The parts of a listed run that the balancer does not track for its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unadopted {
-    /// The tasks that are finished or dispatched elsewhere, which the worker need not run.
+    /// The tasks that are finished, cancelled or dispatched elsewhere, which the worker need not run.
     pub superseded: Vec<Range<u64>>,
     /// The tasks that go on next to a younger attempt.
     pub twins: Vec<Range<u64>>,
@@ -232,6 +232,18 @@ impl Tasks {
         busy
     }
 
+    /// Keeps cancelled tasks from being dispatched. Returns those that workers are busy with.
+    pub fn cancel(&mut self, id: JobId, range: &Range<u64>) -> Vec<(NodeId, TaskRun)> {
+        let Some(job) = self.jobs.get_mut(&id) else { return Vec::new() };
+        let range = job.clip(range);
+        job.cancelled.insert(range.clone());
+        job.granted.insert(range.clone());
+        job.waiting.remove(&range);
+        let busy = job.overlaps(&range).into_iter().filter(|it| it.1.stage == DispatchState::Busy);
+        self.note_waiting(id);
+        busy.map(|(piece, it)| (it.worker, run_of(id, &piece, it.attempt))).collect()
+    }
+
     /// Takes up to `limit` waiting tasks of a job, with the preference `from`, and records them as
     /// dispatched.
     ///
@@ -285,6 +297,7 @@ impl Tasks {
         unknown.insert(range.clone());
         for (piece, known) in dispatching.job.overlaps(&range) {
             unknown.remove(piece.clone());
+            superseded.extend(dispatching.job.cancelled.within(&piece));
             if (known.worker, known.attempt) == (held.worker, held.attempt) {
                 if known.stage != held.stage {
                     dispatching.set_stage(&piece, held.stage);
@@ -399,7 +412,8 @@ impl Tasks {
         for (piece, dispatched) in dispatching.job.overlaps(range) {
             if is_meant(&dispatched) {
                 dispatching.take_piece(&piece);
-                dispatching.job.waiting.open(piece);
+                let JobTasks { cancelled, waiting, .. } = dispatching.job;
+                cancelled.missing(&piece).into_iter().for_each(|wanted| waiting.open(wanted));
                 is_any = true;
             }
         }

@@ -9,7 +9,7 @@ use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
 use remuda::view::{TaskUsage, UsageSummary};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use crate::failure::Failure;
 use crate::flags;
 use crate::output::{self, json};
@@ -17,14 +17,15 @@ use crate::output::{self, json};
 /// The number of output bytes buffered before printing.
 const PRINTED: usize = 64 << 10;
 
-const HEAD: [&str; 8] = ["TASK", "STATE", "ATTEMPTS", "WALL", "CPU", "MEMORY", "STARTED", "WORKER"];
+const HEAD: [&str; 9] =
+    ["TASK", "STATE", "ATTEMPTS", "WALL", "CPU", "MEMORY", "STARTED", "WORKER", "ROW"];
 
 const CSV_HEAD: &str = "task,state,exit_code,attempts,attempt,node,start_unix_us,wall_us,cpu_us,\
-                        peak_memory_bytes\n";
+                        peak_memory_bytes,row,version\n";
 
 /// Runs `remuda accounting`.
 pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
-    let job = cluster(&flags.cluster_args)?.job(&flags.job)?;
+    let job = job_to_read(&cluster(&flags.cluster_args)?, &flags.job)?;
     let (status, id) = (job.status()?, job.id());
     let task_width = status.tasks.saturating_sub(1).to_string().len().max(4);
     let (is_json, mut comma) = (flags.json && !flags.csv, "");
@@ -59,29 +60,55 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     Ok(())
 }
 
-/// No value contains a comma.
 fn csv_row(row: &TaskUsage) -> String {
     let TaskUsage { task, state, exit_code, attempts, attempt, node, peak_memory_bytes, .. } = row;
     let started = row.started.duration_since(UNIX_EPOCH).unwrap_or_default();
     let [start, wall, cpu] = [started, row.wall, row.cpu].map(|it| it.as_micros());
     format!(
-        "{task},{state},{exit_code},{attempts},{attempt},{node},{start},{wall},{cpu},{peak_memory_bytes}\n"
+        "{task},{state},{exit_code},{attempts},{attempt},{node},{start},{wall},{cpu},{peak_memory_bytes},{},{}\n",
+        row.row.as_deref().map(csv_text).unwrap_or_default(),
+        row.version
     )
+}
+
+/// Quotes a cell where needed, and keeps a spreadsheet from taking it for a formula.
+fn csv_text(text: &str) -> String {
+    let is_formula =
+        text.trim_start().starts_with(['=', '+', '-', '@']) && text.parse::<f64>().is_err();
+    let text = format!("{}{text}", if is_formula { "'" } else { "" });
+    if text.contains([',', ';', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
+    }
 }
 
 fn table_row(task_width: usize, row: &TaskUsage) -> String {
     let [task, attempts] = [row.task, row.attempts].map(|it| it.to_string());
     let [wall, cpu] = [row.wall, row.cpu].map(|it| format_time(Duration::from_std(it)));
     let (memory, started) = (format_bytes(row.peak_memory_bytes), utc(row.started));
+    let version =
+        if row.version > 1 { format!(" (version {})", row.version) } else { String::new() };
+    let shown = row.row.clone().unwrap_or_default() + &version;
     line(
         task_width,
-        [&task, row.state.name(), &attempts, &wall, &cpu, &memory, &started, &row.node_name],
+        [
+            &task,
+            row.state.name(),
+            &attempts,
+            &wall,
+            &cpu,
+            &memory,
+            &started,
+            &row.node_name,
+            shown.trim_start(),
+        ],
     )
 }
 
 /// Formats a table row. The widths are fixed, so that rows can be printed as they arrive.
-fn line(task_width: usize, cells: [&str; 8]) -> String {
-    let widths = [task_width, 9, 8, 13, 13, 10, 19, 0];
+fn line(task_width: usize, cells: [&str; 9]) -> String {
+    let widths = [task_width, 9, 8, 13, 13, 10, 19, 12, 0];
     let cells = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
     cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
 }
@@ -107,7 +134,7 @@ mod tests {
 
     #[test]
     fn cells_are_aligned_with_their_headers() {
-        let cells = ["7", "done", "1", "1.0 s", "2 µs", "1.0 MiB", "1970-01-01 00:00:00", "w"];
+        let cells = ["7", "done", "1", "1.0 s", "2 µs", "1.0 MiB", "1970-01-01 00:00:00", "w", ""];
         let (head, row) = (line(4, HEAD), line(4, cells));
         for (name, cell) in [("STATE", "done"), ("CPU", "2 µs"), ("WORKER", "w\n")] {
             assert_eq!(head.find(name), row.find(cell).map(|at| row[..at].chars().count()));

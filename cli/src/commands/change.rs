@@ -1,6 +1,6 @@
 //! The commands that change a submitted job: `hold`, `release`, `priority` and `forget`.
 
-use proto::ids::JobId;
+use node::text::first_few;
 use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
 use remuda::view::{JobState, JobStatus};
@@ -9,6 +9,7 @@ use super::connect::{OrFail, cluster};
 use super::jobs::show;
 use crate::failure::Failure;
 use crate::flags::{ChangeJob, Forget, OutputArgs, Priority};
+use crate::output;
 
 /// Runs `remuda hold`.
 pub(super) fn hold(flags: &ChangeJob) -> Result<(), Failure> {
@@ -25,9 +26,14 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
     if flags.across_owners {
         let cluster = cluster(&flags.listing.cluster_args)?;
         if cluster.client().credentials().is_some() {
-            let job_uuid = JobId(cluster.job(&flags.job)?.id().as_u128()).to_wire();
-            let rank = JobRank { job_uuid, rank: flags.priority, ..JobRank::default() };
-            cluster.client().ask(&rank, &[]).or_fail()?;
+            for part in cluster.job(&flags.job)?.whole()?.open_parts() {
+                let rank = JobRank {
+                    job_uuid: part.id().to_wire(),
+                    rank: flags.priority,
+                    ..JobRank::default()
+                };
+                cluster.client().ask(&rank, &[]).or_fail()?;
+            }
         }
     }
     change(&flags.job, |job| job.set_priority(flags.priority), &flags.listing)
@@ -35,7 +41,22 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
 
 /// Runs `remuda forget`.
 pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
-    change(&flags.job, Job::forget, &flags.listing)
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let job = cluster.job(&flags.job)?;
+    let before = job.whole_job()?.status()?;
+    show(&job.forget()?, flags.listing.json)?;
+    let parts = [before.job].into_iter().chain(before.retries);
+    let left: Vec<_> = parts.filter_map(|part| cluster.job_with_id(part).status().ok()).collect();
+    if let Some(JobStatus { job, done, tasks, .. }) = left.first() {
+        let rest = first_few(left.iter().skip(1).map(|it| it.job.to_string()).collect::<Vec<_>>());
+        let rest = if rest.is_empty() { rest } else { format!(", and so are the retries {rest}") };
+        output::note(&format!("job {job} is left, with {done} of {tasks} tasks done{rest}"));
+    } else if flags.job == before.name
+        && let Ok(older) = cluster.job(&flags.job)
+    {
+        output::note(&format!("the older job {} is left, and has the name now", older.id()));
+    }
+    Ok(())
 }
 
 /// Changes a job and prints its new state.

@@ -6,6 +6,7 @@ use client::find::{ClusterAddresses, ClusterLookup, LOCAL_FOLDER};
 use client::{Client, ClientError};
 use proto::time::Duration;
 use remuda::blocking::Cluster;
+use remuda::blocking::Job;
 
 use crate::failure::Failure;
 use crate::flags::ClusterArgs;
@@ -56,4 +57,11 @@ impl<T> OrFail<T> for Result<T, ClientError> {
     fn or_fail(self) -> Result<T, Failure> {
         Ok(self.map_err(remuda::Error::from)?)
     }
+}
+
+/// Finds a job whose tasks are to be shown, and says so if it is only a retry.
+pub(super) fn job_to_read(cluster: &Cluster, text: &str) -> Result<Job, Failure> {
+    let job = cluster.job(text)?;
+    crate::output::notes(job.part_note()?);
+    Ok(job)
 }

@@ -56,6 +56,9 @@ fn text(shown: &Plan) -> String {
     lines.extend(shown.conda.clone().map(|it| ("conda", it)));
     lines.extend(shown.secrets.iter().map(|name| ("secret", name.clone())));
     lines.extend(shown.access.then(|| ("access", "tasks act in your name".to_owned())));
+    lines.extend(
+        shown.only_changed.then(|| ("outputs", "only what a task makes or changes".to_owned())),
+    );
     if shown.held {
         lines.push(("held", "until it is released".to_owned()));
     }

@@ -2,14 +2,15 @@
 
 use remuda::view::{Explanation, Reason, UnresponsiveNode};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use crate::failure::Failure;
 use crate::flags::Explain;
 use crate::output::{self, json};
 
 /// Runs `remuda explain`.
 pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
-    let found = cluster(&flags.listing.cluster_args)?.job(&flags.job)?.explain(flags.task)?;
+    let found =
+        job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?.explain(flags.task)?;
     if flags.listing.json { json::print(&found) } else { output::print(&text(&found)) }
 }
 

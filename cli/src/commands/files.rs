@@ -8,7 +8,7 @@ use node::stop::Stop;
 use remuda::{Source, Upload};
 use transfer::{ImageSource, Import, Location, S3Location, Transfers};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use super::jobs::kept_text;
 use crate::failure::{Context, Failure};
 use crate::flags::{Cat, Get, Put};
@@ -137,7 +137,9 @@ fn guard_download(to: &Path) -> Result<(), Failure> {
 /// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     let (source, mut printer) = (Source::parse(&flags.source)?, Printer(Ok(())));
-    let read = cluster(&flags.cluster_args)?.read_into(&source, &mut printer);
+    let cluster = cluster(&flags.cluster_args)?;
+    job_of(&source).map(|job| job_to_read(&cluster, &job)).transpose()?;
+    let read = cluster.read_into(&source, &mut printer);
     printer.0?;
     output::notes(read?);
     Ok(())

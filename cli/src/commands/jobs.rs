@@ -3,9 +3,12 @@
 use node::clock::time_of_day;
 use node::display::{date, span};
 use proto::time::Duration;
+use remuda::ErrorKind;
+use remuda::blocking::Cluster;
 use remuda::view::{JobFilter, JobStatus};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
+use super::submit::Numbers;
 use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status};
 use crate::output::human::Table;
@@ -23,14 +26,14 @@ pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
 
 /// Runs `remuda status`.
 pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
-    let job = cluster(&flags.listing.cluster_args)?.job(&flags.job)?.status()?;
+    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?.status()?;
     show(&job, flags.listing.json)
 }
 
 /// Runs `remuda cancel`.
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
-    let cancel = |job: &str| show(&cluster.job(job)?.cancel()?, flags.listing.json);
+    let cancel = |job: &str| show(&cancel_one(&cluster, job)?, flags.listing.json);
     // Cancel the other jobs even if one is unknown.
     let mut failures: Vec<Failure> =
         flags.jobs.iter().filter_map(|job| cancel(job).err()).collect();
@@ -39,6 +42,28 @@ pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
         failure.report();
     }
     last.map_or(Ok(()), Err)
+}
+
+/// Cancels `JOB` or `JOB/TASKS`. A job whose name is the whole text comes first.
+fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
+    let is_list = |it: &(&str, &str)| it.1.starts_with(|first: char| first.is_ascii_digit());
+    let Some((job, tasks)) = text.rsplit_once('/').filter(is_list) else {
+        return Ok(cluster.job(text)?.cancel()?);
+    };
+    match (text.len() <= proto::limits::NAME_BYTES).then(|| cluster.job(text)) {
+        Some(Ok(named)) => return Ok(named.cancel()?),
+        Some(Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        _ => {}
+    }
+    let (job, tasks) = (job_to_read(cluster, job)?, Numbers::tasks(tasks)?);
+    let (before, asked) = (job.status()?, tasks.iter().map(|run| run.end - run.start).sum::<u64>());
+    let after = job.cancel_tasks(tasks)?;
+    if let ended @ 1.. = (before.cancelled + asked).saturating_sub(after.cancelled) {
+        output::note(&format!(
+            "{ended} of these {asked} tasks had ended already, and stay as they are"
+        ));
+    }
+    Ok(after)
 }
 
 /// Describes how long a job's results are kept, if that is known.
@@ -68,6 +93,8 @@ pub(super) fn show(job: &JobStatus, as_json: bool) -> Result<(), Failure> {
         ("crashed", format!("{} attempts", job.crashed_attempts)),
         ("priority", job.priority.to_string()),
     ];
+    lines.extend((job.cancelled > 0).then(|| ("cancelled", job.cancelled.to_string())));
+    lines.extend(job.retries.iter().map(|retry| ("retried", format!("by {retry}"))));
     lines.extend(job.after.iter().flatten().map(|job| ("after", job.to_string())));
     let tasks = if job.tasks == 1 { "task" } else { "tasks" };
     lines

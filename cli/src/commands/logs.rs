@@ -7,17 +7,17 @@
 use std::io::{self, Write};
 use std::ops::Range;
 
-use client::logic::answers::{JobSummary, OutcomeRun};
+use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
-use client::{Attempt, Client, FollowEvent, Interest, TaskEnded};
-use proto::ids::{JobId, TaskIndex};
+use client::{Attempt, Client, FollowEvent, Interest, Lineage, TaskEnded};
+use proto::ids::TaskIndex;
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
 use remuda::view;
 
-use super::connect::{OrFail, connect};
+use super::connect::{OrFail, cluster, job_to_read};
 use super::waiting::summary;
 use crate::failure::Failure;
 use crate::flags::Logs;
@@ -30,36 +30,33 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Prints the output of a whole job or of one task.
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     let (job, task) = parse(&flags.job)?;
-    let client = connect(&flags.cluster_args)?;
-    let job = client.status(job).or_fail()?;
+    let cluster = cluster(&flags.cluster_args)?;
+    let (client, whole) = (cluster.client(), job_to_read(&cluster, job)?.whole()?);
+    let job = whole.summary();
     if let Some(task) = task.filter(|task| task.0 >= job.task_count) {
         return Err(Failure::usage(format!("job {} has no task {task}", job.job))
             .hint(format!("its tasks are 0 to {}", job.task_count - 1)));
     }
     let mut printer = Printer::new(flags);
     match task.or((job.task_count == 1).then_some(TaskIndex(0))) {
-        Some(task) if flags.attempts => show_attempts(&client, &job, task, &mut printer),
+        Some(task) if flags.attempts => show_attempts(client, &whole, task, &mut printer),
         None if flags.attempts => Err(Failure::usage("--attempts shows one task")
             .hint(format!("name it: remuda logs {}/TASK --attempts", flags.job))),
-        Some(task) if flags.follow => follow_task(&client, job.job, task, &mut printer),
-        Some(task) => show_task(&client, job.job, task, &mut printer),
-        None if flags.follow => follow_job(&client, job.job, &mut printer),
-        None => show_job(&client, &job, &mut printer),
+        Some(task) if flags.follow => follow_task(client, &whole, task, &mut printer),
+        Some(task) => show_task(client, &whole, task, &mut printer),
+        None if flags.follow => follow_job(client, &whole, &mut printer),
+        None => show_job(client, &whole, &mut printer),
     }
 }
 
 /// Parses `JOB` or `JOB/TASK`. A job with a slash in its name must be selected by UUID.
-fn parse(text: &str) -> Result<(JobSelector, Option<TaskIndex>), Failure> {
-    let Some((job, task)) = text.split_once('/') else { return Ok((selector(text), None)) };
+fn parse(text: &str) -> Result<(&str, Option<TaskIndex>), Failure> {
+    let Some((job, task)) = text.split_once('/') else { return Ok((text, None)) };
     match task.parse() {
-        Ok(task) if !job.is_empty() => Ok((selector(job), Some(TaskIndex(task)))),
+        Ok(task) if !job.is_empty() => Ok((job, Some(TaskIndex(task)))),
         _ => Err(Failure::usage(format!("{text:?} is not a task"))
             .hint("write JOB/TASK with the task's index, such as last/0")),
     }
-}
-
-fn selector(text: &str) -> JobSelector {
-    text.parse().map_or_else(|_| JobSelector::Text(text.to_owned()), JobSelector::Id)
 }
 
 fn reason(exit_code: i32, cause: Cause) -> String {
@@ -68,34 +65,38 @@ fn reason(exit_code: i32, cause: Cause) -> String {
 
 fn follow_task(
     client: &Client,
-    job: JobId,
+    whole: &Lineage,
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let mut follow = client.follow_task(job, task).or_fail()?;
+    let (job, position) = whole.locate(task.0);
+    let mut follow = client.follow_task(job, position).or_fail()?;
     while let Some(event) = follow.next_event().or_fail()? {
         let is_cancelled =
             matches!(event, FollowEvent::Ended(TaskEnded { state: TaskState::Cancelled, .. }));
         if is_cancelled && !printer.has_printed {
-            show_newest(client, job, task.0..task.0 + 1, printer)?;
+            show_newest(client, whole, whole.part_of(task.0), position.0..position.0 + 1, printer)?;
         }
         printer.event(task, event)?;
     }
     Ok(())
 }
 
-/// Prints the newest attempt of each task in `tasks` that has no outcome.
+/// Prints the newest attempt of each of these tasks of a part that has no outcome.
 fn show_newest(
     client: &Client,
-    job: JobId,
+    whole: &Lineage,
+    part: usize,
     tasks: Range<u64>,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
+    let job = whole.parts()[part].id();
     let attempts = client.other_attempts(job, tasks).or_fail()?;
     for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
+        let Some(task) = whole.counted_number(part, newest.task.0) else { continue };
         let run = client.outcomes(job, newest.task.0, 1).or_fail()?.items.pop();
         if run.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
-            printer.attempt(client, newest)?;
+            printer.attempt(client, TaskIndex(task), newest)?;
         }
     }
     Ok(())
@@ -104,12 +105,16 @@ fn show_newest(
 /// Prints every earlier attempt of a task that left output, then the final or running attempt.
 fn show_attempts(
     client: &Client,
-    job: &JobSummary,
+    whole: &Lineage,
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let run = client.outcomes(job.job, task.0, 1).or_fail()?.items.pop();
-    let attempts = client.other_attempts(job.job, task.0..task.0 + 1).or_fail()?;
+    let (job, position) = whole.locate(task.0);
+    if job != whole.id() {
+        note(&format!("these are the attempts in the retry {job}"));
+    }
+    let run = client.outcomes(job, position.0, 1).or_fail()?.items.pop();
+    let attempts = client.other_attempts(job, position.0..position.0 + 1).or_fail()?;
     let earlier = run.as_ref().map_or(0, |run| run.earlier_attempts);
     let missing = (earlier as usize)
         .saturating_sub(attempts.iter().filter(|it| it.number <= earlier).count());
@@ -120,7 +125,7 @@ fn show_attempts(
     }
     for attempt in &attempts {
         note(&format!("attempt {}: {}", attempt.number, end_text(attempt.ended)));
-        printer.attempt(client, attempt)?;
+        printer.attempt(client, task, attempt)?;
     }
     let Some(OutcomeRun { state, exit_code, cause, .. }) =
         run.filter(|it| it.state != TaskState::Cancelled)
@@ -133,7 +138,7 @@ fn show_attempts(
         end_text(TaskEnded { state, exit_code, cause })
     };
     note(&format!("attempt {}: {end}", earlier.saturating_add(1)));
-    let mut follow = client.follow_task(job.job, task).or_fail()?;
+    let mut follow = client.follow_task(job, position).or_fail()?;
     while let Some(event) = follow.next_so_far().or_fail()? {
         if !matches!(event, FollowEvent::Ended(_)) {
             printer.event(task, event)?;
@@ -153,14 +158,15 @@ fn end_text(TaskEnded { state, exit_code, cause }: TaskEnded) -> String {
 
 fn show_task(
     client: &Client,
-    job: JobId,
+    whole: &Lineage,
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let mut follow = client.follow_task(job, task).or_fail()?;
+    let (job, position) = whole.locate(task.0);
+    let mut follow = client.follow_task(job, position).or_fail()?;
     let (mut next, mut has_ended) = (follow.next_so_far().or_fail()?, false);
     if follow.worker().is_none() {
-        show_newest(client, job, task.0..task.0 + 1, printer)?;
+        show_newest(client, whole, whole.part_of(task.0), position.0..position.0 + 1, printer)?;
     }
     while let Some(event) = next {
         has_ended |= matches!(event, FollowEvent::Ended(_));
@@ -188,16 +194,16 @@ fn show_task(
     Ok(())
 }
 
-fn show_job(client: &Client, job: &JobSummary, printer: &mut Printer) -> Result<(), Failure> {
-    let mut logs = client.job_logs(job.job);
-    while let Some(log) = logs.next_log().or_fail()? {
-        printer.log(client, &log)?;
+fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(), Failure> {
+    client.logs_in(whole).try_for_each(|log| printer.log(client, &log.or_fail()?))?;
+    let (job, cancelled) = (whole.summary(), whole.cancelled_count());
+    if cancelled > 0 {
+        for (at, part) in whole.parts().iter().enumerate().filter(|_| job.state.is_final()) {
+            show_newest(client, whole, at, 0..part.summary.task_count, printer)?;
+        }
+        note(&format!("{cancelled} of {} tasks were cancelled", job.task_count));
     }
-    let left = job.task_count - job.done_count - job.failed_count;
-    if left > 0 && job.state.is_final() {
-        show_newest(client, job.job, 0..job.task_count, printer)?;
-    }
-    if left > 0 && !job.state.is_final() {
+    if let left @ 1.. = job.task_count - job.done_count - job.failed_count - cancelled {
         note(&format!(
             "{left} of {} tasks are not finished; use --follow to wait for them",
             job.task_count
@@ -211,7 +217,29 @@ fn show_job(client: &Client, job: &JobSummary, printer: &mut Printer) -> Result<
     Ok(())
 }
 
-fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), Failure> {
+fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(), Failure> {
+    if whole.has_retries() && whole.summary().state.is_final() {
+        return show_job(client, whole, printer);
+    }
+    (0..whole.parts().len()).try_for_each(|part| follow_part(client, whole, part, printer))?;
+    let now = client.whole(whole.id()).or_fail()?;
+    let job = now.summary();
+    if now.parts().len() > whole.parts().len() {
+        note("the job was retried meanwhile; run this again for the outputs that count now");
+    } else if job.state != JobState::Done {
+        let (failed, all) = (job.failed_count, job.task_count);
+        note(&format!("the job is {}: {failed} of {all} tasks failed", job.state));
+    }
+    Ok(())
+}
+
+fn follow_part(
+    client: &Client,
+    whole: &Lineage,
+    part: usize,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let job = whole.parts()[part].id();
     let mut logs = client.job_logs(job);
     let mut watch = client.watch(&[job], Interest::Segments).or_fail()?;
     while !watch.is_over() {
@@ -220,14 +248,12 @@ fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), 
             client.status(JobSelector::Id(job)).or_fail()?;
             continue;
         };
-        let job = summary(client, &news)?;
+        summary(client, &news)?;
         logs.add(news.segments);
         while let Some(log) = logs.next_known().or_fail()? {
-            printer.log(client, &log)?;
-        }
-        if news.is_last && job.state != JobState::Done {
-            let (failed, all) = (job.failed_count, job.task_count);
-            note(&format!("the job is {}: {failed} of {all} tasks failed", job.state));
+            if let Some(task_index) = whole.counted_number(part, log.task_index) {
+                printer.log(client, &TaskOutputs { task_index, ..log })?;
+            }
         }
     }
     Ok(())
@@ -278,12 +304,14 @@ impl Printer {
         Ok(())
     }
 
-    fn attempt(&mut self, client: &Client, attempt: &Attempt) -> Result<(), Failure> {
+    fn attempt(
+        &mut self,
+        client: &Client,
+        task: TaskIndex,
+        attempt: &Attempt,
+    ) -> Result<(), Failure> {
         let outputs = client.attempt_streams(attempt).or_fail()?;
-        self.log(
-            client,
-            &TaskOutputs { task_index: attempt.task.0, attempt: attempt.attempt, outputs },
-        )
+        self.log(client, &TaskOutputs { task_index: task.0, attempt: attempt.attempt, outputs })
     }
 
     fn log(&mut self, client: &Client, log: &TaskOutputs) -> Result<(), Failure> {
@@ -362,11 +390,8 @@ mod tests {
 
     #[test]
     fn a_task_index_follows_the_job_after_a_slash() {
-        let text = |text: &str| JobSelector::Text(text.to_owned());
-        assert_eq!(parse("last"), Ok((text("last"), None)));
-        assert_eq!(parse("my job/17"), Ok((text("my job"), Some(TaskIndex(17)))));
-        let id = JobId(0x1234);
-        assert_eq!(parse(&format!("{id}/0")), Ok((JobSelector::Id(id), Some(TaskIndex(0)))));
+        assert_eq!(parse("last"), Ok(("last", None)));
+        assert_eq!(parse("my job/17"), Ok(("my job", Some(TaskIndex(17)))));
         for wrong in ["last/", "last/x", "/3", "last/-1", "last/1/2", "last/1/stdout"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

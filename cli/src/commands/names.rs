@@ -4,7 +4,7 @@ use remuda::Source;
 use remuda::blocking::Job;
 use remuda::view::{Entry, Name, NameKind};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use super::files::{is_source, job_of};
 use crate::failure::Failure;
 use crate::flags::{Ls, Rm};
@@ -24,7 +24,7 @@ pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     let source = Source::parse(text)?;
     let cluster = cluster(&flags.listing.cluster_args)?;
     if let Some(job) = job_of(&source).filter(|job| source.to_string() == format!("job:{job}")) {
-        return list_tasks(&cluster.job(&job)?, as_json);
+        return list_tasks(&job_to_read(&cluster, &job)?, as_json);
     }
     let entries = cluster.list(&source)?;
     if as_json { json::print(&entries) } else { output::print(&entries_table(entries)) }

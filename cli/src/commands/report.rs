@@ -2,16 +2,16 @@
 
 use node::display::{format_bytes, format_time, span};
 use proto::time::Duration;
-use remuda::view::{Distribution, FailureGroup, Report, plain_text};
+use remuda::view::{Distribution, Extreme, FailureGroup, Report, plain_text};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use crate::failure::{Context, Failure};
 use crate::flags;
 use crate::output::human::Table;
 use crate::output::{self, json};
 
 pub(super) fn run(flags: &flags::Report) -> Result<(), Failure> {
-    let job = cluster(&flags.listing.cluster_args)?.job(&flags.job)?;
+    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?;
     let report = if flags.all { job.full_report()? } else { job.report()? };
     match &flags.html {
         Some(path) => {
@@ -24,16 +24,23 @@ pub(super) fn run(flags: &flags::Report) -> Result<(), Failure> {
 }
 
 pub(super) fn text(report: &Report) -> String {
-    let parts = [head(report), failures(report), usage(report), advice(report)];
+    let notices = report.notices.iter().map(|it| format!("note: {it}\n")).collect();
+    let parts =
+        [head(report), notices, failures(report), usage(report), extremes(report), advice(report)];
     parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
 fn head(Report { status, description, .. }: &Report) -> String {
     let name = plain_text(status.name.as_bytes());
     let name = if name.is_empty() { name } else { format!(" ({name})") };
-    let time = span(Duration::from_std(status.duration.unwrap_or(status.age)));
+    let time = span(Duration::from_std(status.run_time));
+    let cancelled = if status.cancelled > 0 {
+        format!(", {} cancelled", status.cancelled)
+    } else {
+        String::new()
+    };
     format!(
-        "job {}{name} is {} after {time}: {} done and {} failed of {} tasks\n{}\n",
+        "job {}{name} is {} after {time}: {} done and {} failed of {} tasks{cancelled}\n{}\n",
         status.job,
         status.label(),
         status.done,
@@ -54,7 +61,7 @@ fn failures(report: &Report) -> String {
             } else {
                 String::new()
             };
-            let line = message.line.as_ref().map(|it| format!(" for {it:?}")).unwrap_or_default();
+            let line = message.row.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
             let said = if message.text.is_empty() { "(nothing on stderr)" } else { &message.text };
             text += &format!(
                 "  {}{part}, such as task {}{line}: {said}\n",
@@ -117,6 +124,18 @@ fn usage(Report { status, description, usage, .. }: &Report) -> String {
         description.cpus.map(|it| it.to_string()),
     );
     table.render() + &coverage
+}
+
+/// Names the rows that needed the most time and memory.
+fn extremes(Report { usage, rows, .. }: &Report) -> String {
+    let line = |(name, tasks): (&str, &Vec<Extreme>)| {
+        let task = tasks.first().filter(|it| it.value > 0)?.task;
+        Some(format!("{name}: task {task} ({})\n", rows.get(&task)?))
+    };
+    [("slowest", &usage.slowest), ("largest", &usage.largest)]
+        .into_iter()
+        .filter_map(line)
+        .collect()
 }
 
 fn bars(counts: &[u64]) -> String {

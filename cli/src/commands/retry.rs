@@ -3,8 +3,8 @@
 use remuda::Retry;
 use remuda::view::Retried;
 
-use super::connect::cluster;
-use super::submit::limits;
+use super::connect::{cluster, job_to_read};
+use super::submit::{limits, script, variables};
 use super::waiting::wait_for;
 use crate::failure::Failure;
 use crate::flags;
@@ -23,9 +23,16 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
     }
     flags.cause.map(|it| retry.cause(it));
     flags.exit_code.map(|it| retry.exit_code(it));
+    flags.workdir.as_ref().map(|folder| retry.workdir(folder));
+    variables(&flags.environment)?.into_iter().for_each(|(name, value)| _ = retry.env(name, value));
+    if let Some(path) = &flags.script {
+        retry.script(script(path)?, &flags.command);
+    } else if let Some((program, arguments)) = flags.command.split_first() {
+        retry.program(program, arguments);
+    }
     let such = if flags.cause.is_some() || flags.exit_code.is_some() { "such " } else { "" };
     let cluster = cluster(&flags.listing.cluster_args)?;
-    let other = cluster.job(&flags.job)?;
+    let other = job_to_read(&cluster, &flags.job)?;
     let Some(job) = other.retry(&retry)? else {
         return Err(Failure::usage(format!("job {} has no {such}{states} tasks", other.id()))
             .hint(format!("list its tasks: remuda tasks {}", other.id())));

@@ -20,8 +20,10 @@ use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
 use remuda::view::Submitted;
 
+pub(super) use self::array::Numbers;
 use self::draft::Planned;
-pub(super) use self::draft::limits;
+pub(super) use self::draft::{limits, variables};
+pub(super) use self::layers::script;
 use self::needed::Finder;
 use super::connect::OrFail;
 use crate::failure::Failure;

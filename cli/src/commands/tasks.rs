@@ -7,7 +7,7 @@ use node::text::first_few;
 use remuda::blocking::Job;
 use remuda::view::{TaskRun, TaskState};
 
-use super::connect::cluster;
+use super::connect::{cluster, job_to_read};
 use crate::failure::Failure;
 use crate::flags::Tasks;
 use crate::output::human::Table;
@@ -16,9 +16,12 @@ use crate::output::{self, json};
 const STATES: [TaskState; 4] =
     [TaskState::Queued, TaskState::Done, TaskState::Failed, TaskState::Cancelled];
 
+/// A job with no more tasks has a line for each row.
+const SINGLE_TASKS: u64 = 100;
+
 /// Runs `remuda tasks`.
 pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
-    let job = cluster(&flags.listing.cluster_args)?.job(&flags.job)?;
+    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?;
     // The masters do not know which dispatched tasks are running.
     if flags.running || flags.state.as_deref() == Some("running") {
         return list_running(&job, flags.listing.json);
@@ -29,6 +32,12 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
     if flags.listing.json {
         return json::print(&runs);
     }
+    let is_short = runs.iter().map(|it| it.task_count).sum::<u64>() <= SINGLE_TASKS;
+    let runs = if state.is_some() || is_short {
+        runs.into_iter().flat_map(by_row).collect()
+    } else {
+        runs
+    };
     output::print(&table(runs))?;
     if state.is_none_or(|it| it == TaskState::Queued)
         && let count @ 1.. = job.status()?.running
@@ -41,10 +50,39 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Gives each task that has a row a run of its own. Mere numbers stay together.
+fn by_row(mut run: TaskRun) -> Vec<TaskRun> {
+    if run
+        .rows
+        .iter()
+        .all(|row| row.strip_prefix("index=").is_some_and(|it| it.parse::<u64>().is_ok()))
+    {
+        return vec![run];
+    }
+    let mut all = Vec::new();
+    for row in std::mem::take(&mut run.rows) {
+        let mut one = run.clone();
+        (one.task_count, one.rows) = (1, vec![row]);
+        (run.first_task, run.task_count) = (run.first_task + 1, run.task_count - 1);
+        all.push(one);
+    }
+    all.extend((run.task_count > 0).then_some(run));
+    all
+}
+
 fn table(runs: Vec<TaskRun>) -> String {
-    let head = ["tasks", "count", "state", "exit code", "attempts", "cause", "failed on"];
-    let columns = head.len() - usize::from(runs.iter().all(|it| it.failed_on.is_empty()));
-    let mut table = Table::new(&head[..columns]);
+    let head = [
+        "tasks",
+        "count",
+        "state",
+        "exit code",
+        "attempts",
+        "cause",
+        "failed on",
+        "version",
+        "row",
+    ];
+    let (mut table, is_repaired) = (Table::new(&head), runs.iter().any(|it| it.version > 1));
     for run in runs {
         let (exit_code, attempts) = match matches!(run.state, TaskState::Done | TaskState::Failed) {
             true => (run.exit_code.to_string(), run.earlier_attempts.saturating_add(1)),
@@ -62,10 +100,18 @@ fn table(runs: Vec<TaskRun>) -> String {
             if attempts == 0 { String::new() } else { attempts.to_string() },
             run.cause.map(|it| it.to_string()).unwrap_or_default(),
             first_few(run.failed_on),
+            if is_repaired { run.version.to_string() } else { String::new() },
+            match &run.rows[..] {
+                [first, .., last] if run.rows.len() as u64 == run.task_count => {
+                    format!("{first} ... {last}")
+                }
+                [first, ..] if run.task_count > 1 => format!("{first} ..."),
+                rows => rows.concat(),
+            },
         ];
-        table.row(cells[..columns].to_vec());
+        table.row(cells.to_vec());
     }
-    table.render()
+    table.without_empty_from(6).render()
 }
 
 fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
@@ -79,7 +125,7 @@ fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
     if as_json {
         return json::print(&running.tasks);
     }
-    let mut table = Table::new(&["task", "worker", "runs for", "progress", "text"]);
+    let mut table = Table::new(&["task", "worker", "runs for", "progress", "text", "row"]);
     let now = UNIX_EPOCH + time_of_day().to_std();
     for it in running.tasks {
         // Clock skew between machines can put the start in the future.
@@ -91,7 +137,8 @@ fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
             format!("{seconds:.1} s"),
             progress.unwrap_or_default(),
             it.text,
+            it.row.unwrap_or_default(),
         ]);
     }
-    output::print(&table.render())
+    output::print(&table.without_empty_from(5).render())
 }

@@ -2,10 +2,9 @@
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Interest, JobUpdate};
+use client::{Client, Interest, JobUpdate, Lineage};
 use node::clock::Clock;
 use node::stop::Stop;
-use proto::ids::JobId;
 use proto::time::Duration;
 use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
@@ -28,15 +27,34 @@ const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 /// not succeed or that depends on a failed job.
 pub(crate) fn wait_for(cluster: &Cluster, jobs: &[Job]) -> Result<(), Failure> {
     let client = cluster.client();
-    let status = |job: &Job| client.status(JobSelector::Id(JobId(job.id().as_u128())));
-    let summaries: Vec<JobSummary> = jobs.iter().map(status).collect::<Result<_, _>>().or_fail()?;
+    let wholes: Vec<Lineage> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    for (job, summary) in jobs.iter().zip(summaries) {
-        if await_end(client, job, summary, &stop)?.state != proto::status::JobState::Done {
+    for (job, mut whole) in jobs.iter().zip(wholes) {
+        while let Some(part) = awaited_part(&whole) {
+            await_end(client, job, part, &stop)?;
+            whole = job.whole()?;
+        }
+        let summary = whole.summary();
+        let of_job = if jobs.len() > 1 { format!("{}: ", summary.name) } else { String::new() };
+        match client.notices(&whole) {
+            Ok(notices) => output::notes(notices.iter().map(|it| format!("{of_job}{it}"))),
+            Err(error) => {
+                output::note(&format!("{of_job}cannot read the workers' notices: {error}"))
+            }
+        }
+        if summary.retry_of.is_some() {
+            output::notes(job.part_note()?);
+        }
+        if summary.state != proto::status::JobState::Done {
             job.wait_for_success()?;
         }
     }
     Ok(())
+}
+
+fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
+    let part = whole.open_parts().last().filter(|_| !whole.summary().state.is_final())?;
+    Some(part.summary.clone())
 }
 
 /// Unlike [`Job::wait`], this outlasts an outage of the masters.
@@ -45,11 +63,11 @@ fn await_end(
     handle: &Job,
     mut shown: JobSummary,
     stop: &Stop,
-) -> Result<JobSummary, Failure> {
-    let (job, clock) = (shown.job, Clock::start());
+) -> Result<(), Failure> {
+    let (job, clock) = (handle.id(), Clock::start());
     let mut progress = Progress::tasks(shown.task_count);
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
-    let mut watch = client.watch(&[job], interest).or_fail()?;
+    let mut watch = client.watch(&[shown.job], interest).or_fail()?;
     let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
     while !shown.state.is_final() {
         let count = shown.done_count + shown.failed_count;
@@ -76,7 +94,7 @@ fn await_end(
             }
         }
     }
-    Ok(shown)
+    Ok(())
 }
 
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.

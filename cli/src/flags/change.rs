@@ -1,10 +1,16 @@
 //! The flags of the commands that change a submitted job.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
+
 use clap::Args;
 use remuda::view::Cause;
 
+use super::submit::local_path;
 use super::{Limits, OutputArgs};
 use crate::quantity::number;
+
+const REPAIR: &str = "Repair";
 
 /// `remuda hold` and `remuda release`.
 #[derive(Debug, Args)]
@@ -49,11 +55,13 @@ pub(crate) struct Priority {
 
 /// `remuda retry`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The new job has the same program, inputs and environment, and the same limits \
-                        unless you change them. {index}, {line} and the columns keep their values; its \
-                        tasks are counted from 0. Jobs that wait for the old job start when it is done."
-)]
+#[command(after_help = "Examples:
+  remuda retry fit --failed --mem 8G
+  remuda retry fit --failed -- ./fit.sh {sample}
+
+The done tasks stay. The others run in a new job, with the stored program, inputs, variables and limits \
+of the last retry, unless you change them. The name still means all tasks under their first numbers, and \
+jobs that wait for it start when all are done. The printed UUID, `last` and --wait mean only the retried tasks.")]
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true))]
 pub(crate) struct Retry {
     /// Job: UUID or unique UUID prefix, name, or `last`
@@ -80,6 +88,18 @@ pub(crate) struct Retry {
     pub(crate) limits: Limits,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
+    /// Add or change a variable; without =VALUE, to its value here [repeatable]
+    #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = REPAIR)]
+    pub(crate) environment: Vec<OsString>,
+    /// Start each task in a copy of this folder as it is now
+    #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = REPAIR)]
+    pub(crate) workdir: Option<PathBuf>,
+    /// Run this script (- for standard input); all its arguments follow --
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = REPAIR)]
+    pub(crate) script: Option<PathBuf>,
+    /// The repaired program and all its arguments [default: the stored ones]
+    #[arg(last = true, value_name = "PROGRAM")]
+    pub(crate) command: Vec<OsString>,
 }
 
 fn cause(text: &str) -> Result<Cause, String> {

@@ -20,8 +20,8 @@ const GENERAL: &str = "Options";
 const EXAMPLES: &str = "\
 Examples:
   remuda submit --array 1-100 --wait -- ./simulate.sh {index}
-  remuda submit --name align --table samples.csv --workdir . --output '*.bam' -- ./align.sh {sample}
-  remuda submit --input parts=job:align --wait -- sh -c 'ls \"$REMUDA_INPUTS\"/parts/*'
+  remuda submit --name align --table samples.csv --workdir . --output '{sample}.bam' -- ./align.sh {sample}
+  remuda submit --input parts=job:align --wait -- sh -c 'cd \"$REMUDA_INPUTS\"/parts; xargs -I% cat %/stdout <\"$REMUDA_PARTS\"/parts'
   remuda logs align; remuda get job:align results
 
 Each task starts in an empty folder on a worker, with an empty standard input. It sees no file of this \
@@ -31,7 +31,7 @@ to $REMUDA_OUTPUTS, and those that match --output.
 A program such as ./x or dir/x is uploaded. An absolute path or a bare name must exist on the workers. A \
 script may set flags in lines such as `#REMUDA --cpus 4` before its first command; the command line wins.
 
-In arguments and in the path of an input, {index} is the task's number (0 without --array), {line} its \
+In arguments, --output and the path of an input, {index} is the task's number (0 without --array), {line} its \
 line, and {COLUMN} its field of the table. Inside shell or Python code, use $REMUDA_INDEX and $REMUDA_LINE.";
 
 /// `remuda submit`.
@@ -104,6 +104,9 @@ pub(crate) struct Submit {
     /// Also keep the files in the task's working folder that match this pattern [repeatable]
     #[arg(long = "output", value_name = "GLOB", help_heading = FILES)]
     pub(crate) outputs: Vec<String>,
+    /// Let --output keep only the files that the task has made or changed
+    #[arg(long, help_heading = FILES)]
+    pub(crate) only_changed: bool,
     /// Run this script (- for standard input), which begins with #!; its arguments follow --
     #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = FILES)]
     pub(crate) script: Option<PathBuf>,
@@ -211,7 +214,7 @@ pub(crate) struct Limits {
 const LIMITS: &str = "Resources and limits";
 
 /// Parses a path that this machine reads, which a user might take for an input.
-fn local_path() -> impl TypedValueParser<Value = PathBuf> {
+pub(super) fn local_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| {
         match node::text::is_url(path.as_os_str().as_encoded_bytes()) {
             true => Err("this takes no URL; fetch a copy: remuda get $(remuda put URL) PATH"),

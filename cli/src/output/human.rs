@@ -23,6 +23,16 @@ impl Table {
         self.rows.push(cells);
     }
 
+    /// Removes the columns from `first` on in which no row has a value.
+    pub(crate) fn without_empty_from(mut self, first: usize) -> Table {
+        for column in (first..self.rows[0].len()).rev() {
+            if self.rows[1..].iter().all(|row| row[column].is_empty()) {
+                self.rows.iter_mut().for_each(|row| _ = row.remove(column));
+            }
+        }
+        self
+    }
+
     /// Formats the table as lines of text.
     pub(crate) fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);

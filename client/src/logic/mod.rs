@@ -6,6 +6,7 @@
 //! operations of [`registers`], on the nodes that [`ring_view`] selects. [`client`] joins a session
 //! and a transfer. [`explain`] and [`live`] encode and decode direct queries to nodes.
 //! [`check`] finds the blocks that names and jobs need, with `references.rs`, and tells which are missing.
+//! `whole.rs` decides which outcome counts for each task of a job with retries.
 
 pub mod answers;
 pub mod check;
@@ -24,3 +25,4 @@ pub mod ring_view;
 pub mod rings;
 pub mod session;
 pub mod transfer;
+pub(crate) mod whole;

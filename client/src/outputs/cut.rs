@@ -1,11 +1,11 @@
 //! Collects the streams that have lost their middle, so that no copy of them passes for whole.
 
-use proto::ids::JobId;
 use proto::segment::Output;
 use proto::status::OutputKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::whole::Lineage;
 use crate::output_paths::output_path;
 
 /// The streams whose middle is missing, among the outputs that a call has read.
@@ -33,8 +33,8 @@ impl CutStreams {
 
 impl Client {
     /// Returns true if the standard output of a task lacks its middle. Workers before 0.4.0 cut it.
-    pub(crate) fn has_cut_stdout(&self, job: JobId) -> Result<bool, ClientError> {
-        let mut sections = self.sections(job, 0..u64::MAX);
+    pub(crate) fn has_cut_stdout(&self, whole: &Lineage) -> Result<bool, ClientError> {
+        let mut sections = self.sections_in(whole, Lineage::ALL);
         while let Some(section) = sections.next_section()? {
             let mut outputs = section.outputs()?.into_iter().flat_map(|it| it.outputs);
             if outputs.any(|it| it.is_cut && it.kind == OutputKind::Stdout) {

@@ -18,6 +18,7 @@ use super::cut::CutStreams;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::FileProgress;
+use crate::logic::whole::Lineage;
 use crate::output_paths::output_path;
 use crate::partial::Partial;
 use crate::tree::TreeProgress;
@@ -52,9 +53,20 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
         cut: &mut CutStreams,
     ) -> Result<TreeProgress, ClientError> {
+        self.get_outputs_in(&self.whole(job)?.first_alone(), to, progress, cut)
+    }
+
+    /// Works like [`Client::get_job_outputs_with`], for a whole job.
+    pub fn get_outputs_in(
+        &self,
+        whole: &Lineage,
+        to: &Path,
+        progress: &mut dyn FnMut(TreeProgress),
+        cut: &mut CutStreams,
+    ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
             let mut fetching = TreeDownload::new(self, self.modes, progress);
-            let mut outputs = self.outputs(job, 0..u64::MAX);
+            let mut outputs = self.outputs_in(whole, Lineage::ALL);
             while let Some(task) = outputs.next_task()? {
                 cut.add(task.task_index, &task.outputs);
                 let folder = part.join(task.task_index.to_string());

@@ -7,13 +7,13 @@ use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::messages::job::{JobNews, WatchedJob};
 use proto::record::Record;
-use proto::segment::{Section, TaskOutputs};
+use proto::segment::TaskOutputs;
 use proto::status::BlockKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::{SegmentTasks, read_job};
-use crate::output_paths::accepted;
+use crate::output_paths::all_outputs;
 use crate::reply::unreadable;
 use crate::segment_map::{SegmentCache, SegmentMap};
 use crate::watch::{Interest, ranges_of, watched};
@@ -127,14 +127,11 @@ impl Followed {
             self.open.extend((tasks.end < open.end).then_some((tasks.end, open.end)));
             return Ok(Some(Arrival { job, tasks, outputs: Vec::new() }));
         };
-        let all = |sections: &[Section<'_>]| {
-            sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
-        };
         if !self.segments.has(segment, start) {
             let next = self.found.iter().take_while(|(start, _)| is_next(**start));
             self.segments.fetch_ahead(client, next.map(|(_, (_, segment))| *segment));
         }
-        let (outputs, part_end) = self.segments.load(client, segment, start, all)?;
+        let (outputs, part_end) = self.segments.load(client, segment, start, all_outputs)?;
         let tasks = start..end.min(part_end).min(start + ARRIVAL_TASKS);
         let at = |task| outputs.partition_point(|it| it.task_index < task);
         let places = at(tasks.start)..at(tasks.end);

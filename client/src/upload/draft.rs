@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use proto::description::{
-    Array, FullDescription, Input, InputSource, Invalid, JobDescription, Lines, Noop, Options,
-    Program, Runtime, WORKDIR_INPUT,
+    Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
+    Options, Program, Runtime, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -15,8 +15,9 @@ use proto::limits;
 use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
-use super::{list, placeholders, table};
+use super::{list, old_outputs, placeholders, table};
 use crate::tree::{FolderOptions, Links};
+use crate::whole::program_in_place;
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.
@@ -118,6 +119,8 @@ pub struct Extras {
     pub is_table: bool,
     /// True if every link in a local folder stays a link.
     pub keeps_links: bool,
+    /// The labels. Checking fills in all but the name of a script.
+    pub labels: Labels,
 }
 
 impl Extras {
@@ -163,6 +166,12 @@ impl CheckedDraft {
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.extras.options
+    }
+
+    /// Returns the labels, for [`Client::label`](crate::Client::label).
+    #[must_use]
+    pub fn labels(&self) -> &Labels {
+        &self.extras.labels
     }
 
     /// Replaces the UUID of each job that this one waits for or reads.
@@ -249,9 +258,18 @@ impl Draft {
             }
         }
         let mut names = vec!["index".to_owned()];
-        let lines = self.read_lines(&mut extras, &mut names, &mut notes)?;
+        let lines = self.read_lines(&trial, &mut extras, &mut names, &mut notes)?;
         extras.options.fills_outputs = placeholders::are_in_outputs(&trial, &names);
         notes.extend(placeholders::unfilled(&trial, &extras.options, &names));
+        let workdir = self.inputs.iter().find_map(|it| match &it.from {
+            InputFrom::Local(folder) if it.name == WORKDIR_INPUT => Some(folder.as_path()),
+            _ => None,
+        });
+        notes.extend(old_outputs::note(&trial.outputs, &extras.options, workdir));
+        extras.labels.program_in_place = program_in_place(&trial.runtime, &extras.options.start);
+        if let Work::Command { program: DraftProgram::Local(path), .. } = &self.work {
+            extras.labels.program = path.display().to_string();
+        }
         if let bytes @ 1..TINY_MEMORY_BYTES = self.settings.memory_bytes {
             notes.push(format!(
                 "the memory limit is {bytes} bytes, in which hardly any program starts; a number \
@@ -300,6 +318,7 @@ impl Draft {
     /// `names`.
     fn read_lines(
         &mut self,
+        trial: &JobDescription,
         extras: &mut Extras,
         names: &mut Vec<String>,
         notes: &mut Vec<String>,
@@ -308,13 +327,8 @@ impl Draft {
         let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
         names.push("line".to_owned());
         let list = if extras.is_table {
-            let mut texts: Vec<&[u8]> = self.inputs.iter().map(|it| it.entry.as_bytes()).collect();
-            texts.extend(extras.options.results.iter().map(|it| it.path.as_bytes()));
-            texts.extend(self.settings.outputs.iter().map(String::as_bytes));
-            if let Work::Command { arguments, .. } = &self.work {
-                texts.extend(arguments.iter().map(Vec::as_slice));
-            }
-            let table = table::read(given, &texts)?;
+            let table = table::read(given, &placeholders::texts(trial, &extras.options))?;
+            extras.labels.header.clone_from(&table.names);
             names.extend(table.names.into_iter().filter(|it| !it.is_empty()));
             names.extend(table.columns.iter().map(|(_, spelling)| spelling.clone()));
             extras.options.columns = Some(table.columns);
@@ -363,7 +377,7 @@ impl Draft {
     }
 }
 
-fn check_work(work: &Work) -> Result<Vec<String>, DraftError> {
+pub(super) fn check_work(work: &Work) -> Result<Vec<String>, DraftError> {
     match work {
         Work::Command { program: DraftProgram::Local(path), .. } => check_program(path),
         Work::Command { program: DraftProgram::Script(script), .. } => {

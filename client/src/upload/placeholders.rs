@@ -1,6 +1,17 @@
-//! Finds placeholders outside the arguments of a job.
+//! Finds placeholders in a job.
 
-use proto::description::{JobDescription, Options};
+use proto::description::{JobDescription, Options, Runtime};
+
+/// Returns the texts in which workers replace placeholders.
+pub(super) fn texts<'a>(job: &'a JobDescription, options: &'a Options) -> Vec<&'a [u8]> {
+    let mut texts: Vec<&[u8]> = job.inputs.iter().map(|it| it.entry.as_bytes()).collect();
+    texts.extend(options.results.iter().map(|it| it.path.as_bytes()));
+    texts.extend(job.outputs.iter().map(String::as_bytes));
+    if let Runtime::Command { arguments, .. } = &job.runtime {
+        texts.extend(arguments.iter().map(Vec::as_slice));
+    }
+    texts
+}
 
 /// Returns true if a pattern of outputs has one of these names in braces.
 pub(super) fn are_in_outputs(job: &JobDescription, names: &[String]) -> bool {

@@ -1,14 +1,7 @@
 //! Implements `--reuse`. A job's UUID is derived from its content and a counter, so an equal job
 //! can be found by UUID.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-
-use proto::description::{
-    FullDescription, IN_START_FOLDER, InputSource, JobDescription, Options, Program, Runtime,
-    Start, UMASK_VARIABLE,
-};
+use proto::description::{FullDescription, InputSource, JobDescription, Options, UMASK_VARIABLE};
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::status::{BlockKind, ErrorCode, JobState};
@@ -17,11 +10,13 @@ use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
-use crate::logic::jobs::{JobSelector, Submission};
+use crate::logic::jobs::Submission;
+use crate::logic::whole::{Lineage, Part, end_or_now};
+use crate::whole::program_in_place;
 
 impl Client {
     /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
-    /// state of the equal job if there is one. A job with lost or cut results does not count.
+    /// state of the equal job if there is one. It counts with its retries, and takes the new name.
     ///
     /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
     /// and awaited jobs.
@@ -29,34 +24,91 @@ impl Client {
         &self,
         submission: &Submission,
     ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        let content = Digest::of(BlockKind::Content, &self.content_of(submission)?).file_id();
+        self.submit_once_with(submission, &mut Vec::new())
+    }
+
+    /// Works like [`Client::submit_once`]. Adds to `notes` why it has not taken an equal job.
+    pub fn submit_once_with(
+        &self,
+        submission: &Submission,
+        notes: &mut Vec<String>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        let content = self.content_of(submission, full.clone())?;
+        let (content, mut note) = (Digest::of(BlockKind::Content, &content).file_id(), None);
         let mut counter = 0u64;
         loop {
             let text = format!("remuda: job {content}, number {counter}");
             let job = JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0);
-            let error = match self.status(JobSelector::Id(job)) {
-                Ok(known) if matches!(known.state, JobState::Failed | JobState::Cancelled) => None,
-                Ok(_) if self.has_lost_results(job)? || self.has_cut_stdout(job)? => None,
-                Ok(known) => return Ok((job, Some(known))),
+            match self.whole(job) {
+                Ok(equal) => match self.reuse(&equal, &full)? {
+                    Ok(()) => return Ok((job, Some(equal.summary()))),
+                    Err(why) => {
+                        note = Some(format!("all tasks run: job {job} is the same, but {why}"))
+                    }
+                },
+                Err(error) if error.code() == Some(ErrorCode::Forgotten) => {}
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
                     match self.submit(Submission { job, ..submission.clone() }) {
-                        Ok(_) => return Ok((job, None)),
                         // Another client submitted the job first.
-                        Err(error) if error.code() == Some(ErrorCode::JobDiffers) => continue,
-                        Err(error) => Some(error),
+                        Err(it)
+                            if matches!(
+                                it.code(),
+                                Some(ErrorCode::JobDiffers | ErrorCode::Forgotten)
+                            ) =>
+                        {
+                            continue;
+                        }
+                        accepted => {
+                            accepted?;
+                            notes.extend(note);
+                            return Ok((job, None));
+                        }
                     }
                 }
-                Err(error) => Some(error),
-            };
-            match error {
-                Some(error) if error.code() != Some(ErrorCode::Forgotten) => return Err(error),
-                _ => counter += 1,
+                Err(error) => return Err(error),
             }
+            counter += 1;
         }
     }
 
-    fn content_of(&self, submission: &Submission) -> Result<Vec<u8>, ClientError> {
-        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+    /// Lets an equal job take the place of a new one, or says why it cannot.
+    fn reuse(
+        &self,
+        equal: &Lineage,
+        new: &FullDescription,
+    ) -> Result<Result<(), &'static str>, ClientError> {
+        if equal.summary().state == JobState::Failed || equal.cancelled_count() > 0 {
+            return Ok(Err("it has failed or was cancelled; `remuda retry` keeps done tasks"));
+        }
+        let versions = self.versions(equal)?;
+        for (at, part) in equal.counted_parts() {
+            if versions[at] > 1 {
+                return Ok(Err("a retry has run another version"));
+            } else if self.has_lost_results(part.id())? {
+                return Ok(Err("some of its results are lost"));
+            }
+        }
+        let options = new.options();
+        for job in options.needed_jobs().collect::<std::collections::BTreeSet<_>>() {
+            let is_read = options.results.iter().any(|it| it.job == job);
+            let input = if is_read { self.lineage(job)? } else { self.whole(job)? };
+            if has_missed_results(equal, &input, job, &options) {
+                return Ok(Err("it started before all tasks that it needs were done"));
+            }
+        }
+        if self.has_cut_stdout(equal)? {
+            return Ok(Err("the middle of a standard output is missing"));
+        }
+        let is_recorded = self.record_reuse(equal.id(), &new.description.name)?;
+        Ok(if is_recorded { Ok(()) } else { Err("the masters cannot give it this name") })
+    }
+
+    fn content_of(
+        &self,
+        submission: &Submission,
+        full: FullDescription,
+    ) -> Result<Vec<u8>, ClientError> {
         let (given, all) = (full.options(), self.whole_description(full.description)?);
         let JobDescription {
             runtime,
@@ -69,7 +121,8 @@ impl Client {
             owner,
             ..
         } = all;
-        let program = program_in_place(&runtime, &given.start);
+        let program =
+            program_in_place(&runtime, &given.start).map(|it| it.0.to_le_bytes().to_vec());
         let program = program.as_ref().unwrap_or(&submission.program);
         environment.retain(|(name, _)| name != UMASK_VARIABLE);
         environment.sort();
@@ -98,19 +151,30 @@ impl Client {
         (options.secrets, options.has_access) = (given.secrets, given.has_access);
         (options.has_image, options.has_conda) = (given.has_image, given.has_conda);
         options.fills_outputs = given.fills_outputs;
+        options.keeps_only_changed = given.keeps_only_changed;
         let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
         Ok([&submission.task_count.to_le_bytes()[..], &encoded, program].concat())
     }
 }
 
-/// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
-fn program_in_place(runtime: &Runtime, start: &Start) -> Option<Vec<u8>> {
-    let (Runtime::Command { program: Program::Path(path), .. }, Start::InPlace(folder)) =
-        (runtime, start)
-    else {
-        return None;
+/// Returns true if `reader` has seen less of `input` than a new job would. Its options name that as
+/// `job`.
+fn has_missed_results(reader: &Lineage, input: &Lineage, job: JobId, options: &Options) -> bool {
+    let paths: Vec<_> =
+        options.results.iter().filter(|it| it.job == job).map(|it| &it.path).collect();
+    // A task that lacks its own input fails, so only the last retry must have had all inputs.
+    let part = match !paths.is_empty() && paths.iter().all(|it| !it.is_empty()) {
+        true => reader.newest(),
+        false => reader.counted_parts().next().map_or(reader.newest(), |(_, part)| part),
     };
-    let file = OsStr::from_bytes(path.strip_prefix(IN_START_FOLDER).unwrap_or(path));
-    let file = Path::new(OsStr::from_bytes(folder)).join(file);
-    (path.contains(&b'/') && file.is_file()).then(|| std::fs::read(file).ok()).flatten()
+    let Some(mut start) = part.ready() else { return false };
+    if reader.parts()[0].entry.ready_us == 0 && !input.has_retries() {
+        // Masters before 0.4.0 did not record the start.
+        start = end_or_now(&part.summary);
+    }
+    let is_later =
+        |it: &Part| it.summary.finished.is_none_or(|end| end > start && it.summary.done_count > 0);
+    let needs_all = options.after.iter().any(|it| it.job == job && !it.is_any_end);
+    input.counted_parts().any(|(_, part)| is_later(part))
+        || needs_all && input.summary().state != JobState::Done
 }

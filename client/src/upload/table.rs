@@ -92,6 +92,27 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError
     })
 }
 
+/// Returns the columns that a repaired command uses. `used` are those of the job before, and
+/// `header` is empty for a job of a release before 0.4.0.
+pub(super) fn columns_again(
+    [old, new]: [&[&[u8]]; 2],
+    used: &[(u32, String)],
+    header: &[String],
+    notes: &mut Vec<String>,
+) -> Result<Vec<(u32, String)>, Invalid> {
+    let (old, new) = (Placeholders::of(old), Placeholders::of(new));
+    if !header.is_empty() {
+        return new.columns(header, notes);
+    }
+    match new.words().find(|word| !old.wanted.contains(word)) {
+        None => Ok(used.to_vec()),
+        Some(word) => Err(Invalid::new(
+            format!("the job does not have its table's header, so {{{word}}} cannot be filled"),
+            "use the placeholders of the old command, or read the row from $REMUDA_LINE",
+        )),
+    }
+}
+
 fn check_header(header: &Header<'_>, name: &str) -> Result<(), DraftError> {
     check_quotes(&header.row, name)?;
     if header.row.fields.iter().any(|it| str::from_utf8(it).is_err()) {

@@ -212,7 +212,7 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
 fn retry(call: &Call, new: NewRetry) -> Result<Retried> {
     let NewRetry { job, cancelled, cause, exit_code, mem, time_limit } = new;
     let mut retry = if cancelled == Some(true) { Retry::unsuccessful() } else { Retry::failed() };
-    retry.limits(&limits(mem.as_deref(), time_limit.as_deref())?);
+    retry.for_remote_user().limits(&limits(mem.as_deref(), time_limit.as_deref())?);
     job.map(|it| retry.id(it));
     cause.map(|it| retry.cause(it));
     exit_code.map(|it| retry.exit_code(it));

@@ -14,6 +14,7 @@ pub mod explanations;
 pub mod following;
 pub mod masters;
 pub mod network;
+pub mod numbering;
 mod outgoing;
 pub mod pace;
 pub mod peers;

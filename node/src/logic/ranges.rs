@@ -1,5 +1,6 @@
 //! Subtracts ranges from a range, for example to find the unfinished tasks of a run.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Returns the pieces of `whole` that no hole covers, in order.
@@ -35,6 +36,48 @@ pub fn without(whole: Range<u64>, holes: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut holes = holes.to_vec();
     holes.sort_by_key(|hole| hole.start);
     gaps(whole, holes)
+}
+
+/// Appends a run to ascending runs, and joins it with the last one if they touch or overlap.
+pub fn push(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
+    match runs.last_mut().filter(|last| last.end >= run.start) {
+        Some(last) => last.end = last.end.max(run.end),
+        None => runs.push(run),
+    }
+}
+
+/// Returns the members of any runs as ascending runs that do not touch.
+pub fn joined(runs: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+    let mut sorted: Vec<_> = runs.into_iter().filter(|run| !run.is_empty()).collect();
+    sorted.sort_by_key(|run| run.start);
+    let mut joined = Vec::new();
+    sorted.into_iter().for_each(|run| push(&mut joined, run));
+    joined
+}
+
+/// Adds a run to a map from starts to ends, and returns the parts that are new.
+pub fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
+    let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
+    let first = before.map_or(run.start, |(start, _)| *start);
+    // Include adjacent runs, so that they merge into one.
+    let old: Vec<Range<u64>> =
+        seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
+    let new = gaps(run.clone(), old.iter().cloned());
+    if !new.is_empty() {
+        for old in &old {
+            seen.remove(&old.start);
+        }
+        let end = old.last().map_or(run.end, |old| old.end.max(run.end));
+        seen.insert(first, end);
+    }
+    new
+}
+
+/// Returns the pieces of ascending runs that lie in `bounds`.
+pub fn within(runs: &[Range<u64>], bounds: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let rest = &runs[runs.partition_point(|run| run.end <= bounds.start)..];
+    let clipped = rest.iter().map(move |run| run.start.max(bounds.start)..run.end.min(bounds.end));
+    clipped.take_while(|run| !run.is_empty())
 }
 
 #[cfg(test)]

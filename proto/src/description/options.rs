@@ -49,6 +49,9 @@ pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 /// not ask for it: a node that does not know it must still run the job.
 pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 
+/// The variable that tells numerical libraries how many threads to start.
+pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
+
 /// The umask of tasks without [`UMASK_VARIABLE`].
 pub const DEFAULT_UMASK: u32 = 0o022;
 
@@ -134,6 +137,8 @@ options! {
     18 is_transfer: bool,
     /// True if the patterns of outputs have placeholders. Releases before 0.4.0 took them as text.
     19 fills_outputs: bool,
+    /// True if the patterns of outputs match only files that the task has made or changed.
+    20 keeps_only_changed: bool,
 }
 
 impl Options {
@@ -141,6 +146,11 @@ impl Options {
     #[must_use]
     pub fn is_software(&self, input: &str) -> bool {
         self.has_image && input == IMAGE_INPUT || self.has_conda && input == CONDA_INPUT
+    }
+
+    /// Returns the jobs that the job waits for or reads.
+    pub fn needed_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.after.iter().map(|it| it.job).chain(self.results.iter().map(|it| it.job))
     }
 
     /// Returns the names of all secrets that the tasks get.

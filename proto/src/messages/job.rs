@@ -517,7 +517,7 @@ item! {
     "awaited_job" AwaitedJob {
         /// The waiting job.
         job_uuid: WireUuid,
-        /// The awaited job, or the retry that covers all of its missing tasks.
+        /// The awaited job, or a retry of its tasks: one that is unfinished, or has all missing ones.
         awaited_uuid: WireUuid,
         /// The state of the awaited job; see the list of job states.
         state: u8,

@@ -19,6 +19,7 @@ pub mod lock;
 pub mod loss;
 pub mod node;
 pub mod owner;
+pub mod part;
 pub mod raft;
 pub mod recovery;
 pub mod register;

@@ -97,6 +97,7 @@ message! {
         /// it.
         exit_code: i32,
         /// The reason, if the state alone does not explain the outcome; see the list of causes.
+        /// For tasks that are done, any cause says that their standard error ends with notices.
         cause: u8,
         /// The reporting worker's incarnation.
         worker_incarnation: u64,

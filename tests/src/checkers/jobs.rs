@@ -6,7 +6,7 @@
 //! - A job's state never goes back (invariant 3).
 //! - Masters with the same applied index have the same state (invariant 10).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use client::logic::answers::JobSummary;
@@ -30,6 +30,8 @@ struct Known {
     expected: Vec<i32>,
     /// True if a client will cancel the job.
     may_be_cancelled: bool,
+    /// The tasks that a client will cancel while the job goes on.
+    tasks_to_cancel: BTreeSet<u64>,
     /// True if a client will ask the masters to forget the job once it is final.
     may_be_forgotten: bool,
     /// True if a client has seen the job in a final state.
@@ -121,7 +123,8 @@ impl Jobs {
             has_outcome: vec![false; expected.len()],
             outcome_count: 0,
             expected,
-            may_be_cancelled: plan.cancel_after.is_some(),
+            may_be_cancelled: plan.cancel_after.is_some() || plan.cancels_tasks,
+            tasks_to_cancel: plan.tasks_to_cancel().collect(),
             may_be_forgotten: plan.is_forgotten,
             is_reported_final: false,
             forgotten: None,
@@ -266,6 +269,18 @@ impl Jobs {
 }
 
 impl Known {
+    fn check_cancelled(&self, id: JobId, job: &Job, has_outcome: &[bool]) -> Result<(), Violation> {
+        let cancelled = BTreeSet::from_iter(job.added.cancelled.runs(0..self.task_count).flatten());
+        let is_wrong = |task: &u64| match cancelled.contains(task) {
+            true => has_outcome[*task as usize] || !self.tasks_to_cancel.contains(task),
+            false => job.state.is_final() && !has_outcome[*task as usize],
+        };
+        let wrong = cancelled.first().and_then(|_| (0..self.task_count).find(is_wrong));
+        check(wrong.is_none(), "a cancellation of tasks ends those, and no others", || {
+            format!("task {wrong:?} of job {id}")
+        })
+    }
+
     /// Compares a master's copy of the job at `applied` with earlier observations.
     fn compare(&mut self, id: JobId, applied: u64, job: &Job) -> Result<(), Violation> {
         let mut found = vec![false; self.expected.len()];
@@ -292,6 +307,7 @@ impl Known {
                 from = end;
             }
         }
+        self.check_cancelled(id, job, &found)?;
         let mut named = vec![false; found.len()];
         for range in job.segments.iter().flat_map(|segment| &segment.tasks) {
             for task in range.clone() {

@@ -9,6 +9,7 @@ use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
+use proto::messages::part::{TaskCancel, TaskRange};
 use proto::messages::secret::SecretList;
 use proto::messages::task::{
     TaskRun, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
@@ -57,6 +58,12 @@ impl BugInjector {
                 let mut jobs = items_of::<WatchedJob>(jobs)?.to_vec();
                 jobs.iter_mut().for_each(|job| job.position += 20);
                 Some(encode(&watch, &[bytes_of(&jobs)]))
+            }
+            InjectedBug::ShiftedCancellation if record.message_type() == TaskCancel::TYPE => {
+                let (cancel, [ranges]) = record.open::<TaskCancel, 1>().ok()?;
+                let mut ranges = items_of::<TaskRange>(ranges)?.to_vec();
+                ranges.iter_mut().for_each(|range| range.first_task -= 1);
+                Some(encode(&cancel, &[bytes_of(&ranges)]))
             }
             InjectedBug::SkippedEvent if record.message_type() == EventQuery::TYPE => {
                 let (query, parts) = record.open::<EventQuery, 1>().ok()?;

@@ -69,6 +69,7 @@ enum Purpose {
     Wait,
     Look,
     Cancel,
+    CancelTasks,
     Change,
     Forget,
     List,
@@ -243,6 +244,15 @@ impl JobClient {
                     wanted.push((Purpose::Submit, Question::Submit(plan.submission())));
                 }
                 Stage::Planned | Stage::Gathered | Stage::Over => {}
+            }
+            if plan.cancels_tasks
+                && is_looking
+                && *stage == Stage::Accepted
+                && !self.is_calling(index, Purpose::CancelTasks)
+                && let Ok(call) =
+                    self.logic.session_mut().ask(now, plan.task_cancellation(), TIMEOUT, effects)
+            {
+                self.calls.insert(call, (index, Purpose::CancelTasks));
             }
             for (purpose, question) in wanted {
                 if self.is_calling(index, purpose) {
@@ -432,10 +442,17 @@ impl Tier for JobClient {
             self.logic.begin_as_new_node(now, random, &mut effects);
         }
         self.ask(now, &mut effects);
+        while let Some(replied) = self.logic.session_mut().next_replied() {
+            if let Some((place, _)) = self.calls.remove(&replied.call) {
+                self.jobs[place].plan.cancels_tasks &= replied.result.is_err();
+            } else if let Some((_, watcher)) = &mut self.watcher {
+                watcher.replied(&replied.result.unwrap_or_default(), requests);
+            }
+        }
         if let Some((place, watcher)) = &mut self.watcher
             && self.jobs[*place].stage > Stage::Planned
         {
-            watcher.advance(now, self.logic.session_mut(), &mut effects, requests);
+            watcher.advance(now, self.logic.session_mut(), &mut effects);
         }
         for effect in effects {
             self.edge.perform(now, effect, requests);

@@ -36,22 +36,22 @@ impl Watcher {
         }
     }
 
-    /// Handles a reply if one has arrived, and renews the long poll.
+    pub(super) fn replied(&mut self, reply: &[u8], requests: &mut Vec<Request>) {
+        self.is_asking = false;
+        if let Ok(record) = Record::first(reply)
+            && let Err(broken) = self.take(&record)
+        {
+            requests.push(Request::Note(Observation::Broken(broken)));
+        }
+    }
+
+    /// Renews the long poll.
     pub(super) fn advance(
         &mut self,
         now: Instant,
         session: &mut Session,
         effects: &mut Vec<NetworkEffect>,
-        requests: &mut Vec<Request>,
     ) {
-        if let Some(replied) = session.next_replied() {
-            self.is_asking = false;
-            if let Ok(record) = Record::first(&replied.result.unwrap_or_default())
-                && let Err(broken) = self.take(&record)
-            {
-                requests.push(Request::Note(Observation::Broken(broken)));
-            }
-        }
         if !self.is_asking && !self.is_over {
             let record = encode(&JobWatch::default(), &[bytes_of(&[self.known])]);
             let exchange = Exchange::new(record, Some(JobWatch::LONGEST_WAIT)).expect("a request");

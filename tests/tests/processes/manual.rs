@@ -31,7 +31,7 @@ fn the_examples_of_the_page_on_jobs_run() {
     let files = r#"
 printf 'sample\na\nb\n' >samples.csv; printf 'a\nb\n' >samples.txt
 printf '#!/bin/sh\necho "$1" >out.bam\n' >align.sh
-printf '#!/bin/sh\nls "$REMUDA_INPUTS"/parts\n' >merge.sh
+printf '#!/bin/sh\ncat "$REMUDA_PARTS"/parts\n' >merge.sh
 chmod +x *.sh
 "#;
     // The test machine may be smaller than the example needs.
@@ -49,6 +49,14 @@ chmod +x *.sh
     std::fs::write(cluster.place().join("flow.toml"), &flow).expect("a file");
     let command = flow.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a command");
     cluster.prints(&format!("{files}{command} >&2; remuda logs merge --stdout"), "0\n1\n");
+}
+
+#[test]
+fn the_example_of_the_page_on_second_runs_runs() {
+    let first = r"printf 'sample\na\nb\n' >sheet; printf '#!/bin/sh -e\ntest $1 = b\necho $1\n' >fit.sh; chmod +x fit.sh
+                  submit --name fit --table sheet -- ./fit.sh {sample} || sed -i 2d fit.sh";
+    let example = block("docs/second-runs.md", "sh", 0);
+    Cluster::small().prints(&format!("{first}\n({example}) | tail -2"), "a\nb\n");
 }
 
 #[test]

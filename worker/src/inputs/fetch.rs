@@ -74,8 +74,8 @@ impl Fetch<'_> {
         let program = self.program(&spec)?;
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        let results = JobOutputsInput::prepare(&spec, self)?;
-        Ok(JobInputs { spec, inputs, trees, program, lines, results })
+        let (results, parts) = JobOutputsInput::prepare(&spec, self)?;
+        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts })
     }
 
     /// Checks that the inputs exist and mounts them. Without the check, a task would get a less
@@ -339,7 +339,7 @@ impl Fetch<'_> {
     }
 
     /// Wraps an error of the local disk.
-    fn trouble(&self, error: &io::Error) -> InputError {
+    pub(super) fn trouble(&self, error: &io::Error) -> InputError {
         InputError::Trouble(format!("inputs cannot be kept in {}: {error}", self.folder.display()))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{Client, Lineage};
+use client::{Client, ResultReader};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
@@ -27,6 +27,8 @@ pub(crate) struct JobInputs {
     pub(super) lines: Option<LineReader>,
     /// The inputs that are outputs of other jobs.
     pub(crate) results: Vec<JobOutputsInput>,
+    /// The folder that tasks with such inputs see as `$REMUDA_PARTS`.
+    pub(crate) parts: PathBuf,
 }
 
 impl JobInputs {
@@ -64,7 +66,11 @@ pub(super) enum Trees {
 pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
-    pub(super) lineage: Lineage,
+    pub(super) reader: ResultReader,
+    /// Says how many tasks are missing from a folder of all results.
+    pub(super) gap: Option<String>,
+    /// True if it is shared, and only its modes protect it.
+    pub(crate) is_exposed: bool,
     /// The local path and the note on cut streams, if all tasks share the input.
     pub(super) shared: Option<(PathBuf, Option<String>)>,
     /// The task indices selected for the reading job, or for its original if it is a retry.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::description::{ALL_CPUS, JobDescription};
+use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
 use proto::messages::task::ResourceAmount;
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +118,14 @@ impl Capacity {
 
     pub(super) fn free_slot_count(&self) -> u32 {
         self.slot_count.saturating_sub((self.shares.len() - self.lent.len()) as u32)
+    }
+
+    /// Returns the free slots for which a CPU is left.
+    pub(super) fn usable_slot_count(&self) -> u32 {
+        let each =
+            (self.cpu_milli / u64::from(self.slot_count.max(1))).clamp(1, DEFAULT_CPU_MILLI.into());
+        (self.cpu_milli.saturating_sub(self.cpu_used) / each).min(self.free_slot_count().into())
+            as u32
     }
 
     /// Returns the current loans, for the heartbeat.

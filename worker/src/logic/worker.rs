@@ -407,6 +407,12 @@ impl Worker {
         self.capacity.free_slot_count()
     }
 
+    /// Returns the free slots for which a CPU is left. Users see the others as busy.
+    #[must_use]
+    pub fn usable_slot_count(&self) -> u32 {
+        self.capacity.usable_slot_count()
+    }
+
     /// Returns the number of tasks that have ended since startup, with any outcome.
     #[must_use]
     pub fn ended_count(&self) -> u64 {

@@ -85,6 +85,7 @@ pub(super) fn execute(
         }
         RunError::Machine(cause, error) => {
             tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
+            context.tell_trouble(task.spec.job, &error.to_string());
             cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
             Ending::of(TaskState::Lost, 0, cause)
         }

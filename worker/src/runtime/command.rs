@@ -92,6 +92,9 @@ impl CommandRuntime {
             view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel, &mut notes));
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
+        if task.spec.options.keeps_only_changed {
+            stage.record_old_files(folder, self.clock, cancel)?;
+        }
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
         let software = Wish::of(task.spec)?
             .map(|it| context.provide(&it, &mut self.startup, cancel))
@@ -106,10 +109,11 @@ impl CommandRuntime {
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
-        let has_limit = task.spec.description.memory_bytes != 0;
-        let report_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
-        let running =
-            enclosed.as_ref().unwrap_or(&context.spawner).spawn(command, entrance, report_start)?;
+        let running = enclosed.as_ref().unwrap_or(&context.spawner).spawn(
+            command,
+            entrance,
+            ReportStart::No,
+        )?;
         let ended =
             Supervision::new(context, task, cancel, running, cgroup.as_ref()).wait(folder, &wake);
         drop(cgroup);
@@ -134,13 +138,14 @@ impl CommandRuntime {
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
         notes.iter().for_each(|note| explain(folder, note));
-        let ended = Self::blame_inputs(task, folder, ended, failed_reads);
+        let ended = self.blame_inputs(task, folder, ended, failed_reads);
         Ok(self.blame_disk(task, folder, ended))
     }
 
     /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
     /// The task either failed because of that or worked on incomplete data.
     fn blame_inputs(
+        &self,
         task: &Task<'_>,
         folder: &mut TaskFolder,
         ended: Ended,
@@ -157,6 +162,7 @@ impl CommandRuntime {
         }
         tracing::warn!(job = %task.spec.job, task = %task.index,
             "inputs could not be read while a task ran: it is attempted again");
+        self.context.tell_trouble(task.spec.job, "the task could not read its inputs from storage");
         let (state, cause) = (TaskState::Lost, Cause::InputFailed);
         Ended { ending: Ending { state, cause, ..ended.ending }, ..ended }
     }
@@ -215,6 +221,7 @@ impl CommandRuntime {
             RunError::Machine(cause, error) => {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "a task cannot be executed here");
+                self.context.tell_trouble(task.spec.job, &error.to_string());
                 cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 Ending::of(TaskState::Lost, 0, cause)
             }
@@ -242,6 +249,10 @@ impl Runtime for CommandRuntime {
             Err(error) => {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "the folder of a task cannot be made");
+                self.context.tell_trouble(
+                    task.spec.job,
+                    &format!("cannot make the task's folder: {error}"),
+                );
                 cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 return Ending::of(TaskState::Lost, 0, disk_space::cause_of(&error));
             }
@@ -281,6 +292,7 @@ impl Runtime for CommandRuntime {
                     self.explain_process_limit(&mut folder);
                 }
                 if (ended.ending.state, ended.ending.cause) == (TaskState::Lost, Cause::DiskFull) {
+                    self.context.tell_trouble(task.spec.job, "the worker's disk was full");
                     cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 }
                 ended.ending
@@ -293,12 +305,17 @@ impl Runtime for CommandRuntime {
             }
         };
         listed.is_at(RunningStage::Outputs);
-        let client = &self.context.client.with_replicas(task.spec.description.output_replicas());
         let was_lost = ending.state == TaskState::Lost;
         let trace = folder.look(left_no_processes);
         let ending = match trace {
             FolderChange::Nothing if stage.sources.patterns.is_empty() => ending,
-            _ => outputs::gather(ending, &mut folder, &stage.sources, client, cancel),
+            _ => outputs::gather(
+                ending,
+                &mut folder,
+                &stage.sources,
+                (&self.context, task.spec),
+                cancel,
+            ),
         };
         if ending.state == TaskState::Lost && !was_lost {
             // Without a pause, storage that refuses immediately would use up all attempts of a

@@ -1,14 +1,17 @@
 //! The resources that all runtimes of a worker share.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use client::Client;
 use node::clock::Clock;
 use proto::description::{MACHINE_CREDENTIALS_VARIABLE, TRANSFER_TIMEOUT_VARIABLE};
 use proto::ids::{Incarnation, JobId, NodeId};
+use proto::messages::part::JobTrouble;
+use proto::time::{Duration, Instant};
 
 use super::calls::Pool;
 use super::cancel::Cancel;
@@ -20,6 +23,9 @@ use crate::logic::job::JobSpec;
 use crate::running::Running;
 use crate::secrets::Secrets;
 use crate::spawn::{Spawner, TaskUser};
+
+/// The least time between two reports of a job's trouble. Each is an entry in the masters' log.
+const TROUBLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The services that the runtimes of all slots share.
 #[derive(Clone, Debug)]
@@ -55,6 +61,8 @@ pub struct RuntimeContext {
     user_fault: Option<String>,
     /// The low bits of the last job that could not start here.
     last_unfit: Arc<AtomicU64>,
+    /// The jobs whose trouble the masters were told lately, and when.
+    told: Arc<Mutex<BTreeMap<JobId, Instant>>>,
 }
 
 impl RuntimeContext {
@@ -83,6 +91,7 @@ impl RuntimeContext {
             secrets: SecretCache::default(),
             user_fault: None,
             last_unfit: Arc::default(),
+            told: Arc::default(),
             spawner,
             client,
             running,
@@ -136,6 +145,18 @@ impl RuntimeContext {
         if self.last_unfit.swap(low_bits, Ordering::Relaxed) != low_bits {
             tracing::warn!(%job, reason, "this worker cannot start a task");
         }
+    }
+
+    /// Tells the masters why an attempt is lost, for the job's user. It does not wait for them.
+    pub(super) fn tell_trouble(&self, job: JobId, reason: &str) {
+        let (mut told, now) =
+            (self.told.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
+        told.retain(|_, at| now < *at + TROUBLE_INTERVAL);
+        told.entry(job).or_insert_with(|| {
+            let trouble = JobTrouble { job_uuid: job.to_wire(), ..JobTrouble::default() };
+            drop(self.client.begin_ask(&trouble, &[format!("{reason:.256}").as_bytes()]));
+            now
+        });
     }
 
     /// Sets the identity of the registered worker, in whose name merges are reported.

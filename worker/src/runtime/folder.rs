@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::baseline::{FolderBaseline, FolderChange};
@@ -37,6 +38,8 @@ pub(super) struct TaskFolder {
     pub(super) secrets: Secrets,
     /// Standard output and standard error.
     streams: [Stream; 2],
+    /// True if the worker has added a notice to the standard error.
+    pub(super) has_notice: bool,
     /// The state of the folder when it was created.
     untouched: FolderBaseline,
 }
@@ -89,6 +92,7 @@ impl TaskFolder {
             temporary,
             secrets: Secrets::default(),
             streams: Default::default(),
+            has_notice: false,
             untouched,
         })
     }
@@ -180,7 +184,8 @@ impl TaskFolder {
             file.read_at(&mut last, at)?;
         }
         let start = if last == [b'\n'] { "" } else { "\n" };
-        file.write_all(format!("{start}remuda: {reason}\n").as_bytes())
+        self.has_notice = true;
+        file.write_all(format!("{start}{NOTICE_PREFIX}{reason}\n").as_bytes())
     }
 
     /// Frees the middle of a long standard error while the task runs.
@@ -210,7 +215,7 @@ impl TaskFolder {
 
     /// Prepares for the next call of an interpreter, which begins with empty streams.
     pub(super) fn forget_cuts(&mut self) {
-        self.streams = Default::default();
+        (self.streams, self.has_notice) = Default::default();
     }
 
     /// Returns how the task changed the folder. Assumes a change if a process of the task may

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use client::find;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, Program, Runtime as RuntimeKind,
-    STDIN_INPUT, UMASK_VARIABLE,
+    STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
 };
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
@@ -138,7 +138,7 @@ impl Invocation<'_> {
         let threads = (![DEFAULT_CPU_MILLI, ALL_CPUS].contains(&cpu_milli))
             .then(|| cpu_milli.div_ceil(1_000));
         let own =
-            own.chain(threads.map(|count| ("OMP_NUM_THREADS".into(), count.to_string().into())));
+            own.chain(threads.map(|count| (THREADS_VARIABLE.into(), count.to_string().into())));
         let remudas: [(&str, OsString); 5] = [
             ("REMUDA_JOB", self.task.spec.job.to_string().into()),
             ("REMUDA_TASK", self.task.index.to_string().into()),
@@ -146,7 +146,9 @@ impl Invocation<'_> {
             ("REMUDA_INDEX", self.places.index.clone().into()),
             ("REMUDA_INPUTS", self.inputs.clone().into()),
         ];
-        let remudas = remudas.into_iter().map(|(name, value)| (name.into(), value));
+        let parts = self.view.filter(|it| !it.results.is_empty());
+        let parts = parts.map(|it| ("REMUDA_PARTS", it.parts.clone().into()));
+        let remudas = remudas.into_iter().chain(parts).map(|(name, value)| (name.into(), value));
         // The longest lines fit into an argument, but not after the name of a variable.
         let fits = |line: &Vec<u8>| "REMUDA_LINE=".len() + line.len() <= ARGUMENT_BYTES;
         let line = self.places.line.clone().filter(fits);

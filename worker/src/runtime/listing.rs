@@ -6,7 +6,7 @@
 //! not affect the others: it is skipped or renamed, with a note.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,12 +14,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use node::keys::holds_keys_with;
+use node::pattern::Pattern;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, fstat, openat, readlinkat, statat};
+use rustix::fs::{
+    AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat,
+};
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
-use super::pattern::Pattern;
+use super::stamp::Stamp;
 use crate::inputs::placeholders::PATH_BYTES;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
@@ -39,7 +42,11 @@ const OUTPUTS: &[u8] = b"outputs";
 /// The places that may hold a task's outputs, in addition to its scratch folder.
 #[derive(Debug, Default)]
 pub(super) struct Sources<'a> {
+    /// The patterns as the job has them, and with the task's values.
+    pub(super) given: &'a [String],
     pub(super) patterns: Cow<'a, [String]>,
+    /// With `--only-changed`, what the patterns matched before the task started.
+    pub(super) old: Option<BTreeMap<Vec<u8>, Stamp>>,
     /// The folder in which the task started, if that is not its scratch folder.
     pub(super) start: Option<PathBuf>,
     /// The task's own copy of its inputs.
@@ -96,6 +103,9 @@ pub(super) struct Listing<'a> {
     pub(super) notes: Vec<String>,
     /// True if data could not be kept through the task's own fault.
     pub(super) has_loss: bool,
+    /// The matches of the patterns, if old ones are to be left out.
+    pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
+    takes_stamps: bool,
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
@@ -120,6 +130,8 @@ impl<'a> Listing<'a> {
             roots: Vec::new(),
             notes: Vec::new(),
             has_loss: false,
+            stamps: BTreeMap::new(),
+            takes_stamps: false,
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -128,16 +140,40 @@ impl<'a> Listing<'a> {
         };
         listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
         if !listing.patterns.is_empty() {
+            let first_match = listing.listed.len();
+            listing.takes_stamps = sources.old.is_some();
             listing.add_all(sources.start.as_ref().unwrap_or(&folder.scratch()), b"", None)?;
+            if let Some(old) = &sources.old {
+                listing.leave_out(old, first_match);
+            }
         }
         listing.separate_names();
         listing.listed.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listing)
     }
 
-    /// Returns the patterns that matched nothing.
-    pub(super) fn unmatched(&self) -> impl Iterator<Item = &str> {
-        self.patterns.iter().filter(|(_, is_met)| !is_met).map(|(pattern, _)| pattern.text())
+    /// Returns the places of the patterns that matched nothing.
+    pub(super) fn unmatched(&self) -> impl Iterator<Item = usize> {
+        (0..self.patterns.len()).filter(|at| !self.patterns[*at].1)
+    }
+
+    /// Removes the matches that have not changed. They count for no pattern.
+    fn leave_out(&mut self, old: &BTreeMap<Vec<u8>, Stamp>, first_match: usize) {
+        let is_old = |it: &mut Listed| old.get(&it.name) == self.stamps.get(&it.name);
+        if self.listed.extract_if(first_match.., is_old).count() == 0 {
+            return;
+        }
+        for (pattern, is_met) in &mut self.patterns {
+            let paths =
+                self.listed[first_match..].iter().map(|it| Path::new(OsStr::from_bytes(&it.name)));
+            let paths = paths.flat_map(Path::ancestors).map(|it| it.as_os_str().as_bytes());
+            *is_met = paths.filter(|it| !it.is_empty()).any(|it| pattern.matches(it));
+        }
+    }
+
+    fn push(&mut self, name: Vec<u8>, found: &Stat, kind: Kind) {
+        self.stamps.extend(self.takes_stamps.then(|| (name.clone(), Stamp::of(found))));
+        self.listed.push(Listed { name, mode: permissions(found.st_mode), kind });
     }
 
     /// Records an unreadable output as a loss if the task is at fault, because it removed a
@@ -235,8 +271,7 @@ impl<'a> Listing<'a> {
             && visit.kept_above.is_some()
             && !visit.name.is_empty()
         {
-            let mode = permissions(fstat(&folder)?.st_mode);
-            self.listed.push(Listed { name: visit.name.clone(), mode, kind: Kind::Folder });
+            self.push(visit.name.clone(), &fstat(&folder)?, Kind::Folder);
         }
         Ok(())
     }
@@ -281,7 +316,7 @@ impl<'a> Listing<'a> {
                 return Ok(());
             }
         };
-        self.listed.push(Listed { name: visit.name, mode: permissions(found.st_mode), kind });
+        self.push(visit.name, &found, kind);
         Ok(())
     }
 
@@ -301,7 +336,9 @@ impl<'a> Listing<'a> {
         let is_matched =
             |end| self.patterns.iter().any(|(it, _)| it.matches(&parts[..end].join(&b'/')));
         let is_of_patterns = link.path == link.name && link.links.is_empty();
-        !target.starts_with(b"/")
+        // An unchanged target is no output.
+        !self.takes_stamps
+            && !target.starts_with(b"/")
             && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))
     }
 

@@ -1,9 +1,13 @@
 //! Watches the memory use of a task.
 
 use rustix::process::Pid;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::cgroup::Cgroup;
 use crate::spawn::processes::task_memory;
+
+/// The CPU time that a look may take on average if there is no limit: 2 % of the interval.
+const LOOK_US: i64 = 2_000;
 
 /// The result of checking a task against its memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,30 +27,39 @@ pub(super) struct Memory<'a> {
     pub(super) cgroup: Option<&'a Cgroup>,
     pub(super) peak_bytes: u64,
     pub(super) excess: Excess,
+    /// The cost of the last measurement, less [`LOOK_US`] for each that was left out since.
+    owed_us: i64,
 }
 
 impl<'a> Memory<'a> {
     pub(super) fn new(limit_bytes: u64, cgroup: Option<&'a Cgroup>) -> Memory<'a> {
-        Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None }
+        Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None, owed_us: 0 }
     }
 
-    /// Samples the memory use. If the task has a cgroup, only its counters are used. Otherwise
-    /// the processes of the task that `leader` began are measured.
-    pub(super) fn look(&mut self, leader: Option<Pid>) {
-        if self.limit_bytes == 0 {
-            return;
-        }
+    /// Samples the memory use: that of the task's cgroup, or else of the descendants of `helper`.
+    pub(super) fn look(&mut self, helper: Option<Pid>) {
         let charge = self.cgroup.map(Cgroup::charge).filter(|charge| charge.peak_bytes > 0);
         if let Some(charge) = charge {
-            self.peak_bytes = self.peak_bytes.max(charge.peak_bytes);
+            // The cgroup's own peak includes the page cache, which is gone before the kernel kills.
+            let bytes = if charge.is_exceeded { charge.peak_bytes } else { charge.held_bytes };
+            self.peak_bytes = self.peak_bytes.max(bytes);
             if charge.is_exceeded {
                 self.excess = Excess::Enforced;
             }
-        } else if let Some(leader) = leader {
-            self.peak_bytes = self.peak_bytes.max(task_memory(leader, self.peak_bytes));
-            if self.peak_bytes > self.limit_bytes {
+        } else if self.limit_bytes == 0 && self.owed_us >= LOOK_US {
+            self.owed_us -= LOOK_US;
+        } else if let Some(helper) = helper {
+            let before_us = thread_cpu_us();
+            self.peak_bytes = self.peak_bytes.max(task_memory(helper, self.peak_bytes));
+            self.owed_us = thread_cpu_us() - before_us;
+            if self.limit_bytes != 0 && self.peak_bytes > self.limit_bytes {
                 self.excess = Excess::Measured;
             }
         }
     }
+}
+
+fn thread_cpu_us() -> i64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec * 1_000_000 + time.tv_nsec / 1_000
 }

@@ -24,9 +24,11 @@ use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, OFlags, fstat};
 
 use super::cancel::Cancel;
+use super::context::RuntimeContext;
 use super::folder::TaskFolder;
 use super::listing::{Kind, Listed, Listing, STREAMS, Sources, open_inside, open_root, shown};
 use super::task::Ending;
+use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
@@ -69,9 +71,10 @@ pub(super) fn gather(
     ending: Ending,
     folder: &mut TaskFolder,
     sources: &Sources<'_>,
-    client: &Client,
+    (context, spec): (&RuntimeContext, &JobSpec),
     cancel: &Cancel,
 ) -> Ending {
+    let client = &context.client.with_replicas(spec.description.output_replicas());
     if matches!(ending.cause, Cause::Cancelled | Cause::DiskFull)
         && let Err(error) = folder.cut_stdout()
     {
@@ -92,6 +95,10 @@ pub(super) fn gather(
             cause: Cause::OutputFailed,
             ..ending
         }),
+        // The masters count the done tasks that have a cause, so that clients look for notices.
+        Ok(_) if ending.state == TaskState::Done && folder.has_notice => {
+            gathering.add_to(&Ending { cause: Cause::OutputFailed, ..ending })
+        }
         Ok(_) => gathering.add_to(&ending),
         Err(OutputError::Cancelled) => {
             drop(gathering);
@@ -99,7 +106,7 @@ pub(super) fn gather(
                 Ending::of(TaskState::Lost, 0, Cause::Cancelled),
                 folder,
                 sources,
-                client,
+                (context, spec),
                 cancel,
             )
         }
@@ -117,6 +124,7 @@ pub(super) fn gather(
         Err(OutputError::Machine(why)) => {
             tracing::warn!(folder = %folder.path().display(), why,
                 "cannot keep a task's outputs; the attempt is lost");
+            context.tell_trouble(spec.job, &why);
             Ending::of(TaskState::Lost, 0, Cause::OutputFailed)
         }
     }
@@ -191,9 +199,11 @@ impl<'a> Gathering<'a> {
             self.store_as_tree()?;
         }
 
-        let unmatched = listing.unmatched().filter(|_| is_done);
+        let unmatched =
+            listing.unmatched().filter_map(|at| sources.given.get(at)).filter(|_| is_done);
+        let what = if sources.old.is_some() { "nothing new" } else { "nothing" };
         let mut notes: Vec<String> = unmatched
-            .map(|pattern| format!("nothing in the working folder matches --output {pattern}"))
+            .map(|pattern| format!("{what} in the working folder matches --output {pattern}"))
             .collect();
         let more = listing.notes.len().saturating_sub(NOTES);
         notes.extend(listing.notes.into_iter().take(NOTES));

@@ -9,8 +9,10 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use proto::ids::TaskIndex;
+use rustix::process::geteuid;
 
 use super::cancel::Cancel;
+use super::copy::copy;
 use super::folder::TaskFolder;
 use crate::inputs::placeholders::{PATH_BYTES, PlaceholderValues};
 use crate::inputs::{InputError, JobInputs};
@@ -42,12 +44,20 @@ impl PerTaskInputs {
             Ok((input.name.clone(), view.entry(input, &path, at, cancel)?))
         };
         let results = view.results.iter().enumerate().map(|(number, results)| {
-            results.for_task(
-                origin,
-                places,
-                &folder.path().join(format!("results-{number}")),
-                notes,
-            )
+            let own = folder.path().join(format!("results-{number}"));
+            let (name, at) = results.for_task(origin, places, &own, notes)?;
+            let is_root = folder.user().map_or(geteuid().is_root(), |user| user.uid == 0);
+            if !results.is_exposed || !is_root || view.spec.description.writable_inputs {
+                return Ok((name, at));
+            }
+            let private = own.join(at.file_name().unwrap_or_default());
+            match fs::create_dir(&own).and_then(|()| copy(&at, &private, None, cancel)) {
+                Ok(()) => Ok((name, private)),
+                Err(_) if cancel.is_cancelled() => Err(InputError::Cancelled),
+                Err(error) => {
+                    Err(InputError::Trouble(format!("cannot copy the input {name:?}: {error}")))
+                }
+            }
         });
         inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
     }

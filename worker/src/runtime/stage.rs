@@ -1,17 +1,19 @@
 //! Sets up the folders that one task sees: its inputs and its working folder.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::{fs, io};
 
+use node::clock::{Clock, time_of_day};
 use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
 use proto::status::Cause;
 
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
-use super::listing::Sources;
+use super::listing::{Listing, Sources};
 use super::per_task_inputs::PerTaskInputs;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::JobInputs;
@@ -27,12 +29,32 @@ pub(super) struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub(super) fn new(patterns: &'a [String]) -> Stage<'a> {
-        Stage { sources: Sources { patterns: patterns.into(), ..Sources::default() }, layer: None }
+        Stage {
+            sources: Sources { given: patterns, patterns: patterns.into(), ..Sources::default() },
+            layer: None,
+        }
     }
 
     /// Returns true if the task may have a mount of its own.
     pub(super) fn has_layer(&self) -> bool {
         self.layer.is_some()
+    }
+
+    /// Records what matches the patterns before the task starts, for `--only-changed`.
+    pub(super) fn record_old_files(
+        &mut self,
+        folder: &TaskFolder,
+        clock: Clock,
+        cancel: &Cancel,
+    ) -> Result<(), RunError> {
+        self.sources.old = Some(BTreeMap::new());
+        let old = Listing::of(folder, &self.sources, cancel).map_err(interrupted)?.stamps;
+        let now = time_of_day();
+        if let Some(pause) = old.values().map(|stamp| stamp.rest_of_tick(now)).max() {
+            cancel.wait(clock, clock.now() + pause);
+        }
+        self.sources.old = Some(old);
+        Ok(())
     }
 
     /// Creates the folders and returns `$REMUDA_INPUTS`.
@@ -44,10 +66,6 @@ impl<'a> Stage<'a> {
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<PathBuf, RunError> {
-        let interrupted = |error: io::Error| match error.kind() {
-            io::ErrorKind::Interrupted => RunError::Cancelled,
-            _ => error.into(),
-        };
         self.sources.is_tree = spec.options.is_transfer;
         let mut inputs = folder.inputs();
         match view {
@@ -92,6 +110,13 @@ impl<'a> Stage<'a> {
             self.sources.written_inputs = Some(inputs.clone());
         }
         Ok(inputs)
+    }
+}
+
+fn interrupted(error: io::Error) -> RunError {
+    match error.kind() {
+        io::ErrorKind::Interrupted => RunError::Cancelled,
+        _ => error.into(),
     }
 }
 

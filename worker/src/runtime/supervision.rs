@@ -62,8 +62,6 @@ pub(super) struct Supervision<'a> {
     time_limit: Option<Instant>,
     sample_due: Instant,
     memory: Memory<'a>,
-    /// The first process, once the helper has named it.
-    leader: Option<Pid>,
     hit_process_limit: bool,
     /// True if the disk has no room for more standard output.
     has_outgrown_disk: bool,
@@ -89,7 +87,6 @@ impl<'a> Supervision<'a> {
             time_limit: description.time_limit.map(|limit| now + limit),
             sample_due: now + SAMPLE,
             memory: Memory::new(description.memory_bytes, cgroup),
-            leader: None,
             hit_process_limit: false,
             has_outgrown_disk: false,
             was_full: false,
@@ -104,7 +101,7 @@ impl<'a> Supervision<'a> {
     ) -> Result<Ended, RunError> {
         loop {
             match self.running.wait(timespec(self.timeout()), wake.as_fd())? {
-                Some(Answer::Started { pid, .. }) => self.leader = Pid::from_raw(pid.cast_signed()),
+                Some(Answer::Started { .. }) => {}
                 // The start may have failed because the task was being killed.
                 Some(Answer::NotStarted { .. }) if self.stop_cause() == Some(Cause::Cancelled) => {
                     return Err(RunError::Cancelled);
@@ -170,8 +167,8 @@ impl<'a> Supervision<'a> {
         }
     }
 
-    fn measure(&mut self, leader: Option<Pid>) {
-        self.memory.look(leader);
+    fn measure(&mut self, helper: Option<Pid>) {
+        self.memory.look(helper);
         self.hit_process_limit |= self.running.hit_process_limit()
             || self.memory.cgroup.is_some_and(Cgroup::hit_process_limit);
     }
@@ -184,7 +181,7 @@ impl<'a> Supervision<'a> {
         if let Err(error) = folder.thin_stderr() {
             tracing::warn!(%error, "cannot limit a task's output");
         }
-        self.measure(self.leader);
+        self.measure(Some(self.running.helper_pid()));
         self.has_outgrown_disk |= disk_space::is_outgrown_by(&folder.stdout());
         self.was_full |= disk_space::is_full(folder.path());
         if self.running.resume_helper() {

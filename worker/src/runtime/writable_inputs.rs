@@ -6,21 +6,15 @@
 
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use mount::Overlay;
 
 use super::cancel::Cancel;
+use super::copy::{OWN_FOLDER, copy, copy_all, give, make_folder};
 use super::folder::TaskFolder;
 use super::per_task_inputs::PerTaskInputs;
-use crate::spawn::TaskUser;
-
-/// The permissions that the owner of a copy always gets on its folders.
-const OWN_FOLDER: u32 = 0o700;
-
-/// The permissions that the owner of a copy always gets on its files.
-const OWN_FILE: u32 = 0o600;
 
 /// The writable inputs of one task. Dropping this unmounts the overlay; a copy stays in the task's
 /// folder.
@@ -88,53 +82,13 @@ impl WritableInputs {
     }
 }
 
-fn give(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
-    user.map_or(Ok(()), |user| lchown(path, Some(user.uid), Some(user.gid)))
-}
-
-/// Creates a folder unless it exists. Several inputs may share a parent.
-fn make_folder(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        made => made,
-    }
-}
-
-/// Copies the contents of a folder.
-fn copy_all(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> io::Result<()> {
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        copy(&entry.path(), &to.join(entry.file_name()), user, cancel)?;
-    }
-    Ok(())
-}
-
-/// Copies a file or folder and makes the copy writable for its owner.
-fn copy(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> io::Result<()> {
-    if cancel.is_cancelled() {
-        return Err(io::ErrorKind::Interrupted.into());
-    }
-    let found = fs::symlink_metadata(from)?;
-    if found.is_symlink() {
-        symlink(fs::read_link(from)?, to)?;
-    } else {
-        let least = if found.is_dir() {
-            make_folder(to)?;
-            copy_all(from, to, user, cancel)?;
-            OWN_FOLDER
-        } else {
-            fs::copy(from, to)?;
-            OWN_FILE
-        };
-        fs::set_permissions(to, Permissions::from_mode(found.mode() & 0o777 | least))?;
-    }
-    give(to, user)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::super::temporary::TemporaryFolders;
     use super::*;
+    use crate::spawn::TaskUser;
 
     /// The inputs are copied because another user owns them, as when root materialised them, or
     /// because this process may not mount.

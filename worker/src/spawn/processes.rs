@@ -35,6 +35,9 @@ pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
 /// The number of attempts to kill processes. Each waits up to [`TIMEOUT`] for one to exit.
 const ROUNDS: usize = 50;
 
+/// The most processes of a task that are measured. It may fork without end.
+const MEASURED: usize = 1 << 16;
+
 const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A process as described by `/proc/PID/stat`.
@@ -180,22 +183,35 @@ fn user_of(pid: Pid) -> Option<u32> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Returns the bytes of memory of a task: its first process `leader`, and all other descendants of
-/// its helper. A shared page counts once. If the result is at most `known`, it may be too high.
-pub(crate) fn task_memory(leader: Pid, known: u64) -> u64 {
-    let all = Process::all().unwrap_or_default();
-    // The helper inherits orphans, and has no other children.
-    let mut parents: Vec<i32> =
-        all.iter().filter(|it| it.pid == leader).map(|it| it.parent).collect();
-    let mut own = Vec::new();
-    while let Some(parent) = parents.pop().filter(|_| own.len() < all.len()) {
-        for child in all.iter().filter(|it| it.parent == parent) {
-            parents.push(child.pid.as_raw_nonzero().get());
-            own.push(child);
-        }
+/// Returns the children of a process. The kernel's lists may miss one while others end.
+fn listed_children(parent: Pid) -> Vec<Process> {
+    let threads = std::fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+    let lists: String =
+        threads.flat_map(|it| std::fs::read_to_string(it.path().join("children"))).collect();
+    lists
+        .split_ascii_whitespace()
+        .filter_map(|it| Process::read(Pid::from_raw(it.parse().ok()?)?))
+        .collect()
+}
+
+/// Returns the bytes of memory of a task. Its helper inherits orphans, and has no other descendants.
+/// A shared page counts once. If the result is at most `known`, it may be too high.
+pub(crate) fn task_memory(helper: Pid, known: u64) -> u64 {
+    let has_lists = Path::new("/proc/thread-self/children").exists();
+    let mut others = if has_lists { Vec::new() } else { Process::all().unwrap_or_default() };
+    let (mut parents, mut own) = (vec![helper], Vec::new());
+    while let Some(parent) = parents.pop().filter(|_| own.len() < MEASURED) {
+        let children = match has_lists {
+            true => listed_children(parent),
+            false => {
+                others.extract_if(.., |it| it.parent == parent.as_raw_nonzero().get()).collect()
+            }
+        };
+        parents.extend(children.iter().map(|it| it.pid));
+        own.extend(children);
     }
     let resident =
-        |it: &&Process| it.resident_pages.saturating_mul(rustix::param::page_size() as u64);
+        |it: &Process| it.resident_pages.saturating_mul(rustix::param::page_size() as u64);
     let bound = own.iter().map(resident).sum();
     // The kernel walks a process's pages to compute its proportional share.
     if own.len() == 1 || bound <= known {
@@ -341,7 +357,7 @@ mod tests {
 
     #[test]
     fn the_memory_of_a_task_is_measured() {
-        assert!(task_memory(rustix::process::getpid(), 0) > 100_000);
+        assert!(task_memory(rustix::process::getppid().unwrap(), 0) > 100_000);
         assert_eq!(task_memory(Pid::from_raw(i32::MAX).unwrap(), 0), 0);
     }
 }

@@ -12,7 +12,8 @@ const RUNS: u64 = 400_000;
 
 /// The value of `--array`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Numbers {
+pub(crate) struct Numbers {
+    /// The value, as errors name it.
     text: String,
     /// The first number, step and count of each comma-separated part.
     parts: Vec<(Array, u64)>,
@@ -21,7 +22,20 @@ pub(super) struct Numbers {
 
 impl Numbers {
     pub(super) fn parse(text: &str) -> Result<Numbers, Failure> {
-        let mut numbers = Numbers { text: text.to_owned(), parts: Vec::new(), at_most: None };
+        Numbers::named("--array", text)
+    }
+
+    /// Parses the tasks of `JOB/TASKS`.
+    pub(crate) fn tasks(text: &str) -> Result<Vec<Range<u64>>, Failure> {
+        let numbers = Numbers::named("the tasks", text)?;
+        numbers
+            .at_most
+            .map_or_else(|| numbers.runs(0), |_| Err(numbers.wrong("% has no meaning here")))
+    }
+
+    fn named(name: &str, text: &str) -> Result<Numbers, Failure> {
+        let mut numbers =
+            Numbers { text: format!("{name} {text:.80}"), parts: Vec::new(), at_most: None };
         let (list, most) =
             text.split_once('%').map_or((text, None), |(list, most)| (list, Some(most)));
         if let Some(most) = most {
@@ -75,7 +89,7 @@ impl Numbers {
     }
 
     fn wrong(&self, why: &str) -> Failure {
-        Failure::usage(format!("--array {:.80}: {why}", self.text))
+        Failure::usage(format!("{}: {why}", self.text))
             .hint("write ranges or numbers, such as 0-999, 0-999:10 or 1,3,7-9")
     }
 }

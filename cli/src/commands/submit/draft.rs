@@ -140,13 +140,25 @@ fn set_fields(flags: &Submit, command: &mut Command) -> Result<(), Failure> {
     flags.workdir.as_ref().map(|folder| command.workdir(folder));
     flags.registers.iter().for_each(|address| _ = command.near_register(*address));
     flags.outputs.iter().for_each(|pattern| _ = command.output(pattern));
-    let variables: Vec<_> =
-        flags.environment.iter().map(|it| variable(it)).collect::<Result<_, _>>()?;
+    command.only_changed(flags.only_changed);
+    flags
+        .script
+        .as_ref()
+        .filter(|it| *it != Path::new("-"))
+        .map(|it| command.script_name(it.to_string_lossy()));
+    variables(&flags.environment)?
+        .into_iter()
+        .for_each(|(name, value)| _ = command.env(name, value));
+    Ok(())
+}
+
+/// Parses the values of `--env`.
+pub(crate) fn variables(texts: &[OsString]) -> Result<Vec<(String, OsString)>, Failure> {
+    let variables: Vec<_> = texts.iter().map(|it| variable(it)).collect::<Result<_, _>>()?;
     if let Some(name) = repeated(variables.iter().map(|(name, _)| name.as_str())) {
         return Err(Failure::usage(format!("--env {name} is given twice")));
     }
-    variables.into_iter().for_each(|(name, value)| _ = command.env(name, value));
-    Ok(())
+    Ok(variables)
 }
 
 /// Parses `NAME=VALUE`, or `NAME` to take the value from this process's environment.
@@ -217,6 +229,8 @@ fn set_inputs(
     for text in &flags.after_any {
         let needed = finder.find(text)?;
         command.after_any(needed.job).read_partly(needed.original);
+        // Masters before 0.4.0 do not wait for retries by themselves.
+        needed.newest_retry.map(|retry| command.after_any(retry));
     }
     for text in &flags.after {
         let needed = finder.find(text)?;

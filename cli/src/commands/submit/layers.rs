@@ -73,7 +73,7 @@ pub(super) fn start_of(path: &Path, length: u64) -> std::io::Result<Vec<u8>> {
     Ok(content)
 }
 
-fn script(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(crate) fn script(path: &Path) -> Result<Vec<u8>, Failure> {
     if path == Path::new("-") {
         return standard_input("--script", SCRIPT_BYTES);
     }
@@ -173,7 +173,7 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
         inputs::read(it, false).map_or_else(|_| it.clone(), |(name, _)| name.into())
     };
     merge!(top, base: image conda name job array stdin script replicas priority max_fails max_crashes;
-        wait dry_run reuse upload keep_links writable_inputs keep_scratch hold access;
+        wait dry_run reuse upload keep_links writable_inputs keep_scratch only_changed hold access;
         environment by variable, inputs by input, outputs by String::clone, registers by u64::clone,
         after by String::clone, after_any by String::clone, secrets by String::clone);
     top.listing.json |= base.listing.json;

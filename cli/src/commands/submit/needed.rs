@@ -23,10 +23,11 @@ pub(super) fn position(uuid: u128) -> Option<usize> {
 /// A job that a flag refers to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needed {
-    /// The job itself. For a name, this is the newest job with that name.
+    /// The job itself. For a name, this is the first job of the whole.
     pub(super) job: Uuid,
     /// The job that `job` retries, or `job` itself.
     pub(super) original: Uuid,
+    pub(super) newest_retry: Option<Uuid>,
 }
 
 /// The cluster, and the jobs of the file that is being read.
@@ -60,7 +61,7 @@ impl<'a> Finder<'a> {
         let (above, below) = self.names.split_at(self.above);
         let at = above.iter().rposition(|name| name == text || text == "last");
         if let Some(job) = at.map(placeholder) {
-            return Ok(Needed { job, original: job });
+            return Ok(Needed { job, original: job, newest_retry: None });
         }
         if below.iter().any(|name| name == text) {
             return Err(Failure::usage(format!(
@@ -70,7 +71,11 @@ impl<'a> Finder<'a> {
         let cluster = self.cluster()?;
         let found = cluster.job_to_use(text)?.status()?;
         let original = found.retry_of.filter(|it| cluster.job_with_id(*it).status().is_ok());
-        Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
+        Ok(Needed {
+            job: found.job,
+            original: original.unwrap_or(found.job),
+            newest_retry: found.retries.last().copied(),
+        })
     }
 
     /// Returns a placeholder for the result of an import.

@@ -15,6 +15,9 @@ use crate::logic::replicated::cluster::{Cluster, FeedEntry};
 /// The target number of items in one batch.
 const ITEMS: usize = 1_000;
 
+/// The most items of one log entry in a batch. For more, the balancer gets the complete feed.
+const ENTRY_ITEMS: usize = 100_000;
+
 /// The size of job records at which a batch ends, after the current log index is complete.
 const JOB_BYTES: usize = 1 << 20;
 
@@ -72,13 +75,15 @@ fn batch(cluster: &Cluster, pull: &Pull) -> Option<Vec<u8>> {
     if cluster.feed_index() <= pull.after {
         return None;
     }
-    let mut entries = cluster.feed(pull.group, pull.after);
+    let entries = cluster.feed(pull.group, pull.after).into_iter();
+    let mut entries: Vec<FeedEntry> =
+        entries.flat_map(|it| cluster.with_cancellations(it)).take(ENTRY_ITEMS).collect();
     let mut up_to = cluster.feed_index();
     if let Some(cut) = cut(cluster, &entries) {
         entries.truncate(cut);
         up_to = entries.last().map_or(up_to, FeedEntry::index);
     }
-    if bytes_in(cluster, &entries) > FRAME_BYTES / 2 {
+    if entries.len() == ENTRY_ITEMS || bytes_in(cluster, &entries) > FRAME_BYTES / 2 {
         // One log entry can give a group all grants of another group, and an incremental batch
         // cannot split a log entry.
         return Some(complete(cluster, pull));
@@ -108,7 +113,7 @@ fn bytes_in(cluster: &Cluster, entries: &[FeedEntry]) -> usize {
     let of_entry = |entry: &FeedEntry| {
         let job = match entry {
             FeedEntry::Grant { job, .. } => cluster.jobs.get(job),
-            FeedEntry::Changed { .. } | FeedEntry::Ended { .. } => None,
+            _ => None,
         };
         size_of::<FeedItem>() + job.map_or(0, |job| job.record.len())
     };
@@ -143,6 +148,14 @@ fn record(cluster: &Cluster, pull: &Pull, batch: FeedBatch, entries: &[FeedEntry
                 job_uuid: id.to_wire(),
                 priority: job.priority,
                 is_held: u8::from(job.is_held),
+                ..FeedItem::default()
+            }),
+            FeedEntry::Cancelled { index, job, first_task, task_count } => Some(FeedItem {
+                index: index.0,
+                kind: FeedKind::TasksCancelled.to_wire(),
+                job_uuid: job.to_wire(),
+                first_task: *first_task,
+                task_count: *task_count,
                 ..FeedItem::default()
             }),
             FeedEntry::Ended { index, job } => Some(FeedItem {

@@ -73,7 +73,7 @@ impl Cluster {
             }
             JobChange::Hold => (job.priority, true),
             JobChange::Release if job.is_waiting && !job.is_held => {
-                self.await_only(id, Vec::new(), index);
+                self.await_only(id, Vec::new(), index, log_time_us);
                 return Output::Changed { job: id };
             }
             JobChange::Release => (job.priority, false),
@@ -92,6 +92,7 @@ impl Cluster {
             self.changed.insert((index, id), ());
             self.feed_index = index;
             if was_held && !is_held {
+                self.note_if_ready(id, log_time_us);
                 // Groups that gained slots while the job was held have no grant of it yet.
                 self.grant_more(id, index);
             }
@@ -111,9 +112,16 @@ impl Cluster {
         times.into_iter().flatten().min()
     }
 
-    /// Returns the jobs that are due to be forgotten, up to the limit for one entry.
+    /// Returns the jobs that are due to be forgotten, about as many as one entry should have.
     pub(crate) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
-        self.expiry.due_jobs(log_time_us, |job| self.is_needed(job))
+        let (wholes, mut jobs) = (self.expiry.due(log_time_us), Vec::new());
+        for first in wholes.filter(|first| !self.is_needed(*first)) {
+            jobs.extend(self.parts(first).map(|(id, _)| id));
+            if jobs.len() >= ENTRY_JOBS {
+                break;
+            }
+        }
+        jobs
     }
 
     /// Forgets the jobs that the leader found due, and drops expired UUIDs.
@@ -123,7 +131,9 @@ impl Cluster {
         self.read_jobs.drop_due(log_time_us);
         let dropped = remembered - self.remembered_count();
         for &id in jobs {
-            if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) && !self.is_needed(id) {
+            let is_used =
+                self.is_needed(id) || self.format >= 4 && self.is_in_use_again(id, log_time_us);
+            if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) && !is_used {
                 self.forget(id, log_time_us);
             }
         }
@@ -152,8 +162,10 @@ impl Cluster {
         if let Some(job) = self.jobs.remove(&id) {
             self.jobs_by_index.remove(&job.index);
             self.retention.unlist(id, job.finished_us);
-            self.expiry.remove(id, &job);
             self.remove_retry(id, &job);
+            self.reuses.forget(id);
+            let related: Vec<JobId> = self.retries_of(id).chain(job.retry_of).chain([id]).collect();
+            related.into_iter().for_each(|it| self.review_expiry(it));
             self.attempt_logs.remove(&id);
             self.collections.note_released();
         }

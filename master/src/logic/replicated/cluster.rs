@@ -5,19 +5,22 @@
 //! 10). See `replies.rs` for the soft state of pending requests.
 
 mod attempt_logs;
+mod cancellations;
 mod collections;
 mod dependencies;
 mod grants;
 mod merges;
+mod wholes;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use node::logic::ranges::without;
 use proto::ids::{JobId, LogIndex};
 use proto::name;
-use proto::status::{ErrorCode, JobState, Role, TaskState};
+use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::access::{Access, Actor, Tokens};
@@ -46,6 +49,7 @@ use super::profiles::Profiles;
 use super::read_jobs::ReadJobs;
 use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
+use super::reuses::Reuses;
 use super::ring::Rings;
 use super::secrets::Secrets;
 use super::sessions::{Admission, Sessions};
@@ -148,6 +152,12 @@ pub struct Cluster {
     /// The data that backups need.
     #[serde(skip)]
     pub(crate) backups: Backups,
+    /// The submissions for which an equal job was taken.
+    #[serde(skip)]
+    pub(crate) reuses: Reuses,
+    /// The job and the bounds of the tasks of each recent `task_cancel`.
+    #[serde(skip)]
+    pub(crate) cancellations: OrdMap<LogIndex, (JobId, Range<u64>)>,
     /// The jobs that the current entry has ended. Empty between entries.
     #[serde(skip)]
     pub(crate) just_ended: Vec<JobId>,
@@ -313,6 +323,7 @@ impl Cluster {
             }
             Command::Upgrade { format } => {
                 self.format = self.format.max(format);
+                self.recheck_all_dependents(index, log_time_us);
                 Output::Noted
             }
             Command::Clock { unix_us, leader, term } => {
@@ -549,6 +560,7 @@ impl Cluster {
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
         self.add_dependencies(id, &options);
+        self.review_expiry(id);
         self.limited.add(id, &options);
         self.grant_more(id, index);
         Output::Accepted { job: id, index }
@@ -589,6 +601,15 @@ impl Cluster {
                 let (lost_before, recorded) = (job.lost_attempts, job.record(run));
                 (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
+            if self.format >= 4
+                && run.state == TaskState::Done
+                && run.cause != Cause::None
+                && let Some(job) = self.jobs.get_mut(&run.job)
+            {
+                let noticed = &mut Arc::make_mut(job).added.noticed;
+                let accepted = without(run.tasks.clone(), &recorded.refused);
+                accepted.into_iter().for_each(|tasks| noticed.insert(tasks));
+            }
             if self.history.has_begun() && !self.is_internal(run.job) {
                 let failure = (run.state != TaskState::Done).then_some(run.cause);
                 for (_, count) in &recorded.finished {

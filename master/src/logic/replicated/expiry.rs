@@ -1,4 +1,5 @@
-//! The retention policy: decides when each finished job is due to be forgotten.
+//! The retention policy: decides when each finished job is due to be forgotten. A job and its
+//! retries count as one, under the UUID of the first.
 //!
 //! This index is derived from the jobs. Snapshots omit it, and `apply` bases no decision on it. The
 //! leader reads it and names the due jobs in its entry, so a later version can change the policy
@@ -7,8 +8,7 @@
 use imbl::{OrdMap, OrdSet};
 use proto::ids::JobId;
 
-use super::jobs::Job;
-use super::retention::{ENTRY_JOBS, FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
+use super::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 
 /// A log time and a job.
 type Dated = (u64, JobId);
@@ -19,6 +19,20 @@ pub(crate) struct Expiry {
     /// The quotas by owner and by whether the jobs have names.
     quotas: OrdMap<(String, bool), Quota>,
     due: OrdSet<Dated>,
+    standings: OrdMap<JobId, Standing>,
+    /// The jobs that a retry of each unsuccessful job would wait for or read.
+    inputs: OrdMap<JobId, Vec<JobId>>,
+    /// The same as pairs of an input and its reader.
+    readers: OrdSet<(JobId, JobId)>,
+}
+
+/// The facts that decide when a job is due.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Standing {
+    pub(crate) owner: String,
+    pub(crate) is_named: bool,
+    /// The log time of its last end or reuse.
+    pub(crate) since_us: u64,
 }
 
 /// One owner's named or unnamed jobs, ordered by end time.
@@ -29,13 +43,8 @@ struct Quota {
     surplus: OrdSet<Dated>,
 }
 
-/// Returns true if a user has named the job. The name of a transfer must not keep its data for ever.
-fn is_named(job: &Job) -> bool {
-    !job.name.is_empty() && !job.options().is_transfer
-}
-
-fn quota_of(job: &Job) -> (String, bool) {
-    (job.owner.clone(), is_named(job))
+fn quota_of(job: &Standing) -> (String, bool) {
+    (job.owner.clone(), job.is_named)
 }
 
 fn after((since_us, job): Dated, span_us: u64) -> Dated {
@@ -43,12 +52,36 @@ fn after((since_us, job): Dated, span_us: u64) -> Dated {
 }
 
 impl Expiry {
-    /// Adds a job that has ended.
-    pub(crate) fn add(&mut self, id: JobId, job: &Job) {
+    /// Replaces the standing of a job. Without one, it is never due.
+    pub(crate) fn set(&mut self, id: JobId, standing: Option<Standing>) {
+        if let Some(old) = self.standings.remove(&id) {
+            self.remove(id, &old);
+        }
+        if let Some(new) = standing {
+            self.add(id, &new);
+            self.standings.insert(id, new);
+        }
+    }
+
+    /// Replaces the jobs that `reader` keeps. Returns the old and the new ones.
+    pub(crate) fn set_inputs(&mut self, reader: JobId, inputs: Vec<JobId>) -> Vec<JobId> {
+        let mut changed = self.inputs.remove(&reader).unwrap_or_default();
+        changed.iter().for_each(|input| _ = self.readers.remove(&(*input, reader)));
+        self.readers.extend(inputs.iter().map(|input| (*input, reader)));
+        changed.extend(&inputs);
+        self.inputs.extend((!inputs.is_empty()).then_some((reader, inputs)));
+        changed
+    }
+
+    pub(crate) fn is_input(&self, id: JobId) -> bool {
+        self.readers.get_next(&(id, JobId(0))).is_some_and(|(input, _)| *input == id)
+    }
+
+    fn add(&mut self, id: JobId, job: &Standing) {
         let quota = self.quotas.entry(quota_of(job)).or_default();
-        let ended = (job.finished_us, id);
+        let ended = (job.since_us, id);
         quota.newest.insert(ended);
-        if !is_named(job) {
+        if !job.is_named {
             self.due.insert(after(ended, RETENTION_US));
         }
         if quota.newest.len() > FINISHED_JOBS
@@ -61,11 +94,10 @@ impl Expiry {
         }
     }
 
-    /// Removes a finished job that is no longer listed.
-    pub(crate) fn remove(&mut self, id: JobId, job: &Job) {
+    fn remove(&mut self, id: JobId, job: &Standing) {
         let key = quota_of(job);
         let Some(quota) = self.quotas.get_mut(&key) else { return };
-        let ended = (job.finished_us, id);
+        let ended = (job.since_us, id);
         if quota.surplus.remove(&ended).is_some() {
             self.due.remove(&after(ended, YOUNGEST_US));
             return;
@@ -76,7 +108,7 @@ impl Expiry {
             quota.surplus.remove(&spared);
             quota.newest.insert(spared);
             self.due.remove(&after(spared, YOUNGEST_US));
-            if !is_named(job) {
+            if !job.is_named {
                 self.due.insert(after(spared, RETENTION_US));
             }
         } else if quota.newest.is_empty() {
@@ -86,8 +118,9 @@ impl Expiry {
 
     /// Returns the log time at which a job is due, or `None` if it is unfinished or stays until a
     /// user removes it.
-    pub(crate) fn due_us_of(&self, id: JobId, job: &Job) -> Option<u64> {
-        let times = [YOUNGEST_US, RETENTION_US].map(|span| after((job.finished_us, id), span));
+    pub(crate) fn due_us_of(&self, id: JobId) -> Option<u64> {
+        let job = self.standings.get(&id)?;
+        let times = [YOUNGEST_US, RETENTION_US].map(|span| after((job.since_us, id), span));
         times.into_iter().find(|due| self.due.contains(due)).map(|(due_us, _)| due_us)
     }
 
@@ -96,14 +129,9 @@ impl Expiry {
         self.due.iter().find(|(_, job)| !is_needed(*job)).map(|&(due_us, _)| due_us)
     }
 
-    /// Returns the jobs that are due, up to the limit for one entry.
-    pub(crate) fn due_jobs(
-        &self,
-        log_time_us: u64,
-        is_needed: impl Fn(JobId) -> bool,
-    ) -> Vec<JobId> {
-        let due = self.due.iter().take_while(|(due_us, _)| *due_us <= log_time_us);
-        due.map(|(_, job)| *job).filter(|job| !is_needed(*job)).take(ENTRY_JOBS).collect()
+    /// Returns the jobs that are due.
+    pub(crate) fn due(&self, log_time_us: u64) -> impl Iterator<Item = JobId> {
+        self.due.iter().map_while(move |&(due_us, job)| (due_us <= log_time_us).then_some(job))
     }
 }
 

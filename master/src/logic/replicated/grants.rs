@@ -34,10 +34,6 @@ impl Job {
         !self.state.is_final() && !self.is_waiting && self.next_grant < self.task_count
     }
 
-    fn unfinished_count(&self, range: Range<u64>) -> u64 {
-        self.unfinished(range).iter().map(|piece| piece.end - piece.start).sum()
-    }
-
     /// Grants the next `count` tasks to a group. Returns how many of them have no outcome.
     pub(crate) fn grant(&mut self, group: u64, count: u64, index: LogIndex) -> u64 {
         let tasks = self.next_grant..self.task_count.min(self.next_grant + count);
@@ -291,6 +287,14 @@ pub enum FeedEntry {
         index: LogIndex,
         job: JobId,
     },
+    /// A range of a job's tasks was cancelled.
+    Cancelled {
+        /// The log index of the cancellation, or of the grant that has these tasks.
+        index: LogIndex,
+        job: JobId,
+        first_task: u64,
+        task_count: u64,
+    },
     /// A job ended.
     Ended {
         /// The log index of the entry that ended the job.
@@ -306,6 +310,7 @@ impl FeedEntry {
         match self {
             FeedEntry::Grant { index, .. }
             | FeedEntry::Changed { index, .. }
+            | FeedEntry::Cancelled { index, .. }
             | FeedEntry::Ended { index, .. } => *index,
         }
     }

@@ -11,6 +11,7 @@ use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::loss::{LossGiveUp, LossReport};
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
+use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, TaskCancel};
 use proto::messages::recovery::{BackupHold, MemberRemove};
 use proto::messages::secret::SecretSet;
 use proto::record::{Message, Record, RecordError};
@@ -20,7 +21,7 @@ use super::cluster::{Change, Cluster};
 use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
-use super::{access_changes, arrivals, loss_changes, secret_changes, tokens};
+use super::{access_changes, arrivals, loss_changes, part_changes, secret_changes, tokens};
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -49,8 +50,18 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         LossReport::TYPE => (4, loss_changes::report(record)?),
         LossGiveUp::TYPE => (4, loss_changes::give_up(record)?),
         BackupHold::TYPE => (4, loss_changes::hold(record)?),
+        JobLabel::TYPE => (4, part_changes::label(record)?),
+        JobReuse::TYPE => (4, part_changes::reuse(record)?),
+        RetryTasks::TYPE => (4, part_changes::retry_tasks(record)?),
+        TaskCancel::TYPE => (4, part_changes::cancel(record)?),
+        JobTrouble::TYPE => (4, part_changes::trouble(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
+}
+
+/// Returns true for a change that its sender can do without, so it should not wait for an upgrade.
+pub(crate) fn is_optional(message_type: u8) -> bool {
+    [JobLabel::TYPE, JobReuse::TYPE, RetryTasks::TYPE, JobTrouble::TYPE].contains(&message_type)
 }
 
 impl Cluster {

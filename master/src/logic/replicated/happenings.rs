@@ -8,12 +8,14 @@ use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToke
 use proto::messages::loss::LossGiveUp;
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerSet};
+use proto::messages::part::{TaskCancel, TaskRange};
 use proto::messages::recovery::MemberRemove;
 use proto::messages::secret::SecretSet;
 use proto::name::{self, Pointer};
 use proto::record::{Message, Record};
 use proto::secret::TASK_KEY;
 use proto::status::{ErrorCode, EventKind, KeyRole, Role};
+use proto::wire::items_of;
 
 use super::access::Actor;
 use super::access_changes::text;
@@ -242,6 +244,14 @@ impl Cluster {
             )
         };
         Some(match record.message_type() {
+            TaskCancel::TYPE => {
+                let (cancel, [ranges]) = record.open::<TaskCancel, 1>().ok()?;
+                let id = JobId::from(cancel.job_uuid);
+                let (job, ranges) = (self.jobs.get(&id)?, items_of::<TaskRange>(ranges)?);
+                let count: u64 = ranges.iter().map(|it| job.unfinished_count(it.tasks())).sum();
+                let detail = format!("{count} of its {} tasks", job.task_count);
+                (count > 0).then(|| self.of_job(EventKind::JobCancelled, id, detail))?
+            }
             AccessInvite::TYPE => {
                 let (invite, [name]) = record.open::<AccessInvite, 1>().ok()?;
                 Event::new(EventKind::Invited, text(name), keyed(invite.role, invite.public_key))

@@ -15,6 +15,18 @@ pub(crate) fn job_status(
     running_count: u64,
     log_time_us: u64,
 ) -> Vec<u8> {
+    job_status_as(&job.name, cluster, id, job, running_count, log_time_us)
+}
+
+/// Works like [`job_status`], with another name.
+pub(crate) fn job_status_as(
+    name: &str,
+    cluster: &Cluster,
+    id: JobId,
+    job: &Job,
+    running_count: u64,
+    log_time_us: u64,
+) -> Vec<u8> {
     let exit_codes = job.failed.keys().map(|failure| failure.exit_code);
     let status = JobStatus {
         job_uuid: id.to_wire(),
@@ -36,5 +48,5 @@ pub(crate) fn job_status(
         age_us: cluster.history.elapsed_us(job.submitted_us, log_time_us),
         ..JobStatus::default()
     };
-    encode(&status, &[job.name.as_bytes(), job.owner.as_bytes()])
+    encode(&status, &[name.as_bytes(), job.owner.as_bytes()])
 }

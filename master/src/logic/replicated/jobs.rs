@@ -113,6 +113,28 @@ pub struct Job {
     /// True while the job waits for other jobs. See `dependencies.rs`.
     #[serde(skip)]
     pub is_waiting: bool,
+    /// The state that format 4 has added.
+    #[serde(skip)]
+    pub added: Added,
+}
+
+/// The value of [`Added::ready_us`] while a job has never been able to start.
+pub(crate) const NOT_READY: u64 = u64::MAX;
+
+/// The part of a job that a snapshot has in a piece of its own.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Added {
+    /// The tasks that were cancelled while the job went on.
+    pub cancelled: TaskSet,
+    /// The done tasks about which their workers have something to say.
+    pub(crate) noticed: TaskSet,
+    /// For a retry with a stored description: its tasks, as far as its client has named them.
+    pub(crate) retried: TaskSet,
+    /// The log time from which tasks could start. It is 0 unless the job needs others or began held.
+    pub(crate) ready_us: u64,
+    pub(crate) labels: Vec<u8>,
+    /// The last reason that a worker gave for a lost attempt.
+    pub(crate) trouble: String,
 }
 
 /// The effect of a report on a job.
@@ -159,15 +181,19 @@ impl Job {
             next_grant: 0,
             segments: SegmentList::default(),
             is_waiting: false,
+            added: Added::default(),
         }
     }
 
     /// Decodes the options in the job's record.
     #[must_use]
     pub fn options(&self) -> Options {
-        let opened = Record::first(&self.record).and_then(|it| it.open::<JobSubmit, 3>());
-        let full = opened.ok().and_then(|(_, [_, _, it])| FullDescription::decode(it).ok());
-        full.map(|it| it.options()).unwrap_or_default()
+        self.description().map(|it| it.options()).unwrap_or_default()
+    }
+
+    pub(crate) fn description(&self) -> Option<FullDescription> {
+        let (_, [_, _, bytes]) = Record::first(&self.record).ok()?.open::<JobSubmit, 3>().ok()?;
+        FullDescription::decode(bytes).ok()
     }
 
     /// Returns the number of tasks that failed permanently.
@@ -176,10 +202,29 @@ impl Job {
         self.failed.values().map(TaskSet::len).sum()
     }
 
-    /// Returns the number of tasks that have an outcome.
+    /// Returns the number of tasks that are done or failed.
     #[must_use]
     pub fn finished_count(&self) -> u64 {
         self.done.len() + self.failed_count()
+    }
+
+    /// Returns the sets of the tasks that have an outcome.
+    fn outcomes(&self) -> impl Iterator<Item = &TaskSet> {
+        [&self.done].into_iter().chain(self.failed.values()).chain([&self.added.cancelled])
+    }
+
+    /// Counts the tasks that [`Job::unfinished`] returns, without visiting each run.
+    pub(crate) fn unfinished_count(&self, range: Range<u64>) -> u64 {
+        let range = range.start..range.end.min(self.task_count);
+        if self.state.is_final() || range.is_empty() {
+            return 0;
+        }
+        range.end - range.start - self.outcomes().map(|set| set.count(&range)).sum::<u64>()
+    }
+
+    /// Returns the number of tasks that are neither done, nor failed, nor cancelled one by one.
+    pub(crate) fn left_count(&self) -> u64 {
+        self.task_count - self.finished_count() - self.added.cancelled.len()
     }
 
     /// Returns the subranges of `range` whose tasks have no outcome.
@@ -189,9 +234,19 @@ impl Job {
         if self.state.is_final() || range.start >= range.end {
             return Vec::new();
         }
-        let mut sets = vec![&self.done];
-        sets.extend(self.failed.values());
-        outside(range, &sets)
+        outside(range, &self.outcomes().collect::<Vec<_>>())
+    }
+
+    /// Cancels runs of unfinished tasks. Returns how many of them each group had.
+    pub(crate) fn cancel(&mut self, runs: &[Range<u64>]) -> Vec<(u64, u64)> {
+        for run in runs {
+            for (tasks, attempts) in self.attempts.split(run.clone()) {
+                remember(&mut self.earlier, tasks, attempts.map_or(0, |it| it.ended()));
+            }
+            self.attempts.remove(run.clone());
+            self.added.cancelled.insert(run.clone());
+        }
+        self.leave_shares(runs)
     }
 
     /// Records the result of a run.
@@ -298,10 +353,15 @@ impl Job {
         }
         let failed = self.failed_count();
         let too_many = self.max_fails.is_some_and(|bound| failed > bound);
-        if self.finished_count() < self.task_count && !too_many {
+        if self.left_count() > 0 && !too_many {
             return false;
         }
-        self.end(if failed == 0 { JobState::Done } else { JobState::Failed }, log_time_us);
+        let state = match (failed, self.added.cancelled.len()) {
+            (0, 0) => JobState::Done,
+            (0, _) => JobState::Cancelled,
+            _ => JobState::Failed,
+        };
+        self.end(state, log_time_us);
         true
     }
 
@@ -314,6 +374,8 @@ impl Job {
             remember(&mut self.earlier, tasks, attempts.ended());
         }
         self.done.compress();
+        self.added.cancelled.compress();
+        self.added.noticed.compress();
         self.failed.values_mut().for_each(TaskSet::compress);
         self.earlier.values_mut().for_each(TaskSet::compress);
     }
@@ -339,8 +401,7 @@ impl Job {
 
     /// Panics if the job's state is inconsistent.
     pub fn check_invariants(&self) {
-        let mut sets: Vec<&TaskSet> = vec![&self.done];
-        sets.extend(self.failed.values());
+        let sets: Vec<&TaskSet> = self.outcomes().collect();
         for (at, set) in sets.iter().enumerate() {
             for other in &sets[at + 1..] {
                 for run in set.runs(0..self.task_count) {

@@ -50,12 +50,7 @@ impl Cluster {
             }
             _ if actor.is_admin() => Ok(()),
             ClientChange::Cancel { job } | ClientChange::Change { job, .. } => {
-                let owner = self.jobs.get(job).map(|job| &job.owner);
-                owner.filter(|owner| **owner != actor.name).map_or(Ok(()), |owner| {
-                    Err(not_allowed(format!(
-                        "job {job} belongs to {owner:?}: ask them or an admin"
-                    )))
-                })
+                self.authorize_job(actor, *job)
             }
             ClientChange::ForgetNode { node, .. } if *node != actor.permit.node => {
                 Err(not_allowed("only an admin may forget another node"))
@@ -67,6 +62,14 @@ impl Cluster {
             | ClientChange::LiveSet { .. }
             | ClientChange::ForgetNode { .. } => Ok(()),
         }
+    }
+
+    /// Refuses a change to the job of another owner, unless an admin makes it.
+    pub(crate) fn authorize_job(&self, actor: &Actor, job: JobId) -> Result<(), Output> {
+        let owner = self.jobs.get(&job).map(|job| &job.owner);
+        owner.filter(|owner| **owner != actor.name && !actor.is_admin()).map_or(Ok(()), |owner| {
+            Err(not_allowed(format!("job {job} belongs to {owner:?}: ask them or an admin")))
+        })
     }
 
     fn authorize_write(&self, actor: &Actor, write: &Write) -> Result<(), Output> {

@@ -62,6 +62,7 @@ impl Cluster {
         self.collections.live_set = [].into();
         // The new master is the only one, so it need not wait for others to read its format.
         self.format = FORMAT;
+        self.recheck_all_dependents(index, log_time_us);
         self.losses.doubt(index, log_time_us);
         self.backups.holds.clear();
         self.note_backup();

@@ -4,9 +4,14 @@
 //! introduction. Trailing empty pieces are omitted, so masters of two versions have the same
 //! digests until the newer format takes effect.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use consensus::{Applied, RestoreError, StateMachine};
+use proto::ids::{JobId, LogIndex};
 use proto::messages::access::AccessRevoke;
 use proto::messages::loss::{LossGiveUp, LossReport};
+use proto::messages::part::TaskCancel;
 use proto::messages::recovery::BackupHold;
 use proto::record::Message;
 use proto::status::ErrorCode;
@@ -16,6 +21,7 @@ use serde::de::DeserializeOwned;
 use super::attempt_logs::Log;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::{ClientChange, Command};
+use super::jobs::Added;
 use super::output::Output;
 
 impl StateMachine for Cluster {
@@ -45,8 +51,13 @@ impl StateMachine for Cluster {
                 Command::Client(_, ClientChange::Message { record })
                 | Command::Keyed(_, _, ClientChange::Message { record }),
             ) => {
-                let urgent =
-                    [AccessRevoke::TYPE, BackupHold::TYPE, LossReport::TYPE, LossGiveUp::TYPE];
+                let urgent = [
+                    AccessRevoke::TYPE,
+                    BackupHold::TYPE,
+                    LossReport::TYPE,
+                    LossGiveUp::TYPE,
+                    TaskCancel::TYPE,
+                ];
                 record.first().is_some_and(|it| urgent.contains(it))
             }
             Some(Command::Client(_, change) | Command::Keyed(_, _, change)) => {
@@ -76,6 +87,11 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.secrets, &mut bytes, &mut end);
         write_piece(&snapshot.losses, &mut bytes, &mut end);
         write_piece(&snapshot.backups, &mut bytes, &mut end);
+        let (added, none) =
+            (snapshot.jobs.iter().map(|(id, job)| (id, &job.added)), Added::default());
+        write_piece(&Vec::from_iter(added.filter(|it| *it.1 != none)), &mut bytes, &mut end);
+        write_piece(&snapshot.reuses, &mut bytes, &mut end);
+        write_piece(&snapshot.cancellations, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -98,6 +114,14 @@ impl StateMachine for Cluster {
         cluster.secrets = read_piece(&mut bytes)?;
         cluster.losses = read_piece(&mut bytes)?;
         cluster.backups = read_piece(&mut bytes)?;
+        for (id, added) in read_piece::<Vec<(JobId, Added)>>(&mut bytes)? {
+            if let Some(job) = cluster.jobs.get_mut(&id) {
+                Arc::make_mut(job).added = added;
+            }
+        }
+        cluster.reuses = read_piece(&mut bytes)?;
+        cluster.cancellations =
+            read_piece::<Vec<(LogIndex, (JobId, Range<u64>))>>(&mut bytes)?.into_iter().collect();
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \
@@ -105,10 +129,9 @@ impl StateMachine for Cluster {
                 cluster.format
             )));
         }
-        for (id, job) in cluster.jobs.iter().filter(|(_, job)| job.state.is_final()) {
-            cluster.expiry.add(*id, job);
-        }
         cluster.restore_dependencies();
+        let firsts = cluster.jobs.keys().copied().filter(|id| cluster.first_of(*id) == *id);
+        firsts.collect::<Vec<_>>().into_iter().for_each(|id| cluster.review_expiry(id));
         cluster.open_jobs = cluster.count_open_jobs();
         Ok(cluster)
     }

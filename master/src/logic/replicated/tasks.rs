@@ -53,10 +53,10 @@ impl TaskSet {
         bounds(range).map_or(0, |bounds| self.members.range_cardinality(bounds))
     }
 
-    /// Returns the member that has `rank` smaller members.
-    #[must_use]
-    pub fn nth(&self, rank: u64) -> Option<u64> {
-        self.members.select(index(rank)).map(u64::from)
+    /// Returns up to `most` evenly spread members, beginning with the first.
+    pub fn spread(&self, most: u64) -> impl DoubleEndedIterator<Item = u64> {
+        let (all, count) = (self.len(), most.min(self.len()));
+        (0..count).filter_map(move |at| self.members.select(index(at * all / count))).map(u64::from)
     }
 
     /// Adds all indices in `range`.

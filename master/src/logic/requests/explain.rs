@@ -40,8 +40,7 @@ pub fn explain(
     }
     let unfinished = why(Reason::After, job, &asked);
     match &unfinished {
-        _ if job.state.is_final() => explain_final(job, &asked, &mut reasons),
-        None => reasons.push(TaskReason::new(Reason::Finished, asked.start, length(&asked))),
+        None => explain_final(job, &asked, &mut reasons),
         Some(_) => explain_unfinished(cluster, job, around, &asked, &mut reasons),
     }
     for awaited in cluster.awaited_by(id).take(AWAITED) {
@@ -69,8 +68,7 @@ fn finished_count(job: &Job, tasks: &Range<u64>) -> u64 {
 
 /// Returns a reason that covers the unfinished ones of `tasks`, or `None` if there are none.
 fn why(reason: Reason, job: &Job, tasks: &Range<u64>) -> Option<TaskReason> {
-    let count = |tasks: &Range<u64>| length(tasks) - finished_count(job, tasks);
-    counted(reason, tasks, count).filter(|_| !job.state.is_final())
+    counted(reason, tasks, |tasks| job.unfinished_count(tasks.clone()))
 }
 
 /// Returns a reason for the tasks that `count` counts. It finds the first by bisection, because
@@ -206,5 +204,9 @@ fn explain_attempts(job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
         tried.first()?.0.start,
         tried.iter().map(|it| length(&it.0)).sum(),
     );
-    Some(TaskReason { number: u64::from(most.ended()), text: text.join(", "), ..retried })
+    let mut text = text.join(", ");
+    if !most.lost.is_empty() && !job.added.trouble.is_empty() {
+        text += &format!("; a worker said: {}", job.added.trouble);
+    }
+    Some(TaskReason { number: u64::from(most.ended()), text, ..retried })
 }

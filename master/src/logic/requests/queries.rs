@@ -6,6 +6,7 @@
 mod context;
 mod demand;
 mod history;
+mod parts;
 mod summaries;
 mod watch;
 
@@ -22,6 +23,7 @@ use proto::messages::keyspace::{KeyEntry, KeyRange};
 use proto::messages::loss::LossQuery;
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::messages::owner::OwnerQuery;
+use proto::messages::part::{DetailQuery, PartQuery};
 use proto::messages::summary::{FailureQuery, JobSearch, TaskMapQuery};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
@@ -82,6 +84,8 @@ pub(crate) fn answer(
             jobs(cluster, LogIndex(query.before_index), limit(query.limit), around)
         }
         JobSearch::TYPE => vec![summaries::search(record, cluster, around)?],
+        PartQuery::TYPE => vec![parts::list(record, cluster, around)?],
+        DetailQuery::TYPE => vec![parts::details(&record.read()?, cluster)?],
         DemandQuery::TYPE => vec![demand::list(&record.read()?, cluster, around)],
         TaskMapQuery::TYPE => vec![summaries::task_map(&record.read()?, cluster)?],
         FailureQuery::TYPE => vec![summaries::failures(&record.read()?, cluster)?],
@@ -132,17 +136,18 @@ fn meant(cluster: &Cluster, job: WireUuid, selector: &[u8]) -> Result<JobId, Out
     if job.is_nil() { select(cluster, &String::from_utf8_lossy(selector)) } else { Ok(job) }
 }
 
-/// Resolves a job selector: `last`, a UUID, a UUID prefix, or a name, which selects the newest job
-/// with that name.
+/// Resolves a job selector: `last`, a UUID, a UUID prefix, or a name, which selects the job that was
+/// last submitted or reused under it.
 fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
     let not_found = |text: String| Output::refused(ErrorCode::NotFound, text);
     let newest = || cluster.jobs_by_index.iter().rev().map(|(_, id)| *id);
-    if selector == "last" {
-        return newest().next().ok_or_else(|| not_found("there is no job yet".into()));
-    }
-    let named = newest().find(|id| cluster.jobs[id].name == selector);
-    if let Some(id) = named {
+    let accepts = |name: &str| selector == "last" || name == selector;
+    let submitted = newest().find(|id| accepts(&cluster.jobs[id].name));
+    let submitted = submitted.map(|id| (cluster.jobs[&id].index, id));
+    if let Some((_, id)) = submitted.max(cluster.reuses.last(accepts)) {
         return Ok(id);
+    } else if selector == "last" {
+        return Err(not_found("there is no job yet".into()));
     }
     let digits: String = selector.chars().filter(|digit| *digit != '-').collect();
     let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
@@ -208,18 +213,17 @@ fn task_outcomes(cluster: &Cluster, id: JobId, job: &Job, first: u64, limit: usi
     let mut outcomes = Vec::new();
     let mut at = first;
     while at < job.task_count && outcomes.len() < limit {
-        let done = job.done.next_run(at, job.task_count).map(|run| (run, None));
-        let failed = job.failed.iter().filter_map(|(failure, set)| {
-            set.next_run(at, job.task_count).map(|run| (run, Some(*failure)))
-        });
-        let next = done.into_iter().chain(failed).min_by_key(|(run, _)| run.start);
-        let (run, state, failure) = match next {
-            Some((run, None)) if run.start == at => (run, TaskState::Done, None),
-            Some((run, how)) if run.start == at => (run, TaskState::Failed, how),
-            other => {
-                let end = other.map_or(job.task_count, |(run, _)| run.start);
-                (at..end, without_outcome(job), None)
-            }
+        let failed = job.failed.iter().map(|(how, set)| (set, TaskState::Failed, Some(*how)));
+        let others = [
+            (&job.done, TaskState::Done, None),
+            (&job.added.cancelled, TaskState::Cancelled, None),
+        ];
+        let runs = failed
+            .chain(others)
+            .filter_map(|(set, state, how)| Some((set.next_run(at, job.task_count)?, state, how)));
+        let (run, state, failure) = match runs.min_by_key(|(run, ..)| run.start) {
+            Some(next) if next.0.start == at => next,
+            next => (at..next.map_or(job.task_count, |it| it.0.start), without_outcome(job), None),
         };
         let (tasks, earlier_attempts) = job.earlier_attempts(run);
         at = tasks.end;

@@ -224,6 +224,10 @@ impl Master {
         if format <= self.cluster().format {
             let change = ClientChange::Message { record: record.to_keep()? };
             self.propose(sender, record, change, effects);
+        } else if handlers::is_optional(record.message_type()) {
+            let refusal =
+                Output::refused(ErrorCode::UnknownType, "some masters are too old for it");
+            self.refuse(sender, record, &refusal, effects);
         } else {
             self.refuse(sender, record, &needs_format(record.layout().name, format), effects);
         }

@@ -1,9 +1,12 @@
 //! Lives with a cluster of real processes, and compares it with a plain model of what its user has.
 //!
 //! `steps.rs` has what users do, `mishaps.rs` what happens to machines, and `model.rs` the comparison.
+//! `flow.rs` has three jobs that build on each other, and `flow_readers.rs` their comparison.
 //! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
 //! and `make life` for `LIFE_MINUTES`.
 
+mod flow;
+mod flow_readers;
 mod mishaps;
 mod model;
 mod steps;
@@ -20,13 +23,14 @@ use crate::lab::Equipment;
 
 type Step = (&'static str, fn(&mut Life));
 
-const WORK: [Step; 6] = [
+const WORK: [Step; 7] = [
     ("put", Life::put),
     ("change a folder", Life::change),
     ("rm", Life::remove),
     ("jobs", Life::run_jobs),
     ("retry", Life::retry),
     ("forget", Life::forget),
+    ("flow", Life::work_on_flow),
 ];
 
 const MISHAPS: [Step; 10] = [
@@ -71,4 +75,11 @@ fn a_cluster_keeps_what_its_user_has_through_a_life() {
         take(&mut life, ("quiet point", Life::compare));
     }
     println!("seed {seed}, steps: {counts:?}");
+}
+
+#[test]
+fn every_reader_agrees_with_the_model_after_each_step_of_a_flow() {
+    let equipment = Equipment { has_small_disks: false, has_false_clock: false };
+    let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
+    (0..number("FLOW_TURNS", 10)).for_each(|_| life.work_on_flow());
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 
+use super::flow::Flow;
 use crate::lab::{Equipment, Lab};
 
 /// The bytes of trees, segments and live sets that the model does not count.
@@ -30,6 +31,7 @@ pub(super) struct Life {
     pub(super) names: Vec<String>,
     /// The jobs with their UUIDs, in the order of submission.
     pub(super) jobs: Vec<(String, Job)>,
+    pub(super) flow: Flow,
     /// The days by which the master's clock is ahead.
     pub(super) days: u64,
     tags: BTreeMap<&'static str, u64>,
@@ -39,7 +41,15 @@ impl Life {
     pub(super) fn begin(seed: u64, equipment: Equipment) -> Life {
         let (lab, rng) = (Lab::start(2, equipment), Rng::with_seed(seed));
         lab.site.ok("mkdir names; remuda cluster setting fold_segments 4");
-        Life { lab, rng, names: Vec::new(), jobs: Vec::new(), days: 0, tags: BTreeMap::new() }
+        Life {
+            lab,
+            rng,
+            names: Vec::new(),
+            jobs: Vec::new(),
+            flow: Flow::default(),
+            days: 0,
+            tags: BTreeMap::new(),
+        }
     }
 
     /// Returns a word that is not part of any other.
@@ -62,10 +72,15 @@ impl Life {
             self.ok(&format!("rm -rf got; remuda get name:{name} got; diff -r got names/{name}"));
         }
         self.jobs.iter().for_each(|(id, job)| self.compare_job(id, job));
+        self.compare_flow();
         self.lab.site.await_ok("remuda check --json >found || { cat found; false; }");
         let found = self.lab.site.home.shell("cat found").json();
         assert_eq!(found["findings"], serde_json::json!([]));
-        assert!(found["names"] == self.names.len() && found["jobs"] == self.jobs.len(), "{found}");
+        assert!(
+            found["names"] == self.names.len()
+                && found["jobs"] == self.jobs.len() + self.flow.jobs.len(),
+            "{found}"
+        );
 
         let sizes = self.ok("find names -type f -printf '%s\n'");
         let of_names: u64 = sizes.lines().map(|it| it.parse::<u64>().expect("a size")).sum();
@@ -78,6 +93,8 @@ impl Life {
     }
 
     fn compare_job(&self, id: &str, Job { tag, task_count, output_bytes, has_failed, .. }: &Job) {
+        // While its retry is listed, a job has the outcomes of that.
+        let has_failed = *has_failed && self.jobs.iter().filter(|it| it.1.tag == *tag).count() == 1;
         self.ok(&format!(
             "for task in $(seq 0 $(({task_count} - 1))); do
                remuda cat job:{id}/$task/out | cmp - <(yes {tag}-$task | head -c {output_bytes})

@@ -7,6 +7,7 @@ on the public members of `Agent`, so these never change. The `Runner` of release
 
 from __future__ import annotations
 
+import contextlib
 import faulthandler
 import os
 import resource
@@ -59,7 +60,7 @@ class Agent:
         self._streams = (os.dup(1), os.dup(2))
         self._scratch = os.open(".", os.O_RDONLY)
         self._scratch_path = os.getcwd()
-        self._peak = 0
+        self._peak = self._least_peak = 0
         self._cpu = 0
         self._calls_left = int(os.environ.get("_REMUDA_MAX_CALLS", -1))
         # Without a limit, an interpreter may have the machine's memory divided by its CPUs.
@@ -175,6 +176,7 @@ class Agent:
         base = BATCH.size + 8 * (count + 1) - offsets[0]
         stdout, stderr = self._streams
         flush, lseek, write, lock = sys.stdout.flush, os.lseek, os.write, self._lock
+        self._reset_peak()
         self._cpu = process_time_ns()
         began = monotonic_ns()
         for number in range(count):
@@ -212,7 +214,16 @@ class Agent:
                 os.fchdir(self._scratch)
             else:
                 self._hand_over(runner, result, (wall, cpu), is_spent)
+            if self._peak > self._least_peak:
+                result = None
+                self._reset_peak()
             began = monotonic_ns()
+
+    def _reset_peak(self) -> None:
+        """Keeps the memory that earlier calls have freed out of the next call's peak."""
+        with contextlib.suppress(OSError), open("/proc/self/clear_refs", "wb", 0) as file:
+            file.write(b"5")
+        self._peak = self._least_peak = peak_bytes()
 
     def _inspect(self) -> tuple[int, bool]:
         """Looks for traces of a call. Returns its CPU time, and whether it must be the last."""
@@ -222,8 +233,9 @@ class Agent:
         sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
         now = process_time_ns()
         cpu, self._cpu = max(now - self._cpu, 0), now
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-        has_grown, self._peak = peak > self._peak and self._has_grown(), peak
+        peak = peak_bytes()
+        has_grown = (peak > self._peak or not self._first_bytes) and self._has_grown()
+        self._peak = peak
         try:
             is_clean = (
                 os.fstat(self._scratch).st_mtime == os.stat(self.outputs).st_mtime == CLEAN[1]
@@ -282,6 +294,10 @@ class Agent:
                 elif entry.path != self.outputs:
                     shutil.rmtree(entry.path, ignore_errors=True)
             os.utime(folder, CLEAN)
+
+
+def peak_bytes() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
 def print_lines_at_once() -> None:

@@ -283,7 +283,7 @@ impl Interpreter {
             return Err(RunError::HelperDied);
         }
         let mut memory = Memory::new(self.environment.memory_bytes, self.cgroup.as_ref());
-        memory.look(self.process.as_ref().map(ProcessHandle::pid));
+        memory.look((self.environment.memory_bytes != 0).then(|| self.running.helper_pid()));
         let hit_process_limit = self.running.hit_process_limit()
             || self.cgroup.as_ref().is_some_and(Cgroup::hit_process_limit);
         Ok(match memory.excess {

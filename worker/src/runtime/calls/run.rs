@@ -423,9 +423,13 @@ impl<'a> Run<'a> {
             return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
         }
         let folder = interpreter.folder();
-        let client =
-            self.context.client.with_replicas(self.task.spec.description.output_replicas());
-        let ending = outputs::gather(ending, folder, &Default::default(), &client, self.cancel);
+        let ending = outputs::gather(
+            ending,
+            folder,
+            &Default::default(),
+            (self.context, self.task.spec),
+            self.cancel,
+        );
         folder.forget_cuts();
         ending
     }

@@ -1,6 +1,6 @@
 //! Holds back jobs that wait for other jobs, and starts them when those end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::description::{After, Options};
@@ -12,7 +12,7 @@ use proto::wire::bytes_of;
 
 use super::Cluster;
 use crate::logic::replicated::dependencies::Dependent;
-use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::jobs::{Job, NOT_READY};
 use crate::logic::replicated::output::Output;
 
 /// The maximum number of items in one `awaited_list`, about 1 MiB.
@@ -24,7 +24,7 @@ impl Cluster {
     /// Refuses a new job that depends on a job that is not listed.
     pub(crate) fn refuse_unknown_jobs(&self, options: &Options) -> Option<Output> {
         let is_listed = |id: &JobId| self.jobs.contains_key(id) && !self.is_internal(*id);
-        let unknown = needed(options).find(|id| !is_listed(id))?;
+        let unknown = options.needed_jobs().find(|id| !is_listed(id))?;
         let text = format!("the job needs job {unknown}, which does not exist or was forgotten");
         Some(Output::refused(ErrorCode::NotFound, text))
     }
@@ -33,7 +33,11 @@ impl Cluster {
     pub(crate) fn add_dependencies(&mut self, id: JobId, options: &Options) {
         self.add_retry(id, options);
         let original = |other| Some(self.jobs.get(&other)?.original(other));
-        let originals: BTreeSet<JobId> = needed(options).filter_map(original).collect();
+        let originals: BTreeSet<JobId> = options.needed_jobs().filter_map(original).collect();
+        let may_wait = |job: &&mut Arc<Job>| job.is_held || !originals.is_empty();
+        if let Some(job) = self.jobs.get_mut(&id).filter(may_wait).filter(|_| self.format >= 4) {
+            Arc::make_mut(job).added.ready_us = NOT_READY;
+        }
         if originals.is_empty() {
             return;
         }
@@ -43,6 +47,16 @@ impl Cluster {
         self.dependencies.by_original.extend(originals.iter().map(|original| (*original, id)));
         let originals = originals.into_iter().collect();
         self.dependencies.dependents.insert(id, Dependent { awaited, originals });
+        self.note_if_ready(id, self.jobs[&id].submitted_us);
+    }
+
+    /// Records the first time at which a job neither waits nor is held.
+    pub(crate) fn note_if_ready(&mut self, id: JobId, log_time_us: u64) {
+        let is_new =
+            |it: &&mut Arc<Job>| it.added.ready_us == NOT_READY && !it.is_held && !it.is_waiting;
+        if let Some(job) = self.jobs.get_mut(&id).filter(is_new) {
+            Arc::make_mut(job).added.ready_us = log_time_us;
+        }
     }
 
     /// Starts the jobs that were waiting only for job `id`, which has just ended.
@@ -53,22 +67,47 @@ impl Cluster {
                 self.dependencies.by_original.remove(&(original, id));
             }
         }
-        for other in self.dependents_of(id).collect::<Vec<_>>() {
-            let Some(dependent) = self.dependencies.dependents.get(&other) else { continue };
-            let left = dependent.awaited.iter().copied().filter(|it| !self.is_met(*it));
-            let left: Vec<After> = left.collect();
+        let ended_us = self.jobs.get(&id).map_or(0, |job| job.finished_us);
+        self.recheck(self.dependents_of(id).collect(), index, ended_us);
+    }
+
+    /// Starts the jobs that wait for retries which add up only since format 4.
+    pub(crate) fn recheck_all_dependents(&mut self, index: LogIndex, log_time_us: u64) {
+        if self.format >= 4 {
+            self.recheck(
+                self.dependencies.dependents.keys().copied().collect(),
+                index,
+                log_time_us,
+            );
+        }
+    }
+
+    /// Drops the conditions of these jobs that are met.
+    pub(crate) fn recheck(&mut self, dependents: Vec<JobId>, index: LogIndex, log_time_us: u64) {
+        let mut are_met = BTreeMap::new();
+        for id in dependents {
+            let Some(dependent) = self.dependencies.dependents.get(&id) else { continue };
+            let mut left = dependent.awaited.clone();
+            left.retain(|it| !*are_met.entry(*it).or_insert_with(|| self.is_met(*it)));
             if left.len() < dependent.awaited.len() {
-                self.await_only(other, left, index);
+                self.await_only(id, left, index, log_time_us);
             }
         }
     }
 
     /// Replaces the conditions of a waiting job, and starts the job if none are left.
-    pub(crate) fn await_only(&mut self, id: JobId, awaited: Vec<After>, index: LogIndex) {
+    pub(crate) fn await_only(
+        &mut self,
+        id: JobId,
+        awaited: Vec<After>,
+        index: LogIndex,
+        log_time_us: u64,
+    ) {
         let Some(dependent) = self.dependencies.dependents.get_mut(&id) else { return };
         dependent.awaited = awaited;
         if dependent.awaited.is_empty() {
             self.set_waiting(id, false);
+            self.note_if_ready(id, log_time_us);
             self.grant_more(id, index);
         }
     }
@@ -81,10 +120,14 @@ impl Cluster {
         all.map(|(_, dependent)| *dependent)
     }
 
-    /// Returns the jobs that job `id` still waits for. A retry replaces the job that it completes.
+    /// Returns the jobs that job `id` still waits for. An unfinished part stands for its whole.
     pub(crate) fn awaited_by(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let awaited = self.dependencies.dependents.get(&id).map(|it| it.awaited.as_slice());
-        awaited.unwrap_or_default().iter().map(|it| self.effective_job(it.job))
+        awaited.unwrap_or_default().iter().map(|it| {
+            let mut parts = self.parts(self.first_of(it.job));
+            let open = parts.find(|(_, part)| !part.state.is_final());
+            open.map_or_else(|| self.effective_job(it.job), |(part, _)| part)
+        })
     }
 
     /// Builds the reply to an `awaited_query`.
@@ -131,7 +174,9 @@ impl Cluster {
             assert!(!job.is_waiting || job.grants.is_empty(), "a waiting job is granted");
             for after in awaited {
                 assert!(self.jobs.contains_key(&after.job), "an awaited job was forgotten");
-                assert!(!self.is_met(*after), "job {id} waits for nothing");
+                // Only the end of a part starts other jobs.
+                let is_open = self.parts(self.first_of(after.job)).any(|it| !it.1.state.is_final());
+                assert!(is_open || !self.is_met(*after), "job {id} waits for nothing");
             }
         }
         let pairs: usize = self.dependencies.dependents.values().map(|it| it.originals.len()).sum();
@@ -152,15 +197,21 @@ impl Cluster {
     }
 
     fn is_met(&self, after: After) -> bool {
-        let state = |id| self.jobs.get(&id).map(|job| job.state);
-        match after.is_any_end {
-            true => state(after.job).is_some_and(JobState::is_final),
-            false => state(self.effective_job(after.job)) == Some(JobState::Done),
+        if !after.is_any_end {
+            return self.is_whole_done(after.job);
         }
+        self.jobs.get(&after.job).is_some_and(|job| job.state.is_final())
+            && (self.format < 4 || self.parts(after.job).all(|(_, part)| part.state.is_final()))
     }
 
-    /// Returns the job that decides a dependency on `id`: the job itself, or a retry that has all
-    /// of its missing tasks.
+    /// Returns true if all tasks of job `id` are done, in the job itself or in retries.
+    pub(super) fn is_whole_done(&self, id: JobId) -> bool {
+        self.jobs.get(&self.effective_job(id)).is_some_and(|job| job.state == JobState::Done)
+            || self.format >= 4 && self.is_done_in_parts(id)
+    }
+
+    /// Returns job `id`, or one retry that has all of its missing tasks. This needs no numbers of
+    /// tasks, which clients before 0.4.0 do not tell the masters for a stored description.
     ///
     /// Prefers a job that is done, then an unfinished one, then the newest. A retry contains only
     /// missing tasks, so equal counts mean that it has all of them.
@@ -183,8 +234,4 @@ impl Cluster {
         }
         best.0
     }
-}
-
-fn needed(options: &Options) -> impl Iterator<Item = JobId> {
-    options.after.iter().map(|it| it.job).chain(options.results.iter().map(|it| it.job))
 }

@@ -100,7 +100,6 @@ impl Cluster {
             self.changed.remove(&(job.changed, id));
             if !is_internal {
                 self.retention.finish(id, job.finished_us);
-                self.expiry.add(id, job);
                 self.open_jobs.remove(job);
                 self.access.ranks.remove(&id);
                 self.just_ended.push(id);
@@ -108,6 +107,7 @@ impl Cluster {
         }
         self.limited.remove(id);
         self.resolve_dependencies(id, index);
+        self.review_expiry(id);
         self.ended.insert((index, id), ());
         self.feed_index = index;
         while self.ended.len() > ENDED_IN_FEED {
@@ -115,7 +115,8 @@ impl Cluster {
                 break;
             };
             self.ended.remove(&oldest);
-            self.feed_floor = oldest.0;
+            self.feed_floor =
+                if self.format < 4 { oldest.0 } else { self.feed_floor.max(oldest.0) };
         }
     }
 
@@ -131,7 +132,8 @@ impl Cluster {
         after >= self.feed_floor && after.0 > 0
     }
 
-    /// Returns the entries of a group's feed after `after`, in log order.
+    /// Returns the entries of a group's feed after `after`, in log order. A cancellation has only
+    /// the bounds of its tasks; see [`Cluster::with_cancellations`].
     #[must_use]
     pub fn feed(&self, group: u64, after: LogIndex) -> Vec<FeedEntry> {
         let from = (group, after.next(), JobId(0), 0);
@@ -148,12 +150,16 @@ impl Cluster {
             .changed
             .range((after.next(), JobId(0))..)
             .map(|(&(index, job), ())| FeedEntry::Changed { index, job });
-        let mut entries: Vec<FeedEntry> = grants.chain(changed).chain(ended).collect();
+        let cancelled = self.cancellations.range(after.next()..).map(|(&index, (job, tasks))| {
+            let (first_task, task_count) = (tasks.start, tasks.end - tasks.start);
+            FeedEntry::Cancelled { index, job: *job, first_task, task_count }
+        });
+        let mut entries: Vec<_> = grants.chain(cancelled).chain(changed).chain(ended).collect();
         entries.sort_by_key(FeedEntry::index);
         entries
     }
 
-    /// Returns at most `limit` runs of a group's unfinished tasks, starting at `from`, and the
+    /// Returns about `limit` runs of a group's unfinished tasks, starting at `from`, and the
     /// position of the next page.
     #[must_use]
     pub fn complete_feed(
@@ -167,17 +173,17 @@ impl Cluster {
             let start = if id == from.0 { from.1 } else { 0 };
             for grant in job.grants.iter().filter(|grant| grant.group == group) {
                 let range = grant.tasks.start.max(start)..grant.tasks.end;
-                for tasks in job.unfinished(range) {
+                for tasks in job.unfinished_or_cancelled(range) {
                     if entries.len() >= limit {
                         return (entries, Some((id, tasks.start)));
                     }
-                    entries.push(FeedEntry::Grant {
+                    entries.extend(self.with_cancellations(FeedEntry::Grant {
                         index: grant.index,
                         job: id,
                         first_task: tasks.start,
                         task_count: tasks.end - tasks.start,
                         move_number: grant.move_number,
-                    });
+                    }));
                 }
             }
         }

@@ -327,7 +327,7 @@ fn a_large_job_is_granted_in_parts() {
         let entries = cluster.feed(1, LogIndex(0));
         let counts = entries.iter().map(|entry| match entry {
             FeedEntry::Grant { task_count, .. } => *task_count,
-            FeedEntry::Changed { .. } | FeedEntry::Ended { .. } => 0,
+            _ => 0,
         });
         counts.sum()
     };
@@ -338,7 +338,7 @@ fn a_large_job_is_granted_in_parts() {
     let (unfinished, next) = driven.cluster.complete_feed(1, (JobId(0), 0), 100);
     let first = unfinished.first().map(|entry| match entry {
         FeedEntry::Grant { first_task, .. } => *first_task,
-        FeedEntry::Changed { .. } | FeedEntry::Ended { .. } => 0,
+        _ => 0,
     });
     assert_eq!((first, next), (Some(part / 2), None));
 }

@@ -71,8 +71,7 @@ fn many_small_jobs_evict_only_their_owners_oldest_unnamed_jobs() {
 fn named_jobs_have_their_own_quota_and_forgetting_one_makes_room() {
     let mut cluster = Cluster::founded();
     finish(&mut cluster, 1..3 + QUOTA, "anna", "step");
-    let due =
-        |cluster: &Cluster, id| cluster.expiry.due_us_of(JobId(id), &cluster.jobs[&JobId(id)]);
+    let due = |cluster: &Cluster, id| cluster.expiry.due_us_of(JobId(id));
     assert_eq!((due(&cluster, 2), due(&cluster, 3)), (Some(4 + YOUNGEST_US), None));
     change(&mut cluster, ClientChange::Change { job: JobId(500), change: JobChange::Forget });
     assert_eq!(expire(&mut cluster, 100 * RETENTION_US), [1]);

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use proto::description::FullDescription;
 use proto::ids::LogIndex;
 use proto::messages::demand::{DemandEntry, DemandList, DemandQuery};
-use proto::messages::job::JobSubmit;
-use proto::record::{Record, encode};
+use proto::record::encode;
 
 use super::context::{ANSWER_BYTES, QueryContext};
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::jobs::Job;
 
 /// The most jobs of one reply. Decoding a description takes a few microseconds (an estimate).
 const JOBS: usize = 5_000;
@@ -22,8 +19,8 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
     let mut used: BTreeMap<String, u64> = BTreeMap::new();
     for (_, id) in open.by_ref().take(JOBS) {
         let job = &cluster.jobs[id];
-        let Some(full) = description(job).filter(|_| !job.is_waiting) else { continue };
-        let (options, unfinished) = (full.options(), job.task_count - job.finished_count());
+        let Some(full) = job.description().filter(|_| !job.is_waiting) else { continue };
+        let (options, unfinished) = (full.options(), job.left_count());
         let running = (around.running)(*id).min(unfinished);
         for (name, _) in &options.at_most {
             *used.entry(name.clone()).or_default() += running;
@@ -68,9 +65,4 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
     }
     let next = open.next().map_or(0, |(index, _)| index.0);
     encode(&DemandList { index: cluster.applied.0, next, ..DemandList::default() }, &[&entries])
-}
-
-fn description(job: &Job) -> Option<FullDescription> {
-    let (_, [_, _, bytes]) = Record::first(&job.record).ok()?.open::<JobSubmit, 3>().ok()?;
-    FullDescription::decode(bytes).ok()
 }

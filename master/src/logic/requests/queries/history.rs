@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use proto::ids::JobId;
 use proto::messages::history::{
     CauseCount, EventEntry, EventList, EventQuery, MinuteCount, OpenCount, Totals,
 };
@@ -24,9 +25,11 @@ pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, 
         return Err(Output::refused(ErrorCode::Invalid, text));
     }
     let is_selected = |kind: EventKind| kinds == 0 || kinds & 1 << kind.to_wire() != 0;
+    let subject = subject_uuid.value();
     let is_match = |it: &Event| {
         is_selected(it.kind)
-            && [0, it.subject].contains(&subject_uuid.value())
+            && (subject == 0
+                || [it.subject, cluster.first_of(JobId(it.subject)).0].contains(&subject))
             && [&b""[..], it.actor.as_bytes(), it.owner.as_bytes()].contains(&person)
     };
     let limit = limit.clamp(1, EventQuery::EVENTS) as usize;
@@ -79,7 +82,7 @@ pub(super) fn totals(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<u8> {
     let mut open = [OpenCount::default(); 4];
     for id in cluster.open_jobs.by_index().values() {
         let job = &cluster.jobs[id];
-        let left = job.task_count - job.finished_count();
+        let left = job.left_count();
         let running = (around.running)(*id).min(left);
         let group = [running > 0, job.is_held, job.is_waiting].iter().position(|it| *it);
         let group = &mut open[group.unwrap_or(3)];

@@ -74,7 +74,7 @@ pub(super) fn failures(query: &FailureQuery, cluster: &Cluster) -> Result<Vec<u8
         let left = limit(query.sample_count).saturating_sub(samples.len());
         let task_count = tasks.len();
         let count = ((left / (larger_count + 1)).max(1) as u64).min(task_count);
-        let chosen = (0..count).rev().filter_map(|at| tasks.nth(at * task_count / count));
+        let chosen = tasks.spread(count).rev();
         samples.extend(chosen.map(|task_index| FailedTask { task_index }));
         groups.push(FailureCount {
             cause: failure.cause.to_wire(),

@@ -33,7 +33,7 @@ fn changed(cluster: &Cluster, after: u64) -> Vec<(u64, JobId)> {
     entries
         .filter_map(|entry| match entry {
             FeedEntry::Changed { index, job } => Some((index.0, job)),
-            FeedEntry::Grant { .. } | FeedEntry::Ended { .. } => None,
+            _ => None,
         })
         .collect()
 }

@@ -1,0 +1,125 @@
+//! The values that tell the tasks of a job apart: their numbers, lines or rows.
+
+use std::ops::Range;
+
+use client::Client;
+use node::logic::numbering::Numbering;
+use proto::description::{Array, Lines, Runtime};
+use proto::ids::{FileId, TaskIndex};
+use proto::limits::BLOCK_BYTES;
+
+use super::text::short_line;
+use crate::blocking::Job;
+use crate::error::Result;
+
+/// The most characters of a line or row that a view shows.
+const SHOWN: usize = 1_000;
+
+/// A reader of a job's rows. It is fast for ascending tasks. Rows only add to other facts, so it
+/// gives no more after an error.
+pub(crate) struct Rows<'a> {
+    client: &'a Client,
+    array: Array,
+    origins: Numbering,
+    /// The offsets and the text of the lines. The items of Python calls are never read.
+    lines: Option<[Blocks; 2]>,
+    /// The names of the columns of a table; empty if they are not known.
+    header: Option<Vec<String>>,
+    has_failed: bool,
+}
+
+/// A stored file, and the block of it that was read last. Storage sends whole blocks.
+struct Blocks {
+    file: FileId,
+    last: Option<(u64, Vec<u8>)>,
+}
+
+impl Job {
+    pub(crate) fn rows(&self) -> Result<Rows<'_>> {
+        let (client, (full, _)) = (self.client(), self.client().describe_fully(self.id)?);
+        let (options, job) = (full.options(), client.whole_description(full.description)?);
+        let lines = job.lines.filter(|_| matches!(job.runtime, Runtime::Command { .. }));
+        let files =
+            |Lines { offsets, text, .. }| [offsets, text].map(|file| Blocks { file, last: None });
+        Ok(Rows {
+            client,
+            array: job.array,
+            origins: Numbering::or_same(job.retry.map(|it| it.tasks)),
+            lines: lines.map(files),
+            header: options
+                .columns
+                .map(|_| client.labels(self.id))
+                .transpose()?
+                .map(|it| it.header),
+            has_failed: false,
+        })
+    }
+}
+
+impl Rows<'_> {
+    fn origin(&self, task: u64) -> u64 {
+        self.origins.number(task).unwrap_or(task)
+    }
+
+    /// Returns the value of `{index}`.
+    pub(crate) fn index(&self, task: u64) -> u64 {
+        self.array.number(TaskIndex(self.origin(task)))
+    }
+
+    /// Returns the beginning of a task's line, with tabs between its fields.
+    pub(super) fn line(&mut self, task: u64) -> Option<String> {
+        Some(short_line(self.text(task)?.replace('\0', "\t").trim_end().as_bytes(), SHOWN))
+    }
+
+    /// Returns a task as people know it: `sample=s17 dose=3`, its line, or `index=7`. Returns `None`
+    /// if the tasks have only their positions.
+    pub(super) fn row(&mut self, task: u64) -> Option<String> {
+        if self.lines.is_none() {
+            let is_plain =
+                self.array == Array::default() && self.origins.number(u64::MAX - 1).is_some();
+            return (!is_plain).then(|| format!("index={}", self.index(task)));
+        }
+        let text = self.text(task)?;
+        let row = match &self.header {
+            Some(header) => {
+                let fields = text.split('\0').enumerate().map(|(at, it)| field(header.get(at), it));
+                fields.collect::<Vec<_>>().join(" ")
+            }
+            None => text,
+        };
+        Some(short_line(row.replace('\t', " ").as_bytes(), SHOWN))
+    }
+
+    fn text(&mut self, task: u64) -> Option<String> {
+        let (client, at) = (self.client, self.origin(task).saturating_mul(8));
+        let [offsets, text] = self.lines.as_mut().filter(|_| !self.has_failed)?;
+        let line = offsets.read(client, at..at.saturating_add(16)).and_then(|offsets| {
+            let &[start, end] = offsets.as_chunks().0 else { return None };
+            let (start, end) = (u64::from_le_bytes(start), u64::from_le_bytes(end));
+            text.read(client, start..end.min(start.saturating_add(4 * SHOWN as u64 + 4)))
+        });
+        self.has_failed = line.is_none();
+        Some(String::from_utf8_lossy(&line?).trim_end_matches('\n').to_owned())
+    }
+}
+
+fn field(name: Option<&String>, value: &str) -> String {
+    let is_plain = !value.is_empty() && !value.contains(|it: char| it.is_whitespace() || it == '"');
+    let name = name.filter(|it| !it.is_empty()).map(|it| format!("{it}=")).unwrap_or_default();
+    if is_plain { format!("{name}{value}") } else { format!("{name}{value:?}") }
+}
+
+impl Blocks {
+    fn read(&mut self, client: &Client, range: Range<u64>) -> Option<Vec<u8>> {
+        let start = range.start - range.start % BLOCK_BYTES as u64;
+        let block = start..start.saturating_add(BLOCK_BYTES as u64);
+        if range.end > block.end {
+            return client.get_range(self.file, range).ok();
+        }
+        if self.last.as_ref().is_none_or(|(known, _)| *known != start) {
+            self.last = Some((start, client.get_range(self.file, block).ok()?));
+        }
+        let bytes = self.last.as_ref()?.1.get((range.start - start) as usize..)?;
+        Some(bytes.iter().copied().take(range.count()).collect())
+    }
+}

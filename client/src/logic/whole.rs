@@ -1,0 +1,302 @@
+//! Decides what a job and its retries are as a whole. Every reader goes through this file.
+//!
+//! A task keeps the number that it has in the first job. Its first done outcome counts. Without one,
+//! a part that may still run it counts, and else the newest.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use node::logic::numbering::Numbering;
+use node::logic::ranges::{add, joined, push};
+use proto::ids::{JobId, TaskIndex};
+use proto::messages::part::PartEntry;
+use proto::status::{JobState, TaskState};
+use proto::time::Duration;
+
+use super::answers::{JobSummary, OutcomeRun};
+
+/// A whole job at one moment: a first job and its retries, or one retry alone.
+#[derive(Clone, Debug)]
+pub struct Lineage {
+    parts: Vec<Part>,
+    /// The outcomes that count, in order, each with the place of its part. Empty for a single part,
+    /// whose outcomes stay with the masters.
+    runs: Arc<[(OutcomeRun, usize)]>,
+}
+
+/// One job of a whole.
+#[derive(Clone, Debug)]
+pub struct Part {
+    /// Its own state and counts.
+    pub summary: JobSummary,
+    pub(crate) entry: PartEntry,
+    /// The numbers of its tasks in the whole.
+    pub(crate) numbering: Arc<Numbering>,
+    /// Its outcomes under those numbers, if the whole has several parts.
+    pub(crate) outcomes: Arc<[OutcomeRun]>,
+}
+
+/// Consecutive tasks of a whole for which one part counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Portion {
+    /// The place of the part in [`Lineage::parts`].
+    pub part: usize,
+    /// The number of the first task in the whole.
+    pub first: u64,
+    /// The positions of the tasks in the part.
+    pub tasks: Range<u64>,
+}
+
+impl Part {
+    pub(crate) fn new(summary: JobSummary, entry: PartEntry) -> Part {
+        Part {
+            summary,
+            entry,
+            numbering: Numbering::or_same(None).into(),
+            outcomes: Arc::default(),
+        }
+    }
+
+    /// Returns the UUID of its job.
+    #[must_use]
+    pub fn id(&self) -> JobId {
+        self.summary.job
+    }
+
+    /// Returns the number that one of its tasks has in the whole.
+    #[must_use]
+    pub fn number(&self, task: u64) -> u64 {
+        self.numbering.number(task).unwrap_or(task)
+    }
+
+    /// Returns the log time from which its tasks could start, or `None` if they never could.
+    pub(crate) fn ready(&self) -> Option<Duration> {
+        let ready_us = Some(self.entry.ready_us).filter(|it| *it != u64::MAX)?;
+        Some(self.summary.submitted.max(Duration(ready_us)))
+    }
+}
+
+impl Lineage {
+    /// The runs that select every task.
+    pub const ALL: &[Range<u64>] = std::slice::from_ref(&(0..u64::MAX));
+
+    /// Joins parts, which are in the order of their submission. There is at least one.
+    pub(crate) fn of(parts: Vec<Part>) -> Lineage {
+        let mut by_end: Vec<usize> = (0..parts.len()).collect();
+        by_end.sort_by_key(|at| parts[*at].summary.finished.map_or(u64::MAX, |it| it.0));
+        let newest_first = || (0..parts.len()).rev();
+        let done = by_end.into_iter().map(|at| (at, Some(TaskState::Done)));
+        let open = newest_first().map(|at| (at, Some(TaskState::Queued)));
+        let (mut taken, mut runs) = (BTreeMap::new(), Vec::new());
+        for (at, state) in done.chain(open).chain(newest_first().map(|at| (at, None))) {
+            for run in
+                parts[at].outcomes.iter().filter(|run| state.is_none_or(|it| it == run.state))
+            {
+                let free = add(&mut taken, run.tasks.clone());
+                runs.extend(free.into_iter().map(|tasks| (OutcomeRun { tasks, ..*run }, at)));
+            }
+        }
+        runs.sort_by_key(|(run, _)| run.tasks.start);
+        Lineage { parts, runs: runs.into() }
+    }
+
+    /// Works like [`Lineage::of`], but decides nothing again if the outcomes are those of `self`.
+    pub(crate) fn renewed(&self, parts: Vec<Part>) -> Lineage {
+        let outcomes = |part: &Part| Arc::as_ptr(&part.outcomes).addr();
+        match parts.iter().map(outcomes).eq(self.parts.iter().map(outcomes)) {
+            true => Lineage { parts, runs: Arc::clone(&self.runs) },
+            false => Lineage::of(parts),
+        }
+    }
+
+    /// Returns the whole as it would be without the retry `job` and those after it.
+    #[must_use]
+    pub fn before(&self, job: JobId) -> Lineage {
+        match self.parts.iter().position(|part| part.id() == job) {
+            None | Some(0) => self.clone(),
+            Some(1) => self.first_alone(),
+            Some(end) => Lineage::of(self.parts[..end].to_vec()),
+        }
+    }
+
+    /// Returns the first job without its retries.
+    #[must_use]
+    pub fn first_alone(&self) -> Lineage {
+        Lineage { parts: self.parts[..1].to_vec(), runs: Arc::default() }
+    }
+
+    /// Returns the UUID of the whole, which is that of its first job.
+    #[must_use]
+    pub fn id(&self) -> JobId {
+        self.parts[0].id()
+    }
+
+    /// Returns the number of tasks.
+    #[must_use]
+    pub fn task_count(&self) -> u64 {
+        self.parts[0].summary.task_count
+    }
+
+    /// Returns the first job and its retries, the oldest first.
+    #[must_use]
+    pub fn parts(&self) -> &[Part] {
+        &self.parts
+    }
+
+    /// Returns the last of the parts.
+    #[must_use]
+    pub fn newest(&self) -> &Part {
+        &self.parts[self.parts.len() - 1]
+    }
+
+    /// Returns the parts that have not ended.
+    pub fn open_parts(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|part| !part.summary.state.is_final())
+    }
+
+    /// Returns true if it has more than one part.
+    #[must_use]
+    pub fn has_retries(&self) -> bool {
+        self.parts.len() > 1
+    }
+
+    /// Returns the outcomes that count for these tasks, each with the place of its part. There are
+    /// none unless it [has retries](Lineage::has_retries).
+    pub fn outcomes(&self, tasks: Range<u64>) -> impl Iterator<Item = (OutcomeRun, usize)> {
+        let rest = &self.runs[self.runs.partition_point(|(run, _)| run.tasks.end <= tasks.start)..];
+        rest.iter().map_while(move |(run, part)| {
+            let tasks = run.tasks.start.max(tasks.start)..run.tasks.end.min(tasks.end);
+            (!tasks.is_empty()).then_some((OutcomeRun { tasks, ..*run }, *part))
+        })
+    }
+
+    /// Returns the place of the part that counts for a task.
+    #[must_use]
+    pub fn part_of(&self, task: u64) -> usize {
+        self.outcomes(task..task.saturating_add(1)).next().map_or(0, |(_, part)| part)
+    }
+
+    /// Returns the job that counts for a task, and the task's position there.
+    #[must_use]
+    pub fn locate(&self, task: u64) -> (JobId, TaskIndex) {
+        let part = &self.parts[self.part_of(task)];
+        (part.id(), TaskIndex(part.numbering.position(task).unwrap_or(task)))
+    }
+
+    /// Returns the number of a part's task in the whole, if that part counts for it.
+    #[must_use]
+    pub fn counted_number(&self, part: usize, task: u64) -> Option<u64> {
+        self.parts.get(part)?.numbering.number(task).filter(|it| self.part_of(*it) == part)
+    }
+
+    /// Divides tasks among the parts that count for them.
+    #[must_use]
+    pub fn portions(&self, tasks: Range<u64>) -> Vec<Portion> {
+        if !self.has_retries() {
+            let (first, tasks) = (tasks.start, tasks.start..tasks.end.min(self.task_count()));
+            return Vec::from_iter((!tasks.is_empty()).then_some(Portion {
+                part: 0,
+                first,
+                tasks,
+            }));
+        }
+        let mut all: Vec<Portion> = Vec::new();
+        for (OutcomeRun { tasks, .. }, part) in self.outcomes(tasks) {
+            let (first, start) = (tasks.start, self.locate(tasks.start).1.0);
+            let end = start + (tasks.end - first);
+            match all.last_mut().filter(|last| last.part == part) {
+                Some(last) => last.tasks.end = end,
+                None => all.push(Portion { part, first, tasks: start..end }),
+            }
+        }
+        all
+    }
+
+    /// Returns for each part the positions of those ascending `tasks` for which it counts.
+    pub(crate) fn counted(&self, tasks: &[Range<u64>]) -> Vec<Vec<Range<u64>>> {
+        let mut counted = vec![Vec::new(); self.parts.len()];
+        for portion in tasks.iter().flat_map(|run| self.portions(run.clone())) {
+            push(&mut counted[portion.part], portion.tasks);
+        }
+        counted
+    }
+
+    /// Returns the parts that count for any task, with their places.
+    pub(crate) fn counted_parts(&self) -> impl Iterator<Item = (usize, &Part)> {
+        let counted = self.counted(Lineage::ALL);
+        self.parts.iter().enumerate().filter(move |(at, _)| !counted[*at].is_empty())
+    }
+
+    fn in_state(&self, state: TaskState) -> impl Iterator<Item = &OutcomeRun> {
+        self.runs.iter().map(|(run, _)| run).filter(move |run| run.state == state)
+    }
+
+    fn count(&self, state: TaskState) -> u64 {
+        self.in_state(state).map(|run| run.tasks.end - run.tasks.start).sum()
+    }
+
+    /// Returns the number of tasks that are cancelled.
+    #[must_use]
+    pub fn cancelled_count(&self) -> u64 {
+        match &self.parts[..] {
+            [Part { summary: job, .. }] if job.state.is_final() => {
+                job.task_count - job.done_count - job.failed_count
+            }
+            [only] => only.entry.cancelled_count,
+            _ => self.count(TaskState::Cancelled),
+        }
+    }
+
+    /// Returns the state and the counts of the whole.
+    #[must_use]
+    pub fn summary(&self) -> JobSummary {
+        let (first, newest) = (self.parts[0].summary.clone(), &self.newest().summary);
+        if !self.has_retries() {
+            return first;
+        }
+        let all = || self.parts.iter().map(|part| &part.summary);
+        let [done_count, failed_count, open_count] =
+            [TaskState::Done, TaskState::Failed, TaskState::Queued].map(|it| self.count(it));
+        let state = match (open_count, failed_count) {
+            (1.., 0) if done_count == 0 => JobState::Queued,
+            (1.., _) => JobState::Running,
+            _ if done_count == first.task_count => JobState::Done,
+            (0, 1..) if newest.state != JobState::Cancelled => JobState::Failed,
+            _ => JobState::Cancelled,
+        };
+        let exit_codes = self.in_state(TaskState::Failed).map(|run| run.exit_code);
+        JobSummary {
+            name: all().rfind(|it| !it.name.is_empty()).unwrap_or(newest).name.clone(),
+            state,
+            done_count,
+            failed_count,
+            running_count: all().map(|it| it.running_count).sum::<u64>().min(open_count),
+            lost_attempts: all().map(|it| it.lost_attempts).sum(),
+            crashed_attempts: all().map(|it| it.crashed_attempts).sum(),
+            segment_count: all().map(|it| it.segment_count).sum(),
+            finished: all().map(end_or_now).max().filter(|_| state.is_final()),
+            exit_code: exit_codes.filter(|code| *code != 0).min().unwrap_or(0),
+            priority: newest.priority,
+            is_held: open_count > 0 && self.open_parts().all(|part| part.summary.is_held),
+            ..first
+        }
+    }
+
+    /// Returns the time in which tasks could run: without the wait for other jobs, for a first
+    /// release, and for retries.
+    #[must_use]
+    pub fn run_time(&self) -> Duration {
+        let spans =
+            self.parts.iter().filter_map(|it| Some(it.ready()?.0..end_or_now(&it.summary).0));
+        Duration(joined(spans).iter().map(|span| span.end - span.start).sum())
+    }
+}
+
+pub(crate) fn end_or_now(job: &JobSummary) -> Duration {
+    job.finished.unwrap_or(job.submitted + job.age)
+}
+
+#[cfg(test)]
+mod tests;

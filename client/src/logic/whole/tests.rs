@@ -1,0 +1,50 @@
+//! Compares the decision with a plain list of tasks.
+
+use proto::messages::job::JobStatus;
+use proto::record::{Record, encode};
+use proto::status::Cause;
+
+use super::*;
+use crate::logic::answers::read_job;
+
+const STATES: [TaskState; 4] =
+    [TaskState::Done, TaskState::Queued, TaskState::Failed, TaskState::Cancelled];
+
+fn part(at: usize, tasks: &BTreeMap<u64, TaskState>) -> Part {
+    let (job_uuid, task_count) = (JobId(at as u128).to_wire(), tasks.len() as u64);
+    let status = encode(&JobStatus { job_uuid, task_count, ..JobStatus::default() }, &[b"", b""]);
+    let run = |(&task, &state): (&u64, &TaskState)| OutcomeRun {
+        tasks: task..task + 1,
+        state,
+        cause: Cause::None,
+        exit_code: 0,
+        earlier_attempts: 0,
+    };
+    Part {
+        numbering: Numbering::of(tasks.keys().map(|it| *it..it + 1)).into(),
+        outcomes: tasks.iter().map(run).collect(),
+        ..Part::new(read_job(&Record::first(&status).unwrap()).unwrap(), PartEntry::default())
+    }
+}
+
+#[test]
+fn each_task_has_its_first_done_outcome_or_else_an_open_or_the_newest_one() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for _ in 0..300 {
+        let mut jobs = vec![BTreeMap::new(); rng.usize(2..6)];
+        for (at, task) in (0..jobs.len()).flat_map(|at| (0..12).map(move |task| (at, task))) {
+            jobs[at].extend((at == 0 || rng.bool()).then(|| (task, STATES[rng.usize(..4)])));
+        }
+        let whole = Lineage::of(jobs.iter().enumerate().map(|(at, it)| part(at, it)).collect());
+        let wanted = (0..12).map(|task| {
+            let done = jobs.iter().position(|it| it.get(&task) == Some(&TaskState::Done));
+            let open = jobs.iter().rposition(|it| it.get(&task) == Some(&TaskState::Queued));
+            let at = done.or(open).or(jobs.iter().rposition(|it| it.contains_key(&task))).unwrap();
+            (at, jobs[at].range(..task).count() as u64)
+        });
+        let portions = whole.portions(0..99).into_iter();
+        assert!(portions.flat_map(|it| it.tasks.map(move |task| (it.part, task))).eq(wanted));
+        let is_done = |task: &u64| jobs.iter().any(|it| it.get(task) == Some(&TaskState::Done));
+        assert_eq!(whole.summary().done_count, (0..12).filter(is_done).count() as u64);
+    }
+}

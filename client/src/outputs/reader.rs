@@ -1,0 +1,119 @@
+//! Reads the results of single tasks of a whole job, and fetches each segment once for many of them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::ids::{FileId, JobId, TaskIndex};
+use proto::segment::{Output, TaskOutputs};
+use proto::status::{JobState, TaskState};
+
+use super::cut::CutStreams;
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::whole::Lineage;
+use crate::output_paths::{OutputAt, all_outputs, at};
+use crate::segment_map::{SegmentCache, SegmentMap};
+
+/// A reader of a whole job's results, which threads may share. It notices tasks that are done later.
+#[derive(Debug)]
+pub struct ResultReader(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    whole: Lineage,
+    parts: BTreeMap<JobId, Segments>,
+}
+
+/// The segments of one part.
+#[derive(Debug)]
+struct Segments {
+    listed: Vec<(Range<u64>, FileId)>,
+    read: SegmentCache<Vec<TaskOutputs>>,
+}
+
+impl ResultReader {
+    /// Creates a reader without fetching anything.
+    #[must_use]
+    pub fn new(whole: Lineage) -> ResultReader {
+        ResultReader(Mutex::new(State { whole, parts: BTreeMap::new() }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn whole(&self) -> Lineage {
+        self.state().whole.clone()
+    }
+
+    /// Returns the output at `TASK[/PATH]` of a task that is done.
+    pub(super) fn at(
+        &self,
+        client: &Client,
+        path: &[u8],
+        cut: &mut CutStreams,
+    ) -> Result<OutputAt, ClientError> {
+        let lossy = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let mut parts = path.splitn(2, |it| *it == b'/');
+        let task = parts.next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+        let task = task.ok_or_else(|| ClientError::NoEntry { path: lossy(path) })?;
+        let (inside, mut outputs) =
+            (parts.next().unwrap_or_default(), self.state().outputs(client, task)?);
+        client.expand(&mut outputs)?;
+        let found = at(outputs, inside)
+            .ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
+        match &found {
+            OutputAt::One(output) => cut.add(task, std::slice::from_ref(output)),
+            OutputAt::Folder(outputs) => cut.add(task, outputs),
+        }
+        Ok(found)
+    }
+}
+
+impl State {
+    fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+        if task >= self.whole.task_count() {
+            return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
+        }
+        if self.state_of(client, task)? != TaskState::Done {
+            self.whole = client.whole(self.whole.id())?;
+            let state = self.state_of(client, task)?;
+            if state != TaskState::Done {
+                return Err(ClientError::NotEnded { task, state });
+            }
+        }
+        let (job, TaskIndex(task)) = self.whole.locate(task);
+        let new = || Segments { listed: Vec::new(), read: SegmentCache::new(job) };
+        let segments = self.parts.entry(job).or_insert_with(new);
+        match segments.outputs(client, task) {
+            Ok(Some(outputs)) => return Ok(outputs),
+            Err(error) if error.missing_block().is_none() => return Err(error),
+            // The segment is new, or was merged into another one.
+            _ => segments.listed = SegmentMap::new(job).read(client)?,
+        }
+        Ok(segments.outputs(client, task)?.unwrap_or_default())
+    }
+
+    fn state_of(&self, client: &Client, task: u64) -> Result<TaskState, ClientError> {
+        let run = match self.whole.outcomes(task..task + 1).next() {
+            Some((run, _)) => Some(run),
+            None if self.whole.summary().state == JobState::Done => return Ok(TaskState::Done),
+            None => client.outcomes(self.whole.id(), task, 1)?.items.pop(),
+        };
+        Ok(run.map_or(TaskState::Queued, |run| run.state))
+    }
+}
+
+impl Segments {
+    /// Returns `None` if no segment is known for the task.
+    fn outputs(&mut self, client: &Client, task: u64) -> Result<Option<Vec<Output>>, ClientError> {
+        let listed = self.listed.get(self.listed.partition_point(|(run, _)| run.end <= task));
+        let Some((_, segment)) = listed.filter(|(run, _)| run.contains(&task)) else {
+            return Ok(None);
+        };
+        let (all, _) = self.read.load(client, *segment, task, all_outputs)?;
+        let found = all.binary_search_by_key(&task, |it| it.task_index);
+        Ok(Some(found.map(|at| all[at].outputs.clone()).unwrap_or_default()))
+    }
+}

@@ -1,0 +1,112 @@
+//! Tells which parts of a whole job ran the same program, and keeps the labels of jobs.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use proto::description::{
+    IN_START_FOLDER, Input, Labels, Program, Runtime, Start, THREADS_VARIABLE,
+};
+use proto::ids::{FileId, JobId};
+use proto::messages::part::{DetailQuery, JobLabel};
+
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::files::FilePlanner;
+use crate::logic::whole::Lineage;
+use crate::source::plan_file;
+
+/// All that a retry can repair.
+#[derive(PartialEq)]
+struct Version {
+    command: Option<(Program, Vec<Vec<u8>>)>,
+    variables: Vec<(String, Vec<u8>)>,
+    inputs: Vec<Input>,
+    start: Start,
+    program_in_place: Option<FileId>,
+}
+
+impl Client {
+    /// Returns the version of each part. The first job has version 1, and each other program, list
+    /// of arguments, environment or folder has the next number.
+    pub fn versions(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
+        let first = self.first_job(&whole.parts()[0].summary)?;
+        if first == whole.id() {
+            return self.versions_of_first(whole);
+        }
+        let all = self.whole(first)?;
+        let mut versions = all.parts().iter().zip(self.versions_of_first(&all)?);
+        Ok(vec![versions.find(|(part, _)| part.id() == whole.id()).map_or(1, |it| it.1)])
+    }
+
+    fn versions_of_first(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
+        if !whole.has_retries() {
+            return Ok(vec![1]);
+        }
+        let (mut known, mut numbers) = (Vec::new(), Vec::new());
+        for part in whole.parts() {
+            let version = self.version(part.id())?;
+            let at = known.iter().position(|it| *it == version).unwrap_or(known.len());
+            known.extend((at == known.len()).then_some(version));
+            numbers.push(at as u32 + 1);
+        }
+        Ok(numbers)
+    }
+
+    fn version(&self, job: JobId) -> Result<Version, ClientError> {
+        let (full, script) = self.describe_fully(job)?;
+        let (options, mut all) = (full.options(), self.whole_description(full.description)?);
+        let command = match all.runtime {
+            // A retry of many scattered tasks has its script in a file.
+            Runtime::Command { program: Program::Inline, arguments } => {
+                Some((Program::File(FilePlanner::plan(&script)?.file), arguments))
+            }
+            Runtime::Command { program, arguments } => Some((program, arguments)),
+            _ => None,
+        };
+        // This variable comes and goes with the number of CPUs.
+        let variables =
+            all.environment.into_iter().filter(|it| (&*it.0, &*it.1) != (THREADS_VARIABLE, "1"));
+        let variables = variables.map(|(name, value)| (name, value.into_bytes()));
+        let mut variables: Vec<_> = variables.chain(options.byte_variables).collect();
+        variables.sort();
+        all.inputs.sort_by(|one, other| one.name.cmp(&other.name));
+        let program_in_place = self.labels(job)?.program_in_place;
+        Ok(Version {
+            command,
+            variables,
+            inputs: all.inputs,
+            start: options.start,
+            program_in_place,
+        })
+    }
+
+    /// Returns the labels of a job.
+    pub fn labels(&self, job: JobId) -> Result<Labels, ClientError> {
+        let query = DetailQuery { job_uuid: job.to_wire(), ..DetailQuery::default() };
+        let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Labels::default()) };
+        let (_, [labels, _, _]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        Ok(Labels::decode(labels))
+    }
+
+    /// Gives labels to a job that was just accepted. The job runs without them too, so a failure
+    /// must not look like one of the submission.
+    pub fn label(&self, job: JobId, labels: &Labels) {
+        if *labels != Labels::default() {
+            let label = JobLabel { job_uuid: job.to_wire(), ..JobLabel::default() };
+            let _ = self.ask(&label, &[&labels.encode()]);
+        }
+    }
+}
+
+/// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
+pub(crate) fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
+    let (Runtime::Command { program: Program::Path(path), .. }, Start::InPlace(folder)) =
+        (runtime, start)
+    else {
+        return None;
+    };
+    let file = OsStr::from_bytes(path.strip_prefix(IN_START_FOLDER).unwrap_or(path));
+    let file = Path::new(OsStr::from_bytes(folder)).join(file);
+    Some((path.contains(&b'/') && file.is_file()).then(|| plan_file(&file))?.ok()?.file)
+}

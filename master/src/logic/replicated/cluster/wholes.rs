@@ -1,0 +1,118 @@
+//! Treats a job and its retries as one whole: for the jobs that wait for it, and for retention.
+//!
+//! The masters only need to know if each task is done in some part. Which part's outcome a reader
+//! gets is decided in `client/src/logic/whole.rs`.
+
+use node::logic::numbering::Numbering;
+use proto::description::Runtime;
+use proto::ids::JobId;
+use proto::status::JobState;
+
+use super::Cluster;
+use crate::logic::replicated::expiry::Standing;
+use crate::logic::replicated::jobs::Job;
+use crate::logic::replicated::retention::YOUNGEST_US;
+use crate::logic::replicated::tasks::TaskSet;
+
+impl Cluster {
+    /// Returns the first job of the whole that `id` belongs to. A retry that has outlived its first
+    /// job is a whole of its own.
+    pub(crate) fn first_of(&self, id: JobId) -> JobId {
+        let first = self.jobs.get(&id).map_or(id, |job| job.original(id));
+        let is_first = self.jobs.get(&first).is_some_and(|job| job.original(first) == first);
+        if is_first && !self.is_internal(first) { first } else { id }
+    }
+
+    pub(crate) fn retries_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        self.retries.range((id, JobId(0))..=(id, JobId(u128::MAX))).map(|((_, retry), _)| *retry)
+    }
+
+    /// Returns job `id`, and then its retries if it is a first job.
+    pub(crate) fn parts(&self, id: JobId) -> impl Iterator<Item = (JobId, &Job)> {
+        let retries = self.retries_of(id).filter(move |retry| self.first_of(*retry) == id);
+        [id].into_iter().chain(retries).filter_map(|id| Some((id, &**self.jobs.get(&id)?)))
+    }
+
+    /// Returns true if each task of job `id` is done in some part of its whole.
+    pub(super) fn is_done_in_parts(&self, id: JobId) -> bool {
+        let Some(job) = self.jobs.get(&id) else { return false };
+        let first = self.first_of(id);
+        if self.parts(first).map(|(_, part)| part.done.len()).sum::<u64>() < job.task_count {
+            return false;
+        }
+        let mut done = TaskSet::default();
+        for (_, part) in self.parts(first) {
+            let numbering = part.numbering().unwrap_or_default();
+            let runs = part.done.runs(0..part.task_count).flat_map(|run| numbering.numbers(run));
+            runs.for_each(|run| done.insert(run));
+        }
+        job.numbering()
+            .is_some_and(|it| it.numbers(0..job.task_count).all(|run| done.contains_all(run)))
+    }
+
+    /// Updates the time at which the whole of job `id` is forgotten, and those of the jobs that a
+    /// retry of it would need. Call this when a part comes, ends, is reused or goes.
+    pub(crate) fn review_expiry(&mut self, id: JobId) {
+        let first = self.first_of(id);
+        let may_be_retried = |job: &&Job| job.state.is_final() && job.state != JobState::Done;
+        let job = self.jobs.get(&first).map(|it| &**it).filter(may_be_retried);
+        let inputs: Vec<JobId> =
+            job.map(|it| it.options().needed_jobs().collect()).unwrap_or_default();
+        let inputs = Some(inputs).filter(|it| !it.is_empty() && !self.is_whole_done(first));
+        let changed = self.expiry.set_inputs(first, inputs.unwrap_or_default());
+        let changed = changed.into_iter().map(|input| self.first_of(input)).chain([first]);
+        for whole in changed.collect::<Vec<_>>() {
+            self.expiry.set(whole, self.expiry_standing(whole));
+        }
+    }
+
+    /// Returns `None` while the whole cannot expire.
+    fn expiry_standing(&self, first: JobId) -> Option<Standing> {
+        let job = self.jobs.get(&first).filter(|_| !self.is_internal(first))?;
+        let (mut since_us, mut is_named) = (0, false);
+        for (id, part) in self.parts(first) {
+            if !part.state.is_final() || self.expiry.is_input(id) {
+                return None;
+            }
+            let reuses = self.reuses.of(id).map(|(name, it)| (name, it.log_time_us));
+            for (name, time_us) in reuses.chain([(part.name.as_str(), part.finished_us)]) {
+                since_us = since_us.max(time_us);
+                is_named |= !name.is_empty();
+            }
+        }
+        // The name of a transfer must not keep its data for ever.
+        let is_named = is_named && !job.options().is_transfer;
+        Some(Standing { owner: job.owner.clone(), is_named, since_us })
+    }
+
+    /// Returns true if the whole of job `id` was retried or reused after the leader had found it due.
+    pub(crate) fn is_in_use_again(&self, id: JobId, log_time_us: u64) -> bool {
+        let is_recent = |time_us: u64| log_time_us < time_us.saturating_add(YOUNGEST_US);
+        self.parts(self.first_of(id)).any(|(id, part)| {
+            !part.state.is_final() || self.reuses.of(id).any(|it| is_recent(it.1.log_time_us))
+        })
+    }
+}
+
+impl Job {
+    /// Returns true if the job's tasks are named only in a stored description.
+    pub(crate) fn lacks_tasks(&self) -> bool {
+        self.retry_of.is_some() && self.added.retried.len() != self.task_count && self.is_stored()
+    }
+
+    fn is_stored(&self) -> bool {
+        let runtime = self.description().map(|it| it.description.runtime);
+        matches!(runtime, Some(Runtime::Stored { .. }))
+    }
+
+    /// Returns the numbers that the job's tasks have in all parts of its whole.
+    fn numbering(&self) -> Option<Numbering> {
+        match self.description().and_then(|it| it.description.retry) {
+            Some(_) if self.lacks_tasks() => None,
+            Some(_) if self.is_stored() => {
+                Some(Numbering::of(self.added.retried.runs(0..proto::limits::TASKS_PER_JOB)))
+            }
+            retry => Some(Numbering::or_same(retry.map(|it| it.tasks))),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests whole jobs in the masters: retries that add up, retention, and cancelled tasks.
+
+use consensus::StateMachine;
+use proto::description::{After, FullDescription, JobDescription, Noop, Options, Retry, Runtime};
+use proto::ids::{FileId, LogIndex, NodeId, RequestId};
+use proto::messages::job::JobSubmit;
+use proto::record::encode;
+use proto::status::{Cause, JobState, ProgramKind, TaskState};
+use proto::wire::bytes_of;
+
+use super::*;
+use crate::logic::replicated::commands::{ClientChange, Command, ReportedRun, RequestKey};
+use crate::logic::replicated::grants::FeedEntry;
+use crate::logic::replicated::retention::RETENTION_US;
+
+struct Masters {
+    cluster: Cluster,
+    now_us: u64,
+}
+
+impl Masters {
+    fn new() -> Masters {
+        Masters { cluster: Cluster::founded(), now_us: 1 }
+    }
+
+    fn apply(&mut self, command: Command) {
+        let output = self.cluster.apply(self.cluster.applied.next(), self.now_us, command);
+        assert!(!matches!(output, Output::Refused { .. }), "{output:?}");
+    }
+
+    fn ask(&mut self, change: ClientChange) {
+        let session_index = self.cluster.applied.next();
+        let client = NodeId(session_index.0.into());
+        self.apply(Command::Client(
+            RequestKey { client, request: RequestId(1), session_index },
+            change,
+        ));
+    }
+
+    fn submit(
+        &mut self,
+        id: u128,
+        task_count: u64,
+        change: impl FnOnce(&mut JobDescription, &mut Options),
+    ) {
+        let (mut job, mut options) =
+            (JobDescription::new(Runtime::Noop(Noop::default())), Options::default());
+        change(&mut job, &mut options);
+        let (job_uuid, program_kind) = (JobId(id).to_wire(), ProgramKind::Described.to_wire());
+        let submit = JobSubmit { job_uuid, task_count, program_kind, ..JobSubmit::default() };
+        let record =
+            encode(&submit, &[b"", b"", &FullDescription::new(job, &options).encode().unwrap()]);
+        self.ask(ClientChange::Submit { job: JobId(id), record, stored_round: 0 });
+    }
+
+    /// Retries one task of job 1.
+    fn retry(&mut self, id: u128, task: u64, name: &str) {
+        let retry = Retry { job: JobId(1), tasks: Vec::from_iter(Some(task..task + 1)) };
+        self.submit(id, 1, |it, _| (it.retry, it.name) = (Some(retry), name.into()));
+    }
+
+    fn after(&mut self, id: u128, other: u128, name: &str) {
+        let after = vec![After { job: JobId(other), is_any_end: false }];
+        self.submit(id, 1, |it, options| (it.name, options.after) = (name.into(), after));
+    }
+
+    fn end(&mut self, id: u128, tasks: Range<u64>, exit_code: i32) {
+        let state = if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
+        let (job, cause, segment) = (JobId(id), Cause::None, FileId(0));
+        let run = ReportedRun {
+            job,
+            tasks,
+            attempt: 1,
+            state,
+            exit_code,
+            cause,
+            segment,
+            stored_round: 0,
+        };
+        self.apply(Command::RunsLost { runs: vec![run] });
+    }
+
+    fn reuse(&mut self, id: u128, name: &str) {
+        let reuse = JobReuse { job_uuid: JobId(id).to_wire(), ..JobReuse::default() };
+        self.ask(ClientChange::Message { record: encode(&reuse, &[name.as_bytes()]) });
+    }
+
+    fn waits(&self, id: u128) -> bool {
+        self.cluster.check_invariants();
+        self.cluster.jobs[&JobId(id)].is_waiting
+    }
+
+    /// Lets days pass, and returns the jobs that are left.
+    fn pass(&mut self, days: u64) -> Vec<u128> {
+        assert!(Cluster::restore(&Cluster::encode(&self.cluster)).unwrap() == self.cluster);
+        self.now_us += days * RETENTION_US / 7;
+        while self.cluster.expiry_due_us().is_some_and(|due_us| due_us <= self.now_us) {
+            self.apply(Command::Expire { jobs: self.cluster.due_jobs(self.now_us) });
+        }
+        self.cluster.jobs.keys().map(|id| id.0).collect()
+    }
+}
+
+#[test]
+fn retries_add_up_from_format_4_on_and_a_task_counts_once() {
+    for format in [3, 4] {
+        let mut masters = Masters::new();
+        masters.cluster.format = format;
+        masters.submit(1, 3, |_, _| ());
+        masters.after(2, 1, "");
+        masters.end(1, 0..1, 0);
+        masters.end(1, 1..3, 1);
+        for (retry, task) in [(3, 1), (4, 1), (5, 2)] {
+            assert!(masters.waits(2));
+            masters.retry(retry, task, "");
+            masters.end(retry, 0..1, 0);
+        }
+        assert_eq!(masters.waits(2), format == 3);
+        masters.apply(Command::Upgrade { format: 4 });
+        assert!(!masters.waits(2));
+    }
+}
+
+#[test]
+fn a_named_job_keeps_what_it_consists_of_and_what_its_retry_needs() {
+    let mut masters = Masters::new();
+    for (id, exit_code) in [(1, 1), (3, 0), (4, 0), (6, 0), (7, 0)] {
+        masters.submit(id, 1, |_, _| ());
+        masters.end(id, 0..1, exit_code);
+    }
+    masters.retry(2, 0, "final");
+    masters.end(2, 0..1, 0);
+    masters.reuse(3, "thesis");
+    masters.after(5, 4, "failed");
+    masters.end(5, 0..1, 1);
+    masters.pass(6);
+    masters.reuse(6, "");
+    assert_eq!(masters.pass(2), [1, 2, 3, 4, 5, 6]);
+    assert_eq!(masters.pass(90), [1, 2, 3, 4, 5]);
+    [2, 5].into_iter().for_each(|id| masters.cluster.forget(JobId(id), masters.now_us));
+    assert_eq!(masters.pass(0), [3]);
+}
+
+#[test]
+fn the_parts_of_a_job_expire_together_and_not_right_after_a_reuse() {
+    let mut masters = Masters::new();
+    masters.submit(1, 1, |_, _| ());
+    masters.end(1, 0..1, 1);
+    masters.retry(2, 0, "");
+    assert_eq!(masters.pass(9), [1, 2]);
+    masters.end(2, 0..1, 0);
+    masters.now_us += RETENTION_US;
+    let jobs = masters.cluster.due_jobs(masters.now_us);
+    assert_eq!(jobs, [JobId(1), JobId(2)]);
+    masters.reuse(1, "");
+    masters.apply(Command::Expire { jobs });
+    assert_eq!(masters.pass(6), [1, 2]);
+    assert_eq!(masters.pass(1), []);
+}
+
+#[test]
+fn scattered_cancellations_take_little_room_and_reach_a_new_balancer() {
+    let mut masters = Masters::new();
+    masters.submit(1, 200_000, |_, _| ());
+    let ranges: Vec<_> = (0..100_000).map(|it| TaskRange::of(&(2 * it..2 * it + 1))).collect();
+    for ranges in ranges.chunks(TaskRange::PER_REQUEST) {
+        let cancel = TaskCancel { job_uuid: JobId(1).to_wire(), ..TaskCancel::default() };
+        masters.ask(ClientChange::Message { record: encode(&cancel, &[bytes_of(ranges)]) });
+    }
+    masters.pass(0);
+    let cluster = &masters.cluster;
+    assert!(Cluster::encode(cluster).len() < 40_000);
+    assert_eq!(cluster.grants.outstanding(1), 100_000);
+    let is_cancelled = |it: &FeedEntry| matches!(it, FeedEntry::Cancelled { .. });
+    let recent =
+        cluster.feed(1, LogIndex(1)).into_iter().flat_map(|it| cluster.with_cancellations(it));
+    assert_eq!(recent.filter(is_cancelled).count(), 100_000);
+    let (mut next, mut count) = (Some((JobId(0), 0)), 0);
+    while let Some(from) = next {
+        let page;
+        (page, next) = cluster.complete_feed(1, from, 1_000);
+        assert!(page.len() < 10_000);
+        count += page.into_iter().filter(is_cancelled).count();
+    }
+    assert_eq!(count, 100_000);
+    masters.end(1, 0..200_000, 0);
+    let job = &masters.cluster.jobs[&JobId(1)];
+    assert_eq!((job.state, job.done.len()), (JobState::Cancelled, 100_000));
+}

@@ -1,0 +1,47 @@
+//! Answers the queries about the parts of a whole job.
+
+use std::collections::BTreeSet;
+
+use proto::ids::JobId;
+use proto::messages::part::{DetailQuery, JobDetails, PartEntry, PartList, PartQuery, TaskRange};
+use proto::record::{Record, encode};
+use proto::wire::{WireUuid, bytes_of, items_of};
+
+use super::context::{ANSWER_RECORDS, QueryContext, job};
+use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::job_status::job_status_as;
+use crate::logic::replicated::output::Output;
+
+pub(super) fn list(
+    record: &Record<'_>,
+    cluster: &Cluster,
+    around: &QueryContext<'_>,
+) -> Result<Vec<u8>, Output> {
+    let (_, [jobs]) = record.open::<PartQuery, 1>()?;
+    let jobs = items_of::<WireUuid>(jobs).unwrap_or_default();
+    let jobs: BTreeSet<JobId> = jobs.iter().map(|&it| it.into()).collect();
+    let parts = jobs.into_iter().flat_map(|id| cluster.parts(id));
+    let (mut entries, mut statuses) = (Vec::new(), Vec::new());
+    for (_, id) in parts.map(|(id, job)| (job.index, id)).collect::<BTreeSet<_>>() {
+        let job = job(cluster, id)?;
+        entries.push(PartEntry {
+            ready_us: job.added.ready_us,
+            cancelled_count: job.added.cancelled.len(),
+            noticed_count: job.added.noticed.len(),
+            lacks_tasks: job.lacks_tasks().into(),
+        });
+        let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);
+        let running = (around.running)(id);
+        statuses.extend(job_status_as(name, cluster, id, job, running, around.log_time_us));
+    }
+    let list = PartList { index: cluster.applied.0, ..PartList::default() };
+    Ok(encode(&list, &[bytes_of(&entries), &statuses]))
+}
+
+pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>, Output> {
+    let added = &job(cluster, query.job_uuid.into())?.added;
+    let noticed = added.noticed.spread(ANSWER_RECORDS as u64);
+    let noticed: Vec<_> = noticed.map(|task| TaskRange::of(&(task..task + 1))).collect();
+    let details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
+    Ok(encode(&details, &[&added.labels, added.trouble.as_bytes(), bytes_of(&noticed)]))
+}

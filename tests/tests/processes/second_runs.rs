@@ -1,0 +1,155 @@
+//! Tests what people do after a first run: retry, repair, cancel some tasks, and submit again.
+
+use crate::cluster::Cluster;
+
+/// Submits `fit`, in which the samples b and d fail, and `merge`, which waits for it.
+const FLOW: &str = r#"
+printf 'sample,dose\na,1\nb,2\nc,3\nd,4 mg\n' >sheet; mkdir w
+printf '#!/bin/sh\ncase $1 in b) exit 2;; d) exit 3;; esac; echo old $1\n' >w/fit.sh; chmod +x w/fit.sh
+remuda submit --reuse --name fit --table sheet --workdir w -- ./fit.sh {sample} >first
+remuda submit --name merge --input p=job:fit -- sh -c 'cat $REMUDA_INPUTS/p/*/stdout'
+remuda wait merge"#;
+
+fn failed_flow() -> Cluster {
+    let cluster = Cluster::small();
+    cluster.says(FLOW, 1, "remuda retry fit --failed");
+    cluster
+}
+
+#[test]
+fn a_repair_keeps_the_done_tasks_and_starts_the_jobs_that_wait() {
+    let cluster = failed_flow();
+    cluster.prints(r"cp -a w old; printf '#!/bin/sh\necho new $* $V\n' >w/fit.sh", "");
+    cluster.says("remuda retry fit --failed --wait", 1, "runs the stored program");
+    cluster.says("remuda retry fit --failed -- ./none.sh", 2, "none.sh");
+    cluster.says(
+        "remuda retry fit --failed --exit-code 2 --workdir w --wait",
+        0,
+        "the whole job is fit",
+    );
+    cluster.prints("remuda logs last --stdout", "new b\n");
+    cluster.says("remuda wait fit", 1, "1 of 4");
+    cluster.says(
+        "remuda retry fit --failed --env V=x -- sh fit.sh {dose}; remuda wait fit",
+        0,
+        "2 tasks by version 1",
+    );
+    for reader in
+        ["wait merge; remuda logs merge", "logs fit", "logs fit --follow", "logs $(cat first)"]
+    {
+        cluster.prints(&format!("remuda {reader} --stdout"), "old a\nnew b\nold c\nnew 4 mg x\n");
+    }
+    cluster.prints(
+        "remuda logs fit/1; remuda accounting fit --csv | cut -d, -f1,11-",
+        "new b\ntask,row,version\n0,sample=a dose=1,1\n1,sample=b dose=2,2\n2,sample=c dose=3,1\n\
+         3,\"sample=d dose=\"\"4 mg\"\"\",3\n",
+    );
+    let again = "--reuse --table sheet -- ./fit.sh {sample}";
+    cluster.says(&format!("submit --workdir old {again}"), 1, "another version");
+    cluster.prints(&format!("run --workdir w {again}"), "new a\nnew b\nnew c\nnew d\n");
+    cluster.says("remuda forget fit", 0, "is left, with 3 of 4 tasks done");
+}
+
+#[test]
+fn failed_tasks_are_shown_by_their_rows() {
+    let cluster = failed_flow();
+    let rows = "sample=b dose=2\nsample=d dose=\"4 mg\"\n";
+    cluster.prints("remuda tasks fit --failed | grep -o 'sample=.*'", rows);
+    cluster.prints("remuda report fit | grep 'such as' | grep -o 'sample=[^)]*' | sort", rows);
+    cluster.prints(
+        "echo =1+1 | submit --each-line - -- true; remuda accounting last --csv | cut -d, -f11",
+        "row\n'=1+1\n",
+    );
+}
+
+#[test]
+fn a_name_follows_its_last_submission_also_if_that_is_reused() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        "for it in A B A; do remuda submit --wait --reuse --name fit -- echo $it; done | sort -u | wc -l
+         remuda logs fit; remuda logs last; run --input p=job:fit/0/stdout -- sh -c 'cat $REMUDA_INPUTS/p'
+         submit --reuse --name other -- echo B; remuda logs other; remuda logs fit",
+        "2\nA\nA\nA\nB\nA\n",
+    );
+}
+
+#[test]
+fn reuse_takes_a_retried_job_but_no_merge_of_a_part_of_it() {
+    Cluster::small().prints(
+        r#"parts() { remuda submit --wait --reuse --name p --array 0-3 -- sh -c "test {index} != 2 -o -e $PWD/ok && echo x"; }
+           merge() { run --reuse --after-any $first --input p=job:p -- sh -c 'wc -l <$REMUDA_PARTS/p'; }
+           first=$(parts) || merge 2>said; grep -c 'only 3 of 4 tasks' said
+           touch ok; remuda retry p --failed --wait >&2; test $(parts) = $first; merge"#,
+        "3\n1\n4\n",
+    );
+}
+
+#[test]
+fn a_cancelled_task_stops_and_the_others_go_on() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        r#"remuda submit --name a --array 0-7 -- sh -c "echo \$\$ >$PWD/pid{index}; until test -e $PWD/go; do sleep 0.05; done; echo {index}" >&2
+           remuda submit --name a/2 --hold -- true >&2; until test -s pid1; do sleep 0.05; done
+           remuda cancel a/1,6-7 a/2 >&2; while kill -0 $(cat pid1); do sleep 0.05; done
+           touch go; remuda wait a || remuda logs a --stdout | xargs
+           remuda retry a --cancelled >&2; remuda wait a; remuda logs a --stdout | xargs"#,
+        "0 2 3 4 5\n0 1 2 3 4 5 6 7\n",
+    );
+    assert_eq!(cluster.job("a/2")["state"], "cancelled");
+    cluster.says("remuda cancel a/3", 0, "had ended already");
+    cluster.says("remuda cancel a/5-3", 2, "it is empty");
+    cluster.says("! remuda cancel a/8", 0, "no task 8");
+}
+
+#[test]
+fn a_job_with_many_scattered_cancellations_ends_and_its_retries_add_up() {
+    let cluster = Cluster::small();
+    cluster.says(
+        "remuda submit --name a --hold --noop --array 0-199999; remuda submit --name b --after a --noop
+         remuda cancel a/0-199999:2; remuda release a; remuda wait a", 1, "cancelled");
+    let job = cluster.job("a");
+    assert!(job["done"] == 100_000 && job["cancelled"] == 100_000, "{job}");
+    cluster.says("remuda retry a --cancelled; remuda wait a; remuda wait b", 0, "");
+}
+
+#[test]
+fn old_files_are_named_and_can_be_left_out() {
+    let cluster = Cluster::small();
+    cluster.says(
+        "mkdir w; echo 1 | tee w/old.bam w/edit.bam; submit --workdir w --output '*.bam' -- true",
+        0,
+        "old.bam",
+    );
+    for start in ["--workdir .", "--in-place"] {
+        let task = "cp -p edit.bam was; echo 2 >edit.bam; touch -r was edit.bam; touch new.bam";
+        cluster.prints(
+            &format!(
+                "(cd w; submit {start} --only-changed --output '*.bam' -- sh -c '{task}')
+                      remuda ls job:last/0 | grep -o '^.*bam'"
+            ),
+            "edit.bam\nnew.bam\n",
+        );
+    }
+    cluster.says("submit --workdir w --only-changed --output '*.bam' -- true", 0, "nothing new");
+}
+
+#[test]
+fn a_notice_reaches_the_user_once_with_its_number_of_tasks() {
+    Cluster::small().prints(
+        "(submit --array 0-4 --output {index}.bam -- touch 0.bam 3.bam; remuda report last) 2>&1 | grep matches",
+        &"note: 3 tasks, such as task 1: nothing in the working folder matches --output {index}.bam\n".repeat(2),
+    );
+}
+
+#[test]
+fn shared_results_have_an_ordered_list_and_no_task_changes_them() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        "submit --name p --array 0-11 -- echo {index}
+         run --array 1-2 --at-most 1 --input p=job:p -- sh -c 'cd $REMUDA_INPUTS/p
+           xargs -I% cat %/stdout <$REMUDA_PARTS/p | xargs; sed -i s/1/x/ 1/stdout; rm -f 2/stdout; true'",
+        &"0 1 2 3 4 5 6 7 8 9 10 11\n".repeat(2),
+    );
+    cluster.stop();
+    cluster.prints("! grep $PWD /proc/mounts", "");
+}

@@ -1,0 +1,32 @@
+//! Tells whether a file has changed, without reading it.
+
+use proto::time::Duration;
+use rustix::fs::Stat;
+
+/// The size of a file, and the times of its last modification and change. No program can set the latter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stamp {
+    bytes: i64,
+    modified_ns: i128,
+    changed_ns: i128,
+}
+
+const SECOND_NS: i128 = 1_000_000_000;
+
+impl Stamp {
+    pub(super) fn of(file: &Stat) -> Stamp {
+        Stamp {
+            bytes: file.st_size,
+            modified_ns: i128::from(file.st_mtime) * SECOND_NS + i128::from(file.st_mtime_nsec),
+            changed_ns: i128::from(file.st_ctime) * SECOND_NS + i128::from(file.st_ctime_nsec),
+        }
+    }
+
+    /// Returns for how long another change could still get the same stamp.
+    pub(super) fn rest_of_tick(&self, time_of_day: Duration) -> Duration {
+        // Some file systems keep only seconds. The kernel's coarse clock ticks at least every 10 ms.
+        let tick_us = if self.changed_ns % SECOND_NS == 0 { 1_020_000 } else { 20_000 };
+        let age_us = i128::from(time_of_day.as_micros()) - self.changed_ns / 1_000;
+        Duration::from_micros((tick_us - age_us.abs()).max(0) as u64)
+    }
+}
