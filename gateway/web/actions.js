@@ -39,7 +39,7 @@ export function controls(job) {
     const post = (verb) => () => request("POST", `jobs/${job.job}/${verb}`);
     if (hasEnded(job)) {
         const rest = job.retries.length > 0 ? " Its retries stay, each with its own tasks." : "";
-const text = `The job and its results are deleted. This cannot be undone.${rest}`;
+        const text = `The job and its results are deleted. This cannot be undone.${rest}`;
         const forget = () => request("DELETE", `jobs/${job.job}`).then(() => location.hash = "#/jobs");
         return [
             job.done < job.tasks && retry(job),
@@ -71,7 +71,9 @@ export function retry(job, group, advice) {
         ? [group.cause && `--cause ${group.cause}`, `--exit-code ${group.exit_code}`]
         : ["--cancelled"];
     const flags = ["--failed", ...which, advice?.flag].filter(Boolean).join(" ");
-    const text = `A new job runs ${counted(group?.tasks ?? job.tasks - job.done, "task")} again, with the stored program.`;
+    const text = `A new job runs ${
+        counted(group?.tasks ?? job.tasks - job.done, "task")
+    } again, with the stored program.`;
     const label = value ? `Retry with ${value}` : group ? "Retry" : "Retry all";
     return confirmed(job, { label, verb: "retry", text, flags }, async () => {
         // With its UUID, a second click or a repeated request starts no second job.

@@ -100,6 +100,7 @@ export type FailureGroup = {
 };
 export type FailureMessage = {
   line: string | null;
+  row: string | null;
   task: number;
   tasks: number;
   text: string;
@@ -121,6 +122,7 @@ export type JobState = "queued" | "running" | "done" | "failed" | "cancelled";
 export type JobStatus = {
   after?: Array<string>;
   age_seconds: number;
+  cancelled: number;
   crashed_attempts: number;
   done: number;
   exit_code: number;
@@ -132,7 +134,9 @@ export type JobStatus = {
   name: string;
   owner: string;
   priority: number;
+  retries: Array<string>;
   retry_of: string | null;
+  run_seconds: number;
   running: number;
   seconds: number | null;
   segments: number;
@@ -233,6 +237,8 @@ export type Report = {
   advice: Array<Advice>;
   description: Description;
   failures: Array<FailureGroup>;
+  notices: Array<string>;
+  rows: Record<string, unknown>;
   status: JobStatus;
   usage: Usage;
 };
@@ -289,6 +295,7 @@ export type RingState = "spare" | "member" | "draining" | "drained" | "removed";
 export type RunningTask = {
   attempt: number;
   progress: number | null;
+  row: string | null;
   start_unix_us: number;
   task: number;
   text: string;
@@ -303,6 +310,7 @@ export type Statistics = {
   sum: number;
 };
 export type Storage = {
+  free_bytes: number;
   nodes: Array<StorageNode>;
   owners: Array<Owner>;
   replicas: number;
@@ -335,9 +343,11 @@ export type Task = {
   line: string | null;
   output_count: number;
   outputs: Array<Entry>;
+  row: string | null;
   state: TaskState;
   task: number;
   used: Used | null;
+  version: number;
 };
 export type TaskMap = {
   cell_tasks: number;
@@ -353,8 +363,10 @@ export type TaskRun = {
   exit_code: number;
   failed_on?: Array<string>;
   first_task: number;
+  rows?: Array<string>;
   state: TaskState;
   task_count: number;
+  version: number;
 };
 export type TaskState = "queued" | "done" | "failed" | "cancelled";
 export type TaskUsage = {
@@ -365,9 +377,11 @@ export type TaskUsage = {
   node: string;
   node_name: string;
   peak_memory_bytes: number;
+  row: string | null;
   start_unix_us: number;
   state: TaskState;
   task: number;
+  version: number;
   wall_us: number;
 };
 export type Ticket = {

@@ -63,7 +63,8 @@ export const date = (unixUs) =>
  * Removes terminal escapes and control characters from a name.
  * @param {string} text
  */
-export const plain = (text) => text.replaceAll("\t", " ").replace(/\p{Cc}\[[\d;]*\w|[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, "");
+export const plain = (text) =>
+    text.replaceAll("\t", " ").replace(/\p{Cc}\[[\d;]*\w|[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, "");
 
 /** @param {string} text */
 export const sentence = (text) =>

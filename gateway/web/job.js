@@ -39,7 +39,8 @@ export function jobPage(id, query) {
     document.title = `${titleOf(job)} · Remuda`;
     if (shown?.status.job !== job.job) shown = undefined;
     const isCurrent = shown?.status.state === job.state && shown.status.retries.length === job.retries.length;
-const isSettled = isOver && isCurrent && shown?.usage.is_complete && shown.usage.tasks === job.done + job.failed;
+    const isSettled = isOver && isCurrent && shown?.usage.is_complete &&
+        shown.usage.tasks === job.done + job.failed;
     /** @type {Polled<Report>} */
     const { value: report = shown } = use(`${path}/report${readsAll ? "?all=true" : ""}`, isSettled ? 30 : 1);
     shown = report;
@@ -60,11 +61,11 @@ const isSettled = isOver && isCurrent && shown?.usage.is_complete && shown.usage
             named(job.owner),
             `submitted ${ago(job.age_seconds)}`,
             job.retry_of && link(`#/jobs/${job.retry_of}`, "a retry; see the whole job"),
-...job.retries.map((it, at) => link(`#/jobs/${it}`, `retry ${at + 1}`)).slice(-5),
+            ...job.retries.map((it, at) => link(`#/jobs/${it}`, `retry ${at + 1}`)).slice(-5),
             job.priority !== 0 && `priority ${job.priority}`,
         ], controls(job)),
         standing(counts, explanation && reasons(explanation), running),
-report && notices(report),
+        report && notices(report),
         report &&
         failures(report, address, (group) =>
             retry(

@@ -91,7 +91,9 @@ export function jobTable(jobs) {
             h("div.meter", progress(job), h("span", percent(job.done + job.failed, job.tasks))),
             count(job.tasks),
             job.failed > 0 ? h("span.bad", count(job.failed)) : h("span.muted", "–"),
-            estimate ? `${span(Math.max(1, estimate.left))} left` : job.seconds !== null && time(job.run_seconds),
+            estimate
+                ? `${span(Math.max(1, estimate.left))} left`
+                : job.seconds !== null && time(job.run_seconds),
             element(
                 "a.quiet",
                 { href: `#/jobs?owner=${encodeURIComponent(job.owner)}` },

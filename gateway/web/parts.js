@@ -165,7 +165,10 @@ export function standing(job, more = null, running = []) {
     // The list may be older than the counts, and only an ended task counts in full.
     const begun = Math.min(sum(running.map((it) => it.progress ?? 0)), 0.99 * job.running);
     /** @type {[string, number][]} */
-    const counts = [["done", job.done], ["failed", job.failed], ["running", job.running], ["cancelled", job.cancelled], ["queued", job.tasks - ended - job.running - job.cancelled]];
+    const counts = [["done", job.done], ["failed", job.failed], ["running", job.running], [
+        "cancelled",
+        job.cancelled,
+    ], ["queued", job.tasks - ended - job.running - job.cancelled]];
     const repeated = job.lost_attempts + job.crashed_attempts;
     return h(
         "div.card.standing",

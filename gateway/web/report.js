@@ -49,7 +49,8 @@ export function failures({ failures }, address, action) {
 
 /** @param {Report} report */
 export const notices = ({ notices }) =>
-    notices.length > 0 && section("Notices", null, h("div.card.rows", notices.map((it) => h("p", named(sentence(it))))));
+    notices.length > 0 &&
+    section("Notices", null, h("div.card.rows", notices.map((it) => h("p", named(sentence(it))))));
 
 /** @param {Report} report */
 export function advice({ advice }) {
@@ -68,7 +69,12 @@ export function usage({ status, description, usage, rows }, running, address, re
     const micros = (us) => time(us / 1e6);
     /** @param {Extreme[]} tasks @param {(value: number) => string} text */
     const highest = (tasks, text) =>
-        tasks.map((it) => [link(address(it.task, 1), rows[it.task] ? named(rows[it.task]) : `Task ${it.task}`), text(it.value)]);
+        tasks.map((
+            it,
+        ) => [
+            link(address(it.task, 1), rows[it.task] ? named(`${rows[it.task]}`) : `Task ${it.task}`),
+            text(it.value),
+        ]);
     const { time_limit_seconds: timeLimit, memory_bytes: memory, cpus } = description;
     return [
         (usage.tasks > 0 || running.length > 0) && section(

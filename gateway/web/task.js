@@ -22,7 +22,9 @@ export function taskPage(id, number, query) {
     document.title = `Task ${task.task} · ${titleOf(job)} · Remuda`;
     /** @type {Partial<Polled<Explanation>>} */
     const { value: explanation } = task.state === "queued" ? use(`jobs/${id}/explain?task=${number}`, 2) : {};
-    const [hasOutput, hasErrors] = ["stdout", "stderr"].map((kind) => task.outputs.some((it) => it.kind === kind));
+    const [hasOutput, hasErrors] = ["stdout", "stderr"].map((kind) =>
+        task.outputs.some((it) => it.kind === kind)
+    );
     const stream = query.get("stream") ?? ((task.failure || !hasOutput) && hasErrors ? "stderr" : "stdout");
     const attempt = query.get("attempt") ?? "";
     /** @param {string} label @param {string} toStream @param {string} toAttempt */
@@ -45,7 +47,7 @@ export function taskPage(id, number, query) {
             badge(explanation?.state ?? task.state),
         ], [
             task.line === null ? `index ${task.index}` : h("code", named(task.row ?? task.line)),
-(job.retries.length > 0 || task.version > 1) && `version ${task.version}`,
+            (job.retries.length > 0 || task.version > 1) && `version ${task.version}`,
             task.failure && h("span.bad", task.failure.replace("_", " ")),
             task.earlier_attempts > 0 && counted(task.earlier_attempts, "earlier attempt"),
         ]),
@@ -81,7 +83,7 @@ export function reasons({ task, state, reasons, silent, share, pools }) {
         ...shown.slice(0, 5).map((it) =>
             h(
                 "li",
-sentence(it.words),
+                sentence(it.words),
                 it.advice && h("small", sentence(it.advice)),
             )
         ),

@@ -171,7 +171,9 @@ class NamedMap:
                 return [Part.of(job, [(0, len(calls))])]
         elif all(part.job != self._namesake for part in parts):
             if not connection.jobs.record_reuse(parts[0].job, self._name):
-                warn(f"the name {self._name!r} stays with job {self._namesake} until the masters are upgraded")
+                warn(
+                    f"the name {self._name!r} stays with job {self._namesake} until the masters are upgraded"
+                )
         summary, _, active = whole(connection, parts[0].job)
         self.ended = [part.job for part in parts if part.job not in active]
         again = sum(end - start for start, end in missing)

@@ -363,6 +363,9 @@ impl Tasks {
     /// Adds a measurement to the job's mean task time. Returns true if it is the first one.
     pub fn measure(&mut self, id: JobId, mean_us: f64) -> bool {
         let Some(job) = self.jobs.get_mut(&id) else { return false };
+        // Cancellations cut the job into runs, each with a message. A worker must not prefetch
+        // thousands of them, so the tasks count as longer: by a microsecond each, up to 500.
+        let mean_us = mean_us.max(job.cancelled.iter().take(500).count() as f64);
         let old = job.mean_us.replace(mean_us);
         if let Some(old) = old {
             job.mean_us = Some(old + MEAN_WEIGHT * (mean_us - old));

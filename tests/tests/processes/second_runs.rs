@@ -102,14 +102,27 @@ fn a_cancelled_task_stops_and_the_others_go_on() {
 }
 
 #[test]
-fn a_job_with_many_scattered_cancellations_ends_and_its_retries_add_up() {
+fn a_job_with_many_scattered_cancellations_ends() {
     let cluster = Cluster::small();
     cluster.says(
-        "remuda submit --name a --hold --noop --array 0-199999; remuda submit --name b --after a --noop
-         remuda cancel a/0-199999:2; remuda release a; remuda wait a", 1, "cancelled");
+        "remuda submit --name a --hold --noop --array 0-199999
+         remuda cancel a/0-199999:2; remuda release a; remuda wait a",
+        1,
+        "cancelled",
+    );
     let job = cluster.job("a");
     assert!(job["done"] == 100_000 && job["cancelled"] == 100_000, "{job}");
-    cluster.says("remuda retry a --cancelled; remuda wait a; remuda wait b", 0, "");
+}
+
+#[test]
+fn retries_with_stored_descriptions_add_up() {
+    Cluster::small().prints(
+        r#"remuda submit --name a --array 0-2 --env LONG=$(seq -s, 2000) -- sh -c 'exit ${CODE:-$REMUDA_INDEX}' >&2
+           remuda submit --name b --after a -- echo merged >&2
+           for code in 1 2; do remuda wait b || remuda retry a --failed --exit-code $code --env CODE=0 >&2; done
+           remuda wait b; remuda logs b"#,
+        "merged\n",
+    );
 }
 
 #[test]

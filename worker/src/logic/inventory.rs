@@ -93,7 +93,8 @@ impl TaskInventory {
         let is_held = waiting
             .chain(started)
             .any(|(id, other, of)| (id, other) == (job, attempt) && touches(of));
-        let mut ended = self.ended.range(under_any(job, attempt)).flat_map(|(_, runs)| runs);
+        let ended = self.ended.range(under_any(job, attempt));
+        let mut ended = ended.filter_map(|(_, runs)| runs.range(..tasks.end).next_back());
         is_held || ended.any(|(&first, &end)| touches(&(first..end)))
     }
 
@@ -230,21 +231,28 @@ impl TaskInventory {
 
     /// Removes those of `tasks` that are still waiting, and returns their ranges.
     pub fn recall(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) -> Vec<Range<u64>> {
-        let mut taken = Vec::new();
-        let mut kept = VecDeque::with_capacity(self.waiting.len());
-        for run in self.waiting.drain(..) {
+        let (mut taken, mut left) = (Vec::new(), tasks.end - tasks.start);
+        // Thousands of cancellations come in ascending order, so the next one is near the back.
+        for at in (0..self.waiting.len()).rev() {
+            let run = &self.waiting[at];
             let inside = run.tasks.start.max(tasks.start)..run.tasks.end.min(tasks.end);
-            if run.spec.job != job || run.attempt != attempt || inside.start >= inside.end {
-                kept.push_back(run);
-                continue;
+            if left == 0 {
+                break;
+            } else if (run.spec.job, run.attempt) == (job, attempt)
+                && !inside.is_empty()
+                && let Some(run) = self.waiting.remove(at)
+            {
+                for rest in
+                    without(run.tasks.clone(), std::slice::from_ref(&inside)).into_iter().rev()
+                {
+                    self.waiting.insert(at, WaitingRun { tasks: rest, ..run.clone() });
+                }
+                self.waiting_count -= inside.end - inside.start;
+                left = left.saturating_sub(inside.end - inside.start);
+                taken.push(inside);
             }
-            for rest in without(run.tasks.clone(), std::slice::from_ref(&inside)) {
-                kept.push_back(WaitingRun { tasks: rest, ..run.clone() });
-            }
-            self.waiting_count -= inside.end - inside.start;
-            taken.push(inside);
         }
-        self.waiting = kept;
+        taken.reverse();
         taken
     }
 
