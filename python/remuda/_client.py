@@ -277,6 +277,7 @@ class Client:
             parts, key = named.submit(nested(self._options), fn, arguments, upstream)
             job = Job[T](self, parts, name, has_calls=True)
             job._key = key if resume else None
+            job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
             job = self._map(fn, arguments, None)
         job._sources = list(sources.values())
@@ -395,8 +396,9 @@ class Client:
         program, _ = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
         handle = Job[Any](self, resumed or parts, found.name, program is not None)
-        if not resumed or str(job) == found.id:
-            handle.id = uuid.UUID(found.id)
+        handle.id = (
+            uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)
+        )
         handle._key = key or found.id
         return handle
 

@@ -79,9 +79,23 @@ def parts_of(
 ) -> tuple[list[Part], str | None]:
     """Returns the parts of the named map that `job` belongs to, and the map's key."""
     mark = _mark(program)
-    if not mark or _job_id(mark["key"], mark["counter"]) != job:
+    if not _is_own(job, mark):
         return [], None
     return _history(connection, mark["key"], mark["counter"]).parts, mark["key"]
+
+
+def id_of(connection: Connection, parts: list[Part]) -> uuid.UUID:
+    """Returns the newest part whose UUID leads to the whole map. That of a plain retry does not."""
+    own = (
+        it
+        for it in reversed(parts[1:])
+        if _is_own(it.job, _mark(connection.jobs.describe(it.job)[0]))
+    )
+    return uuid.UUID(next(own, parts[0]).job)
+
+
+def _is_own(job: str, mark: Mark) -> bool:
+    return bool(mark) and _job_id(mark["key"], mark["counter"]) == job
 
 
 class NamedMap:

@@ -42,7 +42,7 @@ def test_a_link_leads_to_the_output_of_a_failed_task_and_to_its_retry(client, cl
         page.get_by_role("button", name="Retry", exact=True).click()
         expect(page.get_by_role("dialog")).to_contain_text("--failed --exit-code 3")
         page.get_by_role("button", name="Retry job").click()
-        expect(page.get_by_text("Its task succeeded")).to_be_visible()
+        expect(page.get_by_text("All 3 tasks succeeded")).to_be_visible()
         assert json.loads(cli("status", "last", "--json"))["retry_of"]
 
         page.get_by_role("link", name="Cluster", exact=True).click()

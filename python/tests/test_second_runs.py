@@ -26,7 +26,8 @@ def test_handles_names_and_resumed_maps_include_all_retries(client, tmp_path):
     (tmp_path / "3").touch()
     client._connection().run("retry", "retried", flags=["--failed"])
     assert list(job) == list(client.job("retried")) == list(client.map(abs, job)) == [0, 1, 2, 3]
-    assert list(client.map(work, range(4), name="retried", resume=True)) == [0, 1, 2, 3]
+    resumed = client.map(work, range(4), name="retried", resume=True)
+    assert list(resumed) == list(client.job(resumed.id)) == [0, 1, 2, 3]
 
 
 def test_a_name_follows_a_map_that_is_taken_up(client):

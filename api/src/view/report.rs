@@ -54,7 +54,7 @@ pub struct Report {
     pub usage: Usage,
     /// The changes to consider for the next run.
     pub advice: Vec<Advice>,
-    /// What its user must know although tasks are done, each with the number of tasks.
+    /// The remarks of workers on done tasks, each with the number of tasks.
     pub notices: Vec<String>,
     /// The rows of the slowest and the largest tasks, such as `sample=s17 dose=3`.
     #[schemars(with = "BTreeMap<String, String>")]

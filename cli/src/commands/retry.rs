@@ -12,6 +12,14 @@ use crate::output::{self, json};
 
 /// Submits the new job and prints its UUID on standard output.
 pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
+    let (job, command) = match (&flags.job, &flags.command[..]) {
+        (Some(job), command) => (job.into(), command),
+        // Scripts put `--` before a name that may begin with a dash.
+        (None, [job]) => (job.to_string_lossy(), &[][..]),
+        (None, _) => {
+            return Err(Failure::usage("name the job before --, and the program after it"));
+        }
+    };
     let (mut retry, states) = match (flags.failed, flags.cancelled) {
         (true, true) => (Retry::unsuccessful(), "failed or cancelled"),
         (false, true) => (Retry::cancelled(), "cancelled"),
@@ -26,13 +34,13 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
     flags.workdir.as_ref().map(|folder| retry.workdir(folder));
     variables(&flags.environment)?.into_iter().for_each(|(name, value)| _ = retry.env(name, value));
     if let Some(path) = &flags.script {
-        retry.script(script(path)?, &flags.command);
-    } else if let Some((program, arguments)) = flags.command.split_first() {
+        retry.script(script(path)?, command);
+    } else if let Some((program, arguments)) = command.split_first() {
         retry.program(program, arguments);
     }
     let such = if flags.cause.is_some() || flags.exit_code.is_some() { "such " } else { "" };
     let cluster = cluster(&flags.listing.cluster_args)?;
-    let other = job_to_read(&cluster, &flags.job)?;
+    let other = job_to_read(&cluster, &job)?;
     let Some(job) = other.retry(&retry)? else {
         return Err(Failure::usage(format!("job {} has no {such}{states} tasks", other.id()))
             .hint(format!("list its tasks: remuda tasks {}", other.id())));

@@ -65,7 +65,8 @@ jobs that wait for it start when all are done. The printed UUID, `last` and --wa
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true))]
 pub(crate) struct Retry {
     /// Job: UUID or unique UUID prefix, name, or `last`
-    pub(crate) job: String,
+    #[arg(required_unless_present = "command")]
+    pub(crate) job: Option<String>,
     /// Retry the failed tasks
     #[arg(long, group = "which")]
     pub(crate) failed: bool,

@@ -203,6 +203,10 @@ impl CheckedDraft {
 /// A placeholder for files that are not stored yet, used while a description is checked.
 const ANY_FILE: FileId = FileId(u128::MAX);
 
+pub(super) fn full_path(folder: &std::path::Path) -> Option<Vec<u8>> {
+    Some(folder.canonicalize().ok()?.into_os_string().into_encoded_bytes())
+}
+
 impl Draft {
     /// Returns true if the job has a local program, inputs or lines, and so refers to stored files.
     pub(super) fn names_files(&self) -> bool {
@@ -266,6 +270,7 @@ impl Draft {
             _ => None,
         });
         notes.extend(old_outputs::note(&trial.outputs, &extras.options, workdir));
+        extras.labels.workdir = workdir.and_then(full_path);
         extras.labels.program_in_place = program_in_place(&trial.runtime, &extras.options.start);
         if let Work::Command { program: DraftProgram::Local(path), .. } = &self.work {
             extras.labels.program = path.display().to_string();

@@ -10,7 +10,7 @@ use proto::description::{
 };
 use proto::name::Pointer;
 
-use super::draft::{DraftInput, DraftProgram, Extras, InputFrom, Work, check_work};
+use super::draft::{DraftInput, DraftProgram, Extras, InputFrom, Work, check_work, full_path};
 use super::error::DraftError;
 use super::program::check_program;
 use super::{of_pointer, old_outputs, placeholders, table};
@@ -95,6 +95,11 @@ impl Client {
     where
         E: From<ClientError> + From<DraftError>,
     {
+        if let Start::InPlace(_) = draft.options.start {
+            let text = "the job runs --in-place, and would lose its files in a copy".to_owned();
+            let hint = "leave --workdir out: the retry sees the folder as it is now";
+            return Err(DraftError::from(Invalid::new(text, hint)).into());
+        }
         if !folder.is_dir() {
             let (what, path, found) = ("working folder", folder.to_owned(), "not a folder");
             return Err(DraftError::OtherKind { what, path, found }.into());
@@ -104,6 +109,7 @@ impl Client {
         let (stored, mut notes) =
             self.put_tree_with(folder, Extras::default().folder_options(&input), &mut |_| {})?;
         set_folder(draft, stored.pointer);
+        draft.labels.workdir = full_path(folder);
         notes.extend(old_outputs::note(&draft.description.outputs, &draft.options, Some(folder)));
         Ok(notes)
     }
@@ -129,16 +135,25 @@ impl Client {
             (None, Start::InPlace(folder), _) => {
                 notes.extend(check_program(&Path::new(OsStr::from_bytes(folder)).join(path))?);
             }
-            (None, Start::Workdir, Some(&InputSource::Tree { tree, length })) if !is_outside => {
-                let tree = Pointer { is_tree: true, file: tree, length };
-                if !path.exists() && self.resolve(tree, &inside).is_ok() {
-                    notes.push(format!("{} is not here, so the stored one runs", path.display()));
-                } else {
-                    notes.extend(check_program(path)?);
-                    let pointer = self.put_file_with(path, &mut |_| {})?.pointer;
-                    let edit = (inside.clone(), TreeEdit::Put { pointer, mode: 0o755 });
-                    set_folder(draft, self.edit_tree(Some(tree), &[edit])?);
+            (None, Start::Workdir, Some(&InputSource::Tree { tree, length })) => {
+                let folder =
+                    draft.labels.workdir.as_deref().map(|it| Path::new(OsStr::from_bytes(it)));
+                let Some(path) = folder.filter(|it| it.is_dir()).map(|it| it.join(path)) else {
+                    let text =
+                        format!("cannot find the job's folder here, which has {}", path.display());
+                    return Err(
+                        DraftError::from(Invalid::new(text, "name it with --workdir DIR")).into()
+                    );
+                };
+                notes.push(format!("the program is taken from {path:?}"));
+                if is_outside {
+                    return Ok(DraftProgram::Local(path));
                 }
+                notes.extend(check_program(&path)?);
+                let pointer = self.put_file_with(&path, &mut |_| {})?.pointer;
+                let edit = (inside.clone(), TreeEdit::Put { pointer, mode: 0o755 });
+                let tree = Pointer { is_tree: true, file: tree, length };
+                set_folder(draft, self.edit_tree(Some(tree), &[edit])?);
             }
             _ => return Ok(program),
         }
@@ -152,7 +167,7 @@ fn set_folder(draft: &mut RetryDraft, tree: Pointer) {
     draft.options.start = Start::Workdir;
 }
 
-/// Names what the user may have mended on this machine, and the retry does not take from here.
+/// Names what the user may have repaired on this machine, and the retry does not take from here.
 fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<&'static str> {
     let Runtime::Command { program, .. } = &draft.description.runtime else {
         return Some("the retry runs the stored program");

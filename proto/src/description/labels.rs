@@ -14,6 +14,8 @@ pub struct Labels {
     pub header: Vec<String>,
     /// The content that a program of `--in-place` had at the submission.
     pub program_in_place: Option<FileId>,
+    /// The full local path of `--workdir`, where a retry finds a repaired program.
+    pub workdir: Option<Vec<u8>>,
 }
 
 impl Labels {

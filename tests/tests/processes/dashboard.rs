@@ -194,8 +194,8 @@ fn a_report_groups_failures_and_its_advice_makes_the_retry_succeed() {
     cluster.run(&[&submit[..], &["--", "sh", "-c", code, &quick]].concat());
     let text = cluster.run(&["report", "j"]).ok();
     for words in [
-        "3 failed with exit code 3\n  2, such as task 2 for \"key 7\": no key 7 in /",
-        "  1, such as task 4 for \"other\": no other in /",
+        "3 failed with exit code 3\n  2, such as task 2 (key 7): no key 7 in /",
+        "  1, such as task 4 (other): no other in /",
         "1 failed with time_limit\n",
         "1 task reached the time limit of 3.0 s. Try: --time-limit 6s\n",
     ] {

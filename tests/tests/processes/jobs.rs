@@ -130,7 +130,7 @@ fn listings_are_json_on_request() {
         tasks,
         serde_json::json!([
             {"first_task": 0, "task_count": 3, "state": "done", "exit_code": 0,
-             "earlier_attempts": 0}
+             "earlier_attempts": 0, "rows": ["index=10", "index=15", "index=20"], "version": 1}
         ])
     );
     let failed = cluster.run(&["tasks", "few", "--state", "failed", "--json"]).json();
@@ -138,7 +138,7 @@ fn listings_are_json_on_request() {
     let table = cluster.run(&["tasks", "few"]).ok();
     assert_eq!(
         table,
-        "TASKS  COUNT  STATE  EXIT CODE  ATTEMPTS  CAUSE\n0-2    3      done   0          1         -\n"
+        "TASKS  COUNT  STATE  EXIT CODE  ATTEMPTS  CAUSE  ROW\n0-2    3      done   0          1         -      index=10 ... index=20\n"
     );
 }
 

@@ -125,6 +125,8 @@ fn chart_values(root: &Path) -> BTreeSet<String> {
 fn routes_metrics_and_chart_values_of_every_release_are_still_there() {
     let cluster =
         Cluster::start(&["--closed", "--masters", "1", "--storage", "1", "--workers", "1"]);
+    // The bytes of an owner are known only after a garbage collection.
+    cluster.says("seq 9 >file; remuda put file kept; remuda ring sweep --wait", 0, "");
     let dashboard = Dashboard::of(&cluster, &[]);
     let mut today = leaves("", &dashboard.ask("GET /openapi.json", "").json());
     today.extend(chart_values(&repository("")));

@@ -51,6 +51,19 @@ fn a_repair_keeps_the_done_tasks_and_starts_the_jobs_that_wait() {
 }
 
 #[test]
+fn a_repair_keeps_to_the_folder_of_its_job() {
+    let cluster = failed_flow();
+    cluster.prints(
+        r"printf '#!/bin/sh\necho other\n' >fit.sh; chmod +x fit.sh; sed s/other/own/ fit.sh >w/fit.sh
+          remuda retry fit --failed --wait -- ./fit.sh >&2; remuda logs fit/1", "own\n");
+    cluster.says(
+        "submit --in-place -- false || remuda retry --failed --workdir w -- last",
+        2,
+        "leave --workdir out",
+    );
+}
+
+#[test]
 fn failed_tasks_are_shown_by_their_rows() {
     let cluster = failed_flow();
     let rows = "sample=b dose=2\nsample=d dose=\"4 mg\"\n";
@@ -71,6 +84,8 @@ fn a_name_follows_its_last_submission_also_if_that_is_reused() {
          submit --reuse --name other -- echo B; remuda logs other; remuda logs fit",
         "2\nA\nA\nA\nB\nA\n",
     );
+    cluster.says("submit --reuse --name thesis -- echo A; ! remuda forget fit", 0, "thesis");
+    cluster.prints("remuda forget thesis >&2; remuda logs fit; remuda forget fit >&2", "A\n");
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn list_parts(results: &Path, list: &Path) -> io::Result<()> {
     fs::set_permissions(list, Permissions::from_mode(0o444))
 }
 
-/// Creates folders that the tasks' user can read, whatever the worker's umask is.
+/// Creates folders that the tasks' user can read, with any umask.
 fn make_folders(path: &Path) -> io::Result<()> {
     let new: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
     fs::create_dir_all(path)?;

@@ -336,7 +336,7 @@ impl<'a> Listing<'a> {
         let is_matched =
             |end| self.patterns.iter().any(|(it, _)| it.matches(&parts[..end].join(&b'/')));
         let is_of_patterns = link.path == link.name && link.links.is_empty();
-        // An unchanged target is no output.
+        // An unchanged target is not an output.
         !self.takes_stamps
             && !target.starts_with(b"/")
             && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))

@@ -60,6 +60,12 @@ impl Cluster {
                 );
                 return Output::refused(ErrorCode::Invalid, text);
             }
+            JobChange::Forget if let Some(name) = self.second_name(id) => {
+                let text = format!(
+                    "`--reuse` has also given job {id} the name {name:?}: forget that name first"
+                );
+                return Output::refused(ErrorCode::Invalid, text);
+            }
             JobChange::Forget => {
                 let record = job_status(self, id, job, 0, log_time_us);
                 self.forget(id, log_time_us);

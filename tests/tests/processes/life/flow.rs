@@ -153,7 +153,7 @@ impl Life {
         self.release(0);
     }
 
-    /// Whatever is reused, the results must be those of a first run without failures.
+    /// With or without reuse, the results must be those of a first run without failures.
     fn submit_flow_again(&mut self) {
         let old = self.flow.wholes.remove(0);
         self.submit_flow("", &[0]);

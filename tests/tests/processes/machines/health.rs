@@ -53,7 +53,7 @@ fn health_is_never_ok_while_a_node_harms_work() {
     site.ok(&each("mount --bind -o ro $it/lock $it/lock"));
     names.iter().for_each(|name| site.await_named(name, "cannot write to"));
     site.ok("submit --array 1-20 -- sh -c 'echo $REMUDA_TASK; sleep 0.1'");
-    site.prints("remuda accounting last | grep -c ' worker-1$'", "20\n");
+    site.prints("remuda accounting last | grep -c ' worker-1  *index='", "20\n");
     site.ok(&each("umount --lazy $it/lock"));
     site.await_ok("remuda health");
 

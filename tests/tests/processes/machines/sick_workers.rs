@@ -28,7 +28,7 @@ fn a_worker_that_cannot_start_a_program_hands_its_tasks_back() {
     site.invite("worker-2", "PATH=$PWD/bin:$PATH REMUDA_WORKER_SLOTS=1");
     site.await_count("worker", 2);
     site.ok("submit --array 1-20 -- analyse");
-    site.prints("remuda accounting last | grep -c ' worker-2$'", "20\n");
+    site.prints("remuda accounting last | grep -c ' worker-2  *index='", "20\n");
     site.await_log("worker-1", "cannot start a task");
     // With no fit worker, the job fails at once.
     site.says("timeout 20 remuda submit --wait --array 1-20 -- nowhere", 1, "20 of 20 tasks");
@@ -43,7 +43,7 @@ fn a_worker_that_fails_everything_is_avoided_named_and_set_aside() {
     site.await_count("worker", 2);
     let task = "-- sh -c 'test \"$LD_LIBRARY_PATH\" != /sick && sleep 0.2'";
     site.says(&format!("submit --array 1-24 {task}"), 1, ") on worker-2");
-    site.ok("remuda tasks last --failed | grep ' worker-2$'");
+    site.ok("remuda tasks last --failed | grep ' worker-2  *index='");
     site.await_named("worker-2", "keeps failing tasks");
     site.ok(&format!("for job in 1 2 3; do submit --array 1-12 --retries 1 {task}; done"));
     site.await_named("worker-2", "set aside");

@@ -33,6 +33,14 @@ impl Cluster {
         [id].into_iter().chain(retries).filter_map(|id| Some((id, &**self.jobs.get(&id)?)))
     }
 
+    /// Returns a name that the named job `id` has only through a reuse.
+    pub(crate) fn second_name(&self, id: JobId) -> Option<&str> {
+        self.jobs.get(&id).filter(|job| !job.name.is_empty())?;
+        let first = self.first_of(id);
+        let mut names = self.reuses.of(first).map(|(name, _)| name);
+        names.find(|name| !name.is_empty() && self.parts(first).all(|(_, part)| part.name != *name))
+    }
+
     /// Returns true if each task of job `id` is done in some part of its whole.
     pub(super) fn is_done_in_parts(&self, id: JobId) -> bool {
         let Some(job) = self.jobs.get(&id) else { return false };
