@@ -109,7 +109,7 @@ found! {
     a_master_that_skips_an_event_is_found SkippedEvent 19;
     a_master_that_lists_the_secrets_of_another_is_found ForeignSecrets 19;
     masters_that_ignore_whose_job_it_is_are_found IgnoredOwner 19;
-    masters_that_cancel_other_tasks_are_found ShiftedCancellation 1;
+    masters_that_cancel_other_tasks_are_found ShiftedCancellation 7;
     masters_that_serve_a_revoked_key_are_found IgnoredRevocation 19;
     masters_that_record_the_results_of_a_revoked_worker_are_found TrustedWorker 19;
 }
