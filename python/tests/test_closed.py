@@ -97,4 +97,6 @@ def test_calls_get_secrets_and_with_access_submit_calls(shell, tmp_path):
         "True",
     ]
     assert "token ************" in ran.stderr
-    assert shell("grep -rl second-value storage balancer", check=False).returncode == 1
+    # The nodes keep renaming this file, and grep fails if a listed file is gone.
+    search = "grep -rl --exclude write-count.new second-value storage balancer"
+    assert shell(search, check=False).returncode == 1
