@@ -43,7 +43,7 @@ def test_a_link_leads_to_the_output_of_a_failed_task_and_to_its_retry(client, cl
         expect(page.get_by_role("dialog")).to_contain_text("--failed --exit-code 3")
         page.get_by_role("button", name="Retry job").click()
         expect(page.get_by_text("All 3 tasks succeeded")).to_be_visible()
-        assert json.loads(cli("jobs", "--json"))[0]["retry_of"]
+        assert json.loads(cli("status", "last", "--json").splitlines()[0])["retry_of"]
 
         page.get_by_role("link", name="Cluster", exact=True).click()
         page.get_by_role("link", name="master-1").click()

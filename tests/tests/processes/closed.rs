@@ -145,7 +145,7 @@ fn an_open_cluster_is_secured_with_a_job_in_it() {
     start(&mut site, open);
     let old = format!("export REMUDA_CLUSTER={first};");
     site.await_ok(&format!("{old} remuda health && test $(remuda nodes | wc -l) = 7"));
-    site.ok(&format!("{old} echo kept > in; remuda put in data; remuda submit --input in --array 0-19 -- sh -c 'sleep 0.3; cat $REMUDA_INPUTS/in'"));
+    site.ok(&format!("{old} echo kept > in; remuda put in data; remuda submit --input in --env GO=$PWD/go --array 0-19 -- sh -c 'sleep 0.3; until test $REMUDA_TASK != 19 -o -e $GO; do sleep 0.1; done; cat $REMUDA_INPUTS/in'"));
     site.says(&format!("{old} remuda invite anna"), 2, "remuda cluster secure");
     site.says(&format!("{old} remuda cluster secure"), 2, "add --yes");
     site.ok(&format!(
@@ -153,7 +153,7 @@ fn an_open_cluster_is_secured_with_a_job_in_it() {
     ));
     start(&mut site, "");
     site.await_ok("remuda join --name ada < invitation");
-    site.prints("remuda release last >/dev/null; remuda wait last >/dev/null; remuda logs last --stdout | grep -c kept; remuda cat name:data", "20\nkept\n");
+    site.prints("remuda release last >/dev/null; touch go; remuda wait last >/dev/null; remuda logs last --stdout | grep -c kept; remuda cat name:data", "20\nkept\n");
     site.await_health();
     assert_refused_without_a_key(&site);
 }

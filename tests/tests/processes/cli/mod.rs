@@ -592,6 +592,8 @@ fn on_terminal(cluster: &Cluster, arguments: &str, variables: &[(&str, &str)]) -
 fn colours_appear_only_on_terminals_and_can_be_disabled() {
     let cluster = Cluster::start(SMALL);
     cluster.run(&["submit", "--name", "bad", "--wait", "--", "false"]);
+    // This waits for the accounting, which adds a column to `tasks`.
+    cluster.run(&["accounting", "bad"]).ok();
     let red = "\x1b[1m\x1b[31mfailed\x1b[0m";
     for arguments in ["jobs", "status bad", "tasks bad"] {
         let coloured = on_terminal(&cluster, arguments, &[]);
