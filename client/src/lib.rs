@@ -129,6 +129,8 @@ pub use crate::upload::{
     LinesFrom, Repair, Survey, Tasks, Work, check_program, check_script, new_job_id,
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
+#[doc(hidden)]
+pub use crate::whole::program_in_place;
 pub use crate::writer::FileWriter;
 
 /// The name of [`PendingResult`] in release 0.1.0.

@@ -5,7 +5,10 @@
 
 use node::logic::numbering::Numbering;
 use node::logic::ranges::joined;
-use proto::description::{After, FullDescription, JobDescription, Labels, Options, Retry, Runtime};
+use proto::description::{
+    After, FullDescription, JobDescription, Labels, Options, PROGRAM_VARIABLE, Retry, Runtime,
+    Start,
+};
 use proto::ids::JobId;
 use proto::limits;
 use proto::messages::job::JobDescribe;
@@ -25,6 +28,10 @@ const RUNS: usize = 400_000;
 
 const _: () = assert!(10 * RUNS < limits::DESCRIPTION_FILE_BYTES);
 
+/// The warning for `--in-place --only-changed`.
+pub(crate) const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of an \
+    earlier attempt, unless the task writes them again";
+
 /// A job that retries tasks of another job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retried {
@@ -41,6 +48,8 @@ pub struct RetryDraft {
     pub description: JobDescription,
     /// The further settings.
     pub options: Options,
+    /// Remarks for the user.
+    pub notes: Vec<String>,
     pub(crate) script: Vec<u8>,
     pub(crate) labels: Labels,
     first: JobId,
@@ -49,8 +58,8 @@ pub struct RetryDraft {
 }
 
 impl RetryDraft {
-    /// Reads the program of `--in-place` on this machine. Without that, the retry of such a job
-    /// counts as another version, because the program may have changed.
+    /// Reads the program of `--in-place` on this machine. Without that, the retry expects the
+    /// program of the newest part, and workers give a notice if they find another.
     pub fn look_in_place(&mut self) {
         self.labels.program_in_place =
             program_in_place(&self.description.runtime, &self.options.start);
@@ -93,19 +102,22 @@ impl Client {
         change: impl FnOnce(&mut JobDescription, &mut Options),
     ) -> Result<Option<Retried>, ClientError> {
         let alone = self.whole(other)?.first_alone();
-        let Some(mut draft) = self.draft_retry(&alone, is_chosen)? else { return Ok(None) };
+        let Some(mut draft) = self.draft_retry(&alone, is_chosen, job)? else { return Ok(None) };
         change(&mut draft.description, &mut draft.options);
         self.retried(draft, job).map(Some)
     }
 
-    /// Begins a retry of the tasks of a whole job whose outcomes `is_chosen` accepts. Returns `None`
+    /// Begins the retry `job` of the tasks of a whole job whose outcomes `is_chosen` accepts. Returns `None`
     /// if there are no such tasks.
     pub fn draft_retry(
         &self,
         whole: &Lineage,
         is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+        job: JobId,
     ) -> Result<Option<RetryDraft>, ClientError> {
-        let tasks = self.tasks_in(whole, is_chosen)?;
+        let before = whole.summary();
+        let all = self.whole(self.first_job(&before)?)?.before(job);
+        let (tasks, is_repeated) = all.repeatable(whole.id(), self.tasks_in(whole, is_chosen)?);
         let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
         if task_count == 0 {
             return Ok(None);
@@ -116,7 +128,6 @@ impl Client {
         // The other job may be forgotten before this one is accepted.
         let stored_round = self.sweep_round()?;
         description.files().iter().try_for_each(|named| self.keep(named))?;
-        let before = whole.summary();
         let first = before.retry_of.unwrap_or(before.job);
         let sources = whole.parts().iter().zip(whole.counted(&tasks)).filter(|it| !it.1.is_empty());
         options.made_from = match sources.collect::<Vec<_>>()[..] {
@@ -136,8 +147,16 @@ impl Client {
         // A job of an earlier release may ask for more replicas than a new job can.
         description.replica_count = description.replica_count.min(limits::REPLICAS as u8);
         let mut labels = self.labels(whole.newest().id())?;
-        labels.program_in_place = None;
+        labels.version = 0;
+        let mut notes = self.moved_inputs(&options);
+        notes.extend(is_repeated.then(|| {
+            "some of these tasks were retried before; the first done outcome of each counts".into()
+        }));
+        if options.keeps_only_changed && matches!(options.start, Start::InPlace(_)) {
+            notes.push(EARLIER_FILES.into());
+        }
         Ok(Some(RetryDraft {
+            notes,
             description,
             options,
             script,
@@ -146,6 +165,17 @@ impl Client {
             task_count,
             stored_round,
         }))
+    }
+
+    /// Names the inputs whose jobs have lost their names to newer ones.
+    fn moved_inputs(&self, options: &Options) -> Vec<String> {
+        let notes = options.results.iter().filter_map(|input| {
+let read = self.lineage(input.job).ok()?.summary();
+let (now, _) = self.find_job(&read.name).ok().filter(|it| it.1 && it.0 != read.job)?;
+Some(format!(
+"the input {:?} is still job {}, although {:?} now means job {now}; submit again to read that", input.name, read.job, read.name))
+});
+        notes.collect()
     }
 
     /// Returns the conditions for the retry of a job that has started. It may have been released
@@ -167,13 +197,18 @@ impl Client {
 
     /// Submits a retry under the UUID `job`.
     pub fn submit_retry(&self, draft: RetryDraft, job: JobId) -> Result<(), ClientError> {
-        let (labels, first) = (draft.labels.clone(), draft.first);
+        let (mut labels, first) = (draft.labels.clone(), draft.first);
         self.submit(self.retried(draft, job)?.submission)?;
         self.label(job, &labels);
-        match self.whole(first) {
-            Err(error) if error.is_of_missing_job() => Ok(()),
-            whole => self.name_stored_tasks(&whole?),
-        }
+        let whole = match self.whole(first) {
+            Err(error) if error.is_of_missing_job() => return Ok(()),
+            whole => whole?,
+        };
+        self.name_stored_tasks(&whole)?;
+        // Readers then need no stored descriptions.
+        labels.version = self.versions(&self.whole(job)?)?[0];
+        self.label(job, &labels);
+        Ok(())
     }
 
     /// Tells the masters the tasks of the parts whose descriptions they cannot read, so that those
@@ -195,8 +230,13 @@ impl Client {
     }
 
     fn retried(&self, draft: RetryDraft, job: JobId) -> Result<Retried, ClientError> {
-        let RetryDraft { description, options, script, first, task_count, stored_round, .. } =
-            draft;
+        let RetryDraft {
+            mut description, options, script, first, task_count, stored_round, ..
+        } = draft;
+        description.environment.retain(|it| it.0 != PROGRAM_VARIABLE);
+        description.environment.extend(
+            draft.labels.program_in_place.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())),
+        );
         // Only a job that runs a program can store its description as a file.
         if matches!(description.runtime, Runtime::Noop(_))
             && description.encode().is_ok_and(|it| it.len() > limits::DESCRIPTION_BYTES)

@@ -272,6 +272,12 @@ impl Client {
         Ok(Pointer { is_tree: true, file, length })
     }
 
+    /// Returns true if storage sends the first byte of a file within `longest`.
+    #[must_use]
+    pub fn is_at_hand(&self, file: FileId, longest: proto::time::Duration) -> bool {
+        matches!(self.begin_get(file, 0..1, u64::MAX).wait_for(longest), Ok(Some(Ok(_))))
+    }
+
     /// Returns the length of a stored file in bytes.
     pub fn file_length(&self, file: FileId) -> Result<u64, ClientError> {
         let mut pieces = self.stream(file, 0..1);

@@ -1,5 +1,6 @@
 //! Fetches whole jobs from the masters, and changes them. See `logic/whole.rs` for what they mean.
 
+mod details;
 mod notices;
 mod readers;
 mod versions;
@@ -11,14 +12,14 @@ use std::sync::{Arc, PoisonError};
 use node::logic::numbering::Numbering;
 use node::logic::ranges::joined;
 use proto::catalogue::Question;
-use proto::description::Retry;
+use proto::description::{Retry, Runtime};
 use proto::ids::{JobId, LogIndex};
 use proto::messages::part::{JobReuse, PartEntry, PartQuery, TaskCancel, TaskRange};
 use proto::record::Records;
 use proto::status::ErrorCode;
 use proto::wire::{bytes_of, items_of};
 
-pub(crate) use self::versions::program_in_place;
+pub use self::versions::program_in_place;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::{JobSummary, OutcomeRun, read_job};
@@ -200,8 +201,13 @@ impl Client {
 
     pub(crate) fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
         let description = self.describe(JobSelector::Id(job))?.description;
-        if description.retry.is_none() {
-            return Ok(None);
+        let Some(retry) = &description.retry else { return Ok(None) };
+        if let Runtime::Stored { .. } = description.runtime {
+            // So the status of a whole job needs no storage.
+            let tasks = self.details(job)?.retried;
+            if !tasks.is_empty() {
+                return Ok(Some(Retry { job: retry.job, tasks }));
+            }
         }
         Ok(self.whole_description(description)?.retry)
     }

@@ -27,9 +27,9 @@ pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
     After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, IMAGE_INPUT,
-    IN_START_FOLDER, MACHINE_CREDENTIALS_VARIABLE, Options, ResultsInput, STDIN_INPUT, Settings,
-    Start, THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE,
-    VARIABLES_FILE, WORKDIR_INPUT,
+    IN_START_FOLDER, MACHINE_CREDENTIALS_VARIABLE, Options, PROGRAM_VARIABLE, ResultsInput,
+    STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE,
+    UMASK_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
 };
 pub use self::settings::FullDescription;
 pub use self::validation::{Invalid, is_resource_name};

@@ -15,7 +15,7 @@ from . import _commands, _notebook, _remote, _resume, _task
 from ._call import Call
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
-from ._errors import ClusterError, ClusterNotFound, warn
+from ._errors import ClusterError, ClusterNotFound, say, warn
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
@@ -395,6 +395,8 @@ class Client:
         found, parts, _ = whole(connection, str(job))
         program, _ = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
+        if not resumed and (first := connection.jobs.retry_of(found.id)):
+            say(f"job {found.id} is a retry, and has only its own tasks; the whole job is {first}")
         handle = Job[Any](self, resumed or parts, found.name, program is not None)
         handle.id = (
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)

@@ -113,6 +113,7 @@ class Job(Generic[T]):
         # True once all tasks are known to be done, so that no retry can change a result.
         self._is_done = False
         self._told: set[str] = set()
+        self._has_told_all = False
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
 
@@ -144,10 +145,15 @@ class Job(Generic[T]):
             self.status()
         return self._parts
 
-    def _tell_notices(self) -> None:
+    def _tell_notices(self, only_at_end: bool = False) -> None:
         """Warns once of what workers have said about the tasks."""
+        if not self._parts or self._has_told_all:
+            return
         with contextlib.suppress(ClusterError, JobNotFound):
-            for text in self._connection.jobs.notices(self._parts[0].job) if self._parts else ():
+            if only_at_end and not self.status().has_ended:
+                return
+            self._has_told_all = self._is_done
+            for text in self._connection.jobs.notices(self._parts[0].job, self._has_calls):
                 if text not in self._told:
                     self._told.add(text)
                     warn(f"the job {self.name or self.id}: {text}")
@@ -184,6 +190,7 @@ class Job(Generic[T]):
             runs = [ends] if abs(wanted.step) == 1 else joined([(n, n + 1) for n in wanted])
             chunks = self._read([part.only_items(runs) for part in self._current_parts()], True)
             values = [value for _, value in self._values(chunks, False, Deadline(None))]
+            self._tell_notices(only_at_end=True)
             return values if wanted.step > 0 else values[::-1]
         decoder, task, entry = self._entry(index)
         value: T = decoder.read(task, entry)
@@ -280,6 +287,7 @@ class Job(Generic[T]):
         parts = [part.only_items([(position, position + 1)]) for part in self._current_parts()]
         with _Interruptible(self), contextlib.closing(self._read(parts, True)) as chunks:
             _, decoder, task, entries = next(filter(None, chunks))
+        self._tell_notices(only_at_end=True)
         return decoder, task, entries[0]
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:

@@ -176,7 +176,8 @@ class NamedMap:
             job = _job_id(history.key, history.counter)
             try:
                 retry = (parts[0].job, missing) if parts else None
-                calls.submit(job, self._name, resume=mark, retry=retry)
+                is_repair = bool(parts and self._changes(history, mark, record, function))
+                calls.submit(job, self._name, resume=mark, retry=retry, is_repair=is_repair)
             except ClusterError as error:
                 if error.code not in ("job_differs", "forgotten"):
                     raise
@@ -213,11 +214,7 @@ class NamedMap:
         last = history.marks[-1]
         if last.get("origins", []) != mark["origins"]:
             return self._start_anew(history, "the job whose results it takes has started anew")
-        if "record" in last:
-            changes = _listed(record.changes(self._record(last)), function)
-        else:
-            is_same = last.get("function") == mark.get("function")
-            changes = "" if is_same else f"the function {function}, or a value that it uses"
+        changes = self._changes(history, mark, record, function)
         if changes and self._resume == "auto":
             return self._start_anew(history, f"this has changed: {changes}")
         if changes and self._resume != "anyway":
@@ -232,6 +229,13 @@ class NamedMap:
         if self._resume != "anyway":
             self._warn_of_other_changes(history, record, function)
         return history.parts
+
+    def _changes(self, history: History, mark: Mark, record: Record, function: str) -> str:
+        last = history.marks[-1]
+        if "record" in last:
+            return _listed(record.changes(self._record(last)), function)
+        is_same = last.get("function") == mark.get("function")
+        return "" if is_same else f"the function {function}, or a value that it uses"
 
     def _start_anew(self, history: History, reason: str) -> list[Part]:
         say(f"{self._name!r} starts anew, because {reason}")

@@ -65,6 +65,7 @@ class CallsJob:
     files: list[Pointer]
     items: tuple[Pointer, Pointer] | None
     retry: tuple[str, list[tuple[int, int]]] | None
+    is_repair: bool
     after: Sequence[str]
     round: int
     interpreter: str
@@ -134,6 +135,7 @@ class Calls:
         *,
         resume: dict[str, Any] | None = None,
         retry: tuple[str, list[tuple[int, int]]] | None = None,
+        is_repair: bool = False,
     ) -> None:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
@@ -174,6 +176,7 @@ class Calls:
                 items=items and (items[0].pointer, items[1].pointer),
                 software=software,
                 retry=retry,
+                is_repair=is_repair,
                 after=self.after,
                 round=min((it.round for it in stored if it.round is not None), default=0),
                 interpreter=options.python,

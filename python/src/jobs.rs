@@ -118,6 +118,8 @@ struct CallsJob {
     software: BTreeMap<String, PointerTuple>,
     items: Option<(PointerTuple, PointerTuple)>,
     retry: Option<(String, Runs)>,
+    /// True if the retry has another function than the newest part.
+    is_repair: bool,
     /// The jobs whose results the calls read.
     after: Vec<String>,
     round: u64,
@@ -199,7 +201,8 @@ impl Jobs {
         self.0.run(py, move |client| {
             let submission =
                 client.submission_with(job_id, job.count, (description, &options), job.program)?;
-            client.submit(submission.with_files_of(job.round)).map(drop)
+            client.submit(submission.with_files_of(job.round))?;
+            if job.is_repair { client.label_as_repair(job_id) } else { Ok(()) }
         })
     }
 
@@ -267,8 +270,11 @@ impl Jobs {
         let other = id(job)?;
         self.0.run(py, move |client| {
             let job = client::new_job_id()?;
-            let draft =
-                client.draft_retry(&client.whole(other)?, &|it| it.state == TaskState::Failed)?;
+            let draft = client.draft_retry(
+                &client.whole(other)?,
+                &|it| it.state == TaskState::Failed,
+                job,
+            )?;
             let Some(mut draft) = draft else { return Ok(None) };
             draft.look_in_place();
             client.submit_retry(draft, job).map(|()| Some(job.to_string()))
@@ -287,9 +293,16 @@ impl Jobs {
         Ok((summary(whole.summary()), parts))
     }
 
-    fn notices(&self, py: Python<'_>, job: &str) -> PyResult<Vec<String>> {
-        let job = id(job)?;
-        self.0.run(py, move |client| client.notices(&client.whole(job)?))
+    /// A map that resumes says by itself that its function has changed.
+    fn notices(&self, py: Python<'_>, job: &str, has_calls: bool) -> PyResult<Vec<String>> {
+        let (job, notices) =
+            (id(job)?, if has_calls { Client::notices_of_workers } else { Client::notices });
+        self.0.run(py, move |client| notices(client, &client.whole(job)?))
+    }
+
+    fn retry_of(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
+        let job = JobSelector::Id(id(job)?);
+        self.0.run(py, |client| Ok(client.status(job)?.retry_of.map(|it| it.to_string())))
     }
 
     fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {

@@ -2,10 +2,16 @@
 
 import json
 import os
+import subprocess
+import sys
 
 import pytest
 
 import remuda
+
+
+def accounting(client, job):
+    return json.loads(client._connection().run("accounting", str(job), flags=["--json"]))["tasks"]
 
 
 def test_handles_names_and_resumed_maps_include_all_retries(client, tmp_path):
@@ -46,6 +52,36 @@ def test_a_notice_is_one_warning_with_the_number_of_tasks(client):
 def test_the_peak_of_a_call_leaves_out_what_earlier_calls_have_freed(client):
     job = client.options(cpus="all").map(lambda size: len(b"x" * (size << 20)), [200, 1])
     job.wait()
-    said = json.loads(client._connection().run("accounting", str(job.id), flags=["--json"]))
-    large, small = (it["peak_memory_bytes"] >> 20 for it in said["tasks"])
+    large, small = (it["peak_memory_bytes"] >> 20 for it in accounting(client, job.id))
     assert 180 < large - small < 220
+
+
+def test_a_call_counts_with_its_child_processes(client):
+    busy = "import time; kept = b'x' * (200 << 20)\nwhile time.process_time() < 1: pass"
+    job = client.map(subprocess.check_call, [[sys.executable, "-c", busy]])
+    job.wait()
+    (task,) = accounting(client, job.id)
+    assert 200 < task["peak_memory_bytes"] >> 20 < 500
+    assert 1_000_000 <= task["cpu_us"] < 1_500_000
+
+
+def test_a_call_loses_nothing_through_the_path_of_its_standard_output(client):
+    def work(n):
+        print("first", n)
+        with open("/dev/stdout", "w") as file:
+            file.write("x" * n * 1000)
+
+    job = client.options(echo=False).map(work, range(100))
+    for n in range(100):
+        assert job.output(n).stdout.decode() == f"first {n}\n" + "x" * n * 1000
+
+
+def test_a_map_that_goes_on_with_another_function_has_two_versions(client):
+    client.map(lambda n: 1 / n, [1, 0], name="two versions", resume=True).wait()
+    client.map(lambda n: n, [1, 0], name="two versions", resume="anyway").wait()
+    assert [it["version"] for it in accounting(client, "two versions")] == [1, 2]
+
+
+def test_a_single_result_comes_with_its_notice(client):
+    with pytest.warns(remuda.RemudaWarning, match="nothing.*bam"):
+        client.submit_command(["true"], outputs=["*.bam"])[0]

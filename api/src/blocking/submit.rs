@@ -1,8 +1,10 @@
 //! Submits commands and retries.
 
+use std::collections::BTreeSet;
+
 use client::ClientError;
 use node::display::span;
-use proto::description::{DEFAULT_CPU_MILLI, THREADS_VARIABLE};
+use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
 use proto::ids::JobId;
 use proto::status::ErrorCode;
 
@@ -43,6 +45,7 @@ impl Cluster {
                 Ok((job, equal)) => {
                     client.label(job, draft.labels());
                     notes.extend(remarks);
+                    notes.extend(self.part_notes(draft.options()));
                     notes.extend(client.pairing_notes(job, &draft.options().results));
                     notes.extend(equal.map(|it| {
                         let (age, state) = (span(it.age), JobStatus::of(&it).label());
@@ -70,6 +73,18 @@ impl Cluster {
         }
     }
 
+    /// Names the jobs that a new one needs, but which stand for only a part of their whole.
+    fn part_notes(&self, options: &Options) -> Vec<String> {
+        let note = |id: JobId| {
+            let job = self.job_with_id(id.to_uuid());
+            let note = job.part_note().ok()??;
+            // An input has all parts, as long as the first is there.
+            let is_read = options.results.iter().any(|it| it.job == id);
+            (!is_read || job.whole_job().ok()?.id == id).then_some(note)
+        };
+        BTreeSet::from_iter(options.needed_jobs()).into_iter().filter_map(note).collect()
+    }
+
     fn noted_job(&self, job: JobId, notes: Vec<String>) -> Job {
         Job { notes: notes.into(), ..self.job_with_id(job.to_uuid()) }
     }
@@ -82,15 +97,13 @@ impl Job {
         retry.limits.check()?;
         let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
         // A repeated request must choose the same tasks.
-        let (client, whole, mut notes) = (self.client(), self.whole()?.before(job), Vec::new());
-        let mut draft = client.draft_retry(&whole, &|run| retry.selects(run))?;
+        let (client, whole) = (self.client(), self.whole()?.before(job));
+        let mut draft = client.draft_retry(&whole, &|run| retry.selects(run), job)?;
         if draft.is_none() && self.name.is_none() && whole.has_retries() {
-            draft = client.draft_retry(&whole.first_alone(), &|run| retry.selects(run))?;
-            notes.push(
-                "these tasks were retried before; the first done outcome of each counts".into(),
-            );
+            draft = client.draft_retry(&whole.first_alone(), &|run| retry.selects(run), job)?;
         }
         let Some(mut draft) = draft else { return Ok(None) };
+        let mut notes = std::mem::take(&mut draft.notes);
         let settings = &mut draft.description;
         // A request for one CPU set this variable. For any other number, the workers set it.
         if settings.cpu_milli == DEFAULT_CPU_MILLI

@@ -85,6 +85,13 @@ impl Job {
         let (missing, all) = (stuck.task_count - stuck.done_count, stuck.task_count);
         let how = if stuck.state == JobState::Failed { "failed" } else { "was cancelled" };
         let [own, other] = [self, &other].map(Job::label);
+        if missing == 0 {
+            let text = format!(
+                "job {own} waits for job {other}, whose retries add up only for masters of 0.4.0"
+            );
+            return Err(Error::new(ErrorKind::Unsuccessful, text)
+                .with_hint(format!("all its tasks are done: remuda release {own}")));
+        }
         let text =
             format!("job {own} waits for job {other}, which {how}: {missing} of {all} tasks");
         Err(Error::new(ErrorKind::Unsuccessful, text).with_hint(format!(
@@ -120,7 +127,9 @@ impl Job {
             view::JobState::Failed => Err(failure(self, &self.whole()?)),
             _ => {
                 let text = format!("job {job} is {state}: {done} of {tasks} tasks are done");
-                Err(Error::new(ErrorKind::Unsuccessful, text))
+                let (name, flags) = (self.whole_job()?.label(), retry_flags(&self.summary()?));
+                Err(Error::new(ErrorKind::Unsuccessful, text)
+                    .with_hint(format!("run the others: remuda retry {name} {flags}")))
             }
         }
     }

@@ -68,9 +68,10 @@ impl Command {
         let implied = self.set_variables(&mut draft.settings, &mut extras.options);
         draft.tasks = self.draft_tasks()?;
         self.set_inputs(&mut draft, &mut extras.options)?;
-        let draft = draft.check_with(extras)?;
+        let mut draft = draft.check_with(extras)?;
         notes.extend_from_slice(draft.notes());
         if self.start == Start::InPlace && matches!(self.identity, Identity::OfContent) {
+            draft.watch_program();
             notes.push(
                 "with --in-place, --reuse compares a program that is given by its path, but no other \
                  file of this folder; --workdir . compares all"

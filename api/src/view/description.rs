@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::Lineage;
 use node::text::quoted;
 use proto::description::{ALL_CPUS, Array, IN_START_FOLDER, JobDescription, Program, Runtime};
+use proto::status::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -48,6 +50,34 @@ impl Job {
         let (client, newest) = (self.client(), self.whole()?.newest().id());
         let job = client.whole_description(client.describe_fully(newest)?.0.description)?;
         Ok(Description::of(&job, &client.labels(newest)?.program))
+    }
+
+    /// Returns the description that advice refers to. A limit is the highest that a task has reached,
+    /// or else that of all parts. A request is missing if the parts differ in it.
+    pub(super) fn advised(&self, whole: &Lineage, newest: &Description) -> Result<Description> {
+        let mut parts = Vec::new();
+        for part in whole.parts().iter().filter(|_| whole.has_retries()) {
+            parts
+                .push(Description::of(&self.client().describe_fully(part.id())?.0.description, ""));
+        }
+        let reached = |cause| {
+            whole.outcomes(0..u64::MAX).filter(move |it| it.0.cause == cause).map(|it| &parts[it.1])
+        };
+        let memory = newest
+            .memory_bytes
+            .filter(|_| parts.iter().all(|it| it.memory_bytes == newest.memory_bytes));
+        Ok(Description {
+            memory_bytes: reached(Cause::MemoryLimit)
+                .filter_map(|it| it.memory_bytes)
+                .max()
+                .or(memory),
+            time_limit: reached(Cause::TimeLimit)
+                .filter_map(|it| it.time_limit)
+                .max()
+                .or(newest.time_limit),
+            cpus: newest.cpus.filter(|_| parts.iter().all(|it| it.cpus == newest.cpus)),
+            ..newest.clone()
+        })
     }
 }
 

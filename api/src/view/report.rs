@@ -241,7 +241,8 @@ impl Scan {
             let part = group.tasks as f64 / (status.done + status.failed).max(1) as f64;
             group.worker.take_if(|it| self.tally.share(&roster, it) - part >= (1.0 - part) / 2.0);
         }
-        let advice = advice(&status, &description, &failures, &usage);
+        let advice =
+            advice(&status, &self.job.advised(&self.whole, &description)?, &failures, &usage);
         Ok(Report {
             status,
             description,

@@ -7,6 +7,7 @@ use node::logic::numbering::Numbering;
 use proto::description::{Array, Lines, Runtime};
 use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
+use proto::time::Duration;
 
 use super::text::short_line;
 use crate::blocking::Job;
@@ -14,6 +15,9 @@ use crate::error::Result;
 
 /// The most characters of a line or row that a view shows.
 const SHOWN: usize = 1_000;
+
+/// The time after which a list of tasks does without their rows.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A reader of a job's rows. It is fast for ascending tasks. Rows only add to other facts, so it
 /// gives no more after an error.
@@ -35,6 +39,25 @@ struct Blocks {
 }
 
 impl Job {
+    /// Returns a task as people know it, such as `sample=s17 dose=3`. Returns `None` if the tasks have
+    /// only their positions, or if storage does not answer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn row(&self, task: u64) -> Option<String> {
+        self.rows_at_hand()?.row(task)
+    }
+
+    /// Works like [`Job::rows`], for a view that does not need storage otherwise.
+    pub(super) fn rows_at_hand(&self) -> Option<Rows<'_>> {
+        let job = self.client().describe_fully(self.id).ok()?.0.description;
+        let file = match job.runtime {
+            Runtime::Stored { file, .. } => Some(file),
+            Runtime::Command { .. } => job.lines.map(|it| it.offsets),
+            _ => None,
+        };
+        file.is_none_or(|it| self.client().is_at_hand(it, PATIENCE)).then(|| self.rows().ok())?
+    }
+
     pub(crate) fn rows(&self) -> Result<Rows<'_>> {
         let (client, (full, _)) = (self.client(), self.client().describe_fully(self.id)?);
         let (options, job) = (full.options(), client.whole_description(full.description)?);

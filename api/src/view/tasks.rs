@@ -172,7 +172,7 @@ impl Job {
     }
 
     fn add_rows(&self, runs: &mut [TaskRun], state: Option<TaskState>, mut left: usize) {
-        let Ok(mut rows) = self.rows() else { return };
+        let Some(mut rows) = self.rows_at_hand() else { return };
         for run in runs {
             let most = if state.is_some() { left } else { left.min(RUN_ROWS) };
             run.rows = run.tasks().take(most).map_while(|task| rows.row(task)).collect();
@@ -182,7 +182,8 @@ impl Job {
 
     /// Asks all workers for the job's running tasks.
     pub fn running(&self) -> Result<RunningTasks> {
-        let (whole, roster, mut rows) = (self.whole()?, self.client().roster()?, self.rows().ok());
+        let (whole, roster, mut rows) =
+            (self.whole()?, self.client().roster()?, self.rows_at_hand());
         let only = (!whole.has_retries()).then_some(self.id);
         let mut found = self.client().workers()?.activities(only)?;
         found.tasks.retain_mut(|(_, it)| {

@@ -57,7 +57,9 @@ fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
     }
     let (job, tasks) = (job_to_read(cluster, job)?, Numbers::tasks(tasks)?);
     let (before, asked) = (job.status()?, tasks.iter().map(|run| run.end - run.start).sum::<u64>());
+    let first = tasks.first().map_or(0, |run| run.start);
     let after = job.cancel_tasks(tasks)?;
+    output::notes(job.row(first).map(|row| format!("task {first} is {row}")));
     if let ended @ 1.. = (before.cancelled + asked).saturating_sub(after.cancelled) {
         output::note(&format!(
             "{ended} of these {asked} tasks had ended already, and stay as they are"
@@ -101,7 +103,9 @@ pub(super) fn show(job: &JobStatus, as_json: bool) -> Result<(), Failure> {
         .extend(job.retry_of.map(|it| ("retry", format!("retries {} {tasks} of {it}", job.tasks))));
     lines.extend(job.duration.map(|it| ("time", format!("{:.3} s", it.as_secs_f64()))));
     lines.extend(kept_text(job).map(|text| ("kept", text)));
-    let text = lines.iter().map(|(name, value)| format!("{name:8} {value}").trim_end().to_owned());
+    let width = lines.iter().map(|it| it.0.len()).max().unwrap_or(0);
+    let text =
+        lines.iter().map(|(name, value)| format!("{name:width$} {value}").trim_end().to_owned());
     output::print(&(text.collect::<Vec<_>>().join("\n") + "\n"))
 }
 

@@ -4,6 +4,7 @@
 //! Task output is passed through unchanged, so that it can be piped. The command's own messages are
 //! notes on standard error.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
@@ -75,31 +76,42 @@ fn follow_task(
         let is_cancelled =
             matches!(event, FollowEvent::Ended(TaskEnded { state: TaskState::Cancelled, .. }));
         if is_cancelled && !printer.has_printed {
-            show_newest(client, whole, whole.part_of(task.0), position.0..position.0 + 1, printer)?;
+            show_newest(client, whole, task, printer)?;
         }
         printer.event(task, event)?;
     }
     Ok(())
 }
 
-/// Prints the newest attempt of each of these tasks of a part that has no outcome.
+/// Prints the newest attempt of a task that has no outcome.
 fn show_newest(
+    client: &Client,
+    whole: &Lineage,
+    task: TaskIndex,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let (part, position) = (whole.part_of(task.0), whole.locate(task.0).1.0);
+    let newest = newest_attempts(client, whole, part, position..position + 1)?;
+    newest.values().try_for_each(|it| printer.attempt(client, task, it))
+}
+
+/// Returns the newest attempt of each of these tasks of a part that has no outcome.
+fn newest_attempts(
     client: &Client,
     whole: &Lineage,
     part: usize,
     tasks: Range<u64>,
-    printer: &mut Printer,
-) -> Result<(), Failure> {
-    let job = whole.parts()[part].id();
+) -> Result<BTreeMap<u64, Attempt>, Failure> {
+    let (job, mut found) = (whole.parts()[part].id(), BTreeMap::new());
     let attempts = client.other_attempts(job, tasks).or_fail()?;
     for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
         let Some(task) = whole.counted_number(part, newest.task.0) else { continue };
         let run = client.outcomes(job, newest.task.0, 1).or_fail()?.items.pop();
         if run.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
-            printer.attempt(client, TaskIndex(task), newest)?;
+            found.insert(task, *newest);
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// Prints every earlier attempt of a task that left output, then the final or running attempt.
@@ -166,7 +178,7 @@ fn show_task(
     let mut follow = client.follow_task(job, position).or_fail()?;
     let (mut next, mut has_ended) = (follow.next_so_far().or_fail()?, false);
     if follow.worker().is_none() {
-        show_newest(client, whole, whole.part_of(task.0), position.0..position.0 + 1, printer)?;
+        show_newest(client, whole, task, printer)?;
     }
     while let Some(event) = next {
         has_ended |= matches!(event, FollowEvent::Ended(_));
@@ -195,12 +207,22 @@ fn show_task(
 }
 
 fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(), Failure> {
-    client.logs_in(whole).try_for_each(|log| printer.log(client, &log.or_fail()?))?;
-    let (job, cancelled) = (whole.summary(), whole.cancelled_count());
-    if cancelled > 0 {
-        for (at, part) in whole.parts().iter().enumerate().filter(|_| job.state.is_final()) {
-            show_newest(client, whole, at, 0..part.summary.task_count, printer)?;
+    let (job, cancelled, mut stopped) = (whole.summary(), whole.cancelled_count(), BTreeMap::new());
+    for (at, part) in
+        whole.parts().iter().enumerate().filter(|_| cancelled > 0 && job.state.is_final())
+    {
+        stopped.extend(newest_attempts(client, whole, at, 0..part.summary.task_count)?);
+    }
+    let mut stopped = stopped.iter().map(|(task, it)| (TaskIndex(*task), it)).peekable();
+    for log in client.logs_in(whole) {
+        let log = log.or_fail()?;
+        while let Some((task, attempt)) = stopped.next_if(|it| it.0.0 < log.task_index) {
+            printer.attempt(client, task, attempt)?;
         }
+        printer.log(client, &log)?;
+    }
+    stopped.try_for_each(|(task, attempt)| printer.attempt(client, task, attempt))?;
+    if cancelled > 0 {
         note(&format!("{cancelled} of {} tasks were cancelled", job.task_count));
     }
     if let left @ 1.. = job.task_count - job.done_count - job.failed_count - cancelled {

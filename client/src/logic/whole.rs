@@ -223,6 +223,24 @@ impl Lineage {
         counted
     }
 
+    /// Returns which of a part's `tasks` may run again, and true if another part has done some of
+    /// them or still may. A task that an unfinished part has done stays out: the part that ends first
+    /// counts, so its result could change.
+    pub(crate) fn repeatable(&self, job: JobId, tasks: Vec<Range<u64>>) -> (Vec<Range<u64>>, bool) {
+        let own = self.parts.iter().find(|it| it.id() == job && self.has_retries());
+        let Some(own) = own else { return (tasks, false) };
+        let (mut kept, mut is_repeated) = (Vec::new(), false);
+        let numbers = tasks.into_iter().flat_map(|run| own.numbering.numbers(run));
+        for (run, part) in numbers.flat_map(|run| self.outcomes(run)) {
+            let other = &self.parts[part].summary;
+            is_repeated |= matches!(run.state, TaskState::Done | TaskState::Queued);
+            if run.state != TaskState::Done || other.state.is_final() || other.job == job {
+                own.numbering.positions(run.tasks).for_each(|run| push(&mut kept, run));
+            }
+        }
+        (kept, is_repeated)
+    }
+
     /// Returns the parts that count for any task, with their places.
     pub(crate) fn counted_parts(&self) -> impl Iterator<Item = (usize, &Part)> {
         let counted = self.counted(Lineage::ALL);
@@ -259,11 +277,14 @@ impl Lineage {
         let all = || self.parts.iter().map(|part| &part.summary);
         let [done_count, failed_count, open_count] =
             [TaskState::Done, TaskState::Failed, TaskState::Queued].map(|it| self.count(it));
+        let has_failed = |(run, part): &(OutcomeRun, usize)| {
+            run.state == TaskState::Failed && self.parts[*part].summary.state != JobState::Cancelled
+        };
         let state = match (open_count, failed_count) {
             (1.., 0) if done_count == 0 => JobState::Queued,
             (1.., _) => JobState::Running,
             _ if done_count == first.task_count => JobState::Done,
-            (0, 1..) if newest.state != JobState::Cancelled => JobState::Failed,
+            _ if self.runs.iter().any(has_failed) => JobState::Failed,
             _ => JobState::Cancelled,
         };
         let exit_codes = self.in_state(TaskState::Failed).map(|run| run.exit_code);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use proto::description::{
     Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
-    Options, Program, Runtime, WORKDIR_INPUT,
+    Options, PROGRAM_VARIABLE, Program, Runtime, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -192,6 +192,15 @@ impl CheckedDraft {
     /// Leaves the number of replicas of the outputs to the cluster. Returns true if it was set.
     pub fn remove_replicas(&mut self) -> bool {
         std::mem::take(&mut self.draft.settings.replica_count) > 0
+    }
+
+    /// Has the workers give a notice if a program of `--in-place` changes before a task starts.
+    pub fn watch_program(&mut self) {
+        let program = self.extras.labels.program_in_place;
+        self.draft
+            .settings
+            .environment
+            .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
     }
 
     /// Removes a variable from the environment. Returns true if it was set.

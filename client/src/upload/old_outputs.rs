@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use node::pattern::Pattern;
 use proto::description::{Options, Start};
 
+use crate::retry::EARLIER_FILES;
+
 /// The most entries that the search visits. The folder of `--in-place` may be huge.
 const VISITS: usize = 200_000;
 
@@ -17,6 +19,7 @@ pub(super) fn note(
     workdir: Option<&Path>,
 ) -> Option<String> {
     let root = match &options.start {
+        Start::InPlace(_) if options.keeps_only_changed => return Some(EARLIER_FILES.into()),
         _ if patterns.is_empty() || options.keeps_only_changed => return None,
         Start::InPlace(folder) => Path::new(OsStr::from_bytes(folder)),
         _ => workdir?,

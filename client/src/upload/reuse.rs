@@ -1,9 +1,12 @@
 //! Implements `--reuse`. A job's UUID is derived from its content and a counter, so an equal job
 //! can be found by UUID.
 
-use proto::description::{FullDescription, InputSource, JobDescription, Options, UMASK_VARIABLE};
+use proto::description::{
+    FullDescription, InputSource, JobDescription, Options, Start, UMASK_VARIABLE,
+};
 use proto::digest::Digest;
 use proto::ids::JobId;
+use proto::segment::CHANGED_PROGRAM;
 use proto::status::{BlockKind, ErrorCode, JobState};
 
 use super::{TOO_LONG, of_pointer};
@@ -90,9 +93,15 @@ impl Client {
             }
         }
         let options = new.options();
+        if matches!(options.start, Start::InPlace(_)) && self.has_notice(equal, CHANGED_PROGRAM)? {
+            return Ok(Err("its program was changed before all tasks had run"));
+        }
         for job in options.needed_jobs().collect::<std::collections::BTreeSet<_>>() {
             let is_read = options.results.iter().any(|it| it.job == job);
             let input = if is_read { self.lineage(job)? } else { self.whole(job)? };
+            if input.parts()[0].entry.shrunk_index >= equal.parts()[0].entry.index.max(1) {
+                return Ok(Err("a retry of a job that it needs has been forgotten since"));
+            }
             if has_missed_results(equal, &input, job, &options) {
                 return Ok(Err("it started before all tasks that it needs were done"));
             }

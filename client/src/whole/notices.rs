@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::limits::BLOCK_BYTES;
-use proto::messages::part::{DetailQuery, TaskRange};
 use proto::segment::NOTICE_PREFIX;
 use proto::status::{OutputKind, TaskState};
-use proto::wire::items_of;
 
+use super::details::Details;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
@@ -36,17 +35,33 @@ impl Client {
     /// Returns the sentences that the user of a job must know although its tasks are done, or will
     /// be. Each says how many tasks it concerns.
     pub fn notices(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+        Ok(self.notices_of_workers(whole)?.into_iter().chain(self.mixture(whole)?).collect())
+    }
+
+    /// Works like [`Client::notices`], but says nothing of repairs.
+    pub fn notices_of_workers(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+        let (tally, trouble) = self.tally(whole)?;
+        let lost = count_of(whole.summary().lost_attempts, "lost attempt");
+        let trouble = trouble.map(|reason| format!("{lost}; the last reason: {reason}"));
+        Ok(tally.sentences().chain(trouble).collect())
+    }
+
+    pub(crate) fn has_notice(&self, whole: &Lineage, text: &str) -> Result<bool, ClientError> {
+        Ok(self.tally(whole)?.0.by_text.contains_key(text))
+    }
+
+    /// Returns the notices, and the last reason of a lost attempt.
+    fn tally(&self, whole: &Lineage) -> Result<(Tally, Option<String>), ClientError> {
         let (mut tally, mut trouble) = (Tally::default(), None);
         for (at, part) in whole.counted_parts() {
             let (noticed_count, lost_count) =
                 (part.entry.noticed_count, part.summary.lost_attempts);
-            let query = DetailQuery { job_uuid: part.id().to_wire(), ..DetailQuery::default() };
-            let reply = (noticed_count + lost_count > 0).then(|| self.ask_if_known(&query, &[]));
-            let Some(reply) = reply.transpose()?.flatten() else { continue };
-            let (_, [_, reason, tasks]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
-            trouble = (lost_count > 0 && !reason.is_empty()).then(|| plain(reason)).or(trouble);
-            let tasks = items_of::<TaskRange>(tasks).unwrap_or_default();
-            let counted = tasks.iter().filter_map(|it| whole.counted_number(at, it.first_task));
+            if noticed_count + lost_count == 0 {
+                continue;
+            }
+            let Details { trouble: reason, noticed: tasks, .. } = self.details(part.id())?;
+            trouble = (lost_count > 0 && !reason.is_empty()).then(|| plain(&reason)).or(trouble);
+            let counted = tasks.iter().filter_map(|it| whole.counted_number(at, it.start));
             let counted: Vec<_> = counted.map(|task| task..task + 1).collect();
             let (sampled, all) = (tasks.len() as u64, noticed_count.max(tasks.len() as u64));
             self.add_notices(
@@ -56,9 +71,7 @@ impl Client {
                 &mut tally,
             )?;
         }
-        let lost = count_of(whole.summary().lost_attempts, "lost attempt");
-        let trouble = trouble.map(|reason| format!("{lost}; the last reason: {reason}"));
-        Ok(tally.sentences().chain(trouble).chain(self.mixture(whole)?).collect())
+        Ok((tally, trouble))
     }
 
     /// Reads the notices of tasks that stand for `task_count` tasks.

@@ -1,14 +1,13 @@
-//! Tells which parts of a whole job ran the same program, and keeps the labels of jobs.
+//! Tells which parts of a whole job ran the same program.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use proto::description::{
-    IN_START_FOLDER, Input, Labels, Program, Runtime, Start, THREADS_VARIABLE,
+    IN_START_FOLDER, Input, PROGRAM_VARIABLE, Program, Runtime, Start, THREADS_VARIABLE,
 };
 use proto::ids::{FileId, JobId};
-use proto::messages::part::{DetailQuery, JobLabel};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -39,16 +38,28 @@ impl Client {
         Ok(vec![versions.find(|(part, _)| part.id() == whole.id()).map_or(1, |it| it.1)])
     }
 
+    /// Records that a retry runs a new version, although its description does not show that.
+    pub fn label_as_repair(&self, retry: JobId) -> Result<(), ClientError> {
+        let earlier = self.versions(&self.lineage(retry)?.before(retry))?;
+        let mut labels = self.labels(retry)?;
+        labels.version = earlier.iter().max().unwrap_or(&0) + 1;
+        self.label(retry, &labels);
+        Ok(())
+    }
+
     fn versions_of_first(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
-        if !whole.has_retries() {
-            return Ok(vec![1]);
-        }
-        let (mut known, mut numbers) = (Vec::new(), Vec::new());
-        for part in whole.parts() {
-            let version = self.version(part.id())?;
-            let at = known.iter().position(|it| *it == version).unwrap_or(known.len());
-            known.extend((at == known.len()).then_some(version));
-            numbers.push(at as u32 + 1);
+        let (mut read, mut numbers) = (Vec::new(), vec![1]);
+        for (at, part) in whole.parts().iter().enumerate().skip(1) {
+            let mut number = self.labels(part.id())?.version;
+            if number == 0 {
+                for part in &whole.parts()[read.len()..=at] {
+                    read.push(self.version(part.id())?);
+                }
+                let same = read[..at].iter().rposition(|it| *it == read[at]);
+                number =
+                    same.map_or_else(|| numbers.iter().max().unwrap_or(&0) + 1, |it| numbers[it]);
+            }
+            numbers.push(number);
         }
         Ok(numbers)
     }
@@ -67,7 +78,9 @@ impl Client {
         // This variable comes and goes with the number of CPUs.
         let variables =
             all.environment.into_iter().filter(|it| (&*it.0, &*it.1) != (THREADS_VARIABLE, "1"));
-        let variables = variables.map(|(name, value)| (name, value.into_bytes()));
+        let variables = variables
+            .filter(|it| it.0 != PROGRAM_VARIABLE)
+            .map(|(name, value)| (name, value.into_bytes()));
         let mut variables: Vec<_> = variables.chain(options.byte_variables).collect();
         variables.sort();
         all.inputs.sort_by(|one, other| one.name.cmp(&other.name));
@@ -80,27 +93,11 @@ impl Client {
             program_in_place,
         })
     }
-
-    /// Returns the labels of a job.
-    pub fn labels(&self, job: JobId) -> Result<Labels, ClientError> {
-        let query = DetailQuery { job_uuid: job.to_wire(), ..DetailQuery::default() };
-        let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Labels::default()) };
-        let (_, [labels, _, _]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
-        Ok(Labels::decode(labels))
-    }
-
-    /// Gives labels to a job that was just accepted. The job runs without them too, so a failure
-    /// must not look like one of the submission.
-    pub fn label(&self, job: JobId, labels: &Labels) {
-        if *labels != Labels::default() {
-            let label = JobLabel { job_uuid: job.to_wire(), ..JobLabel::default() };
-            let _ = self.ask(&label, &[&labels.encode()]);
-        }
-    }
 }
 
 /// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
-pub(crate) fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
+#[must_use]
+pub fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
     let (Runtime::Command { program: Program::Path(path), .. }, Start::InPlace(folder)) =
         (runtime, start)
     else {

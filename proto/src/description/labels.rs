@@ -16,6 +16,8 @@ pub struct Labels {
     pub program_in_place: Option<FileId>,
     /// The full local path of `--workdir`, where a retry finds a repaired program.
     pub workdir: Option<Vec<u8>>,
+    /// The version that a retry runs, or 0 if only a comparison of the descriptions tells.
+    pub version: u32,
 }
 
 impl Labels {

@@ -49,6 +49,9 @@ pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 /// not ask for it: a node that does not know it must still run the job.
 pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 
+/// The variable that carries the UUID which a program of `--in-place` had as a file at the submission.
+pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
+
 /// The variable that tells numerical libraries how many threads to start.
 pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 

@@ -56,6 +56,10 @@ item! {
         cancelled_count: u64,
         /// Tasks that are done, and whose standard error ends with notices of their worker.
         noticed_count: u64,
+        /// Log index of its submission.
+        index: u64,
+        /// Log index at which a retry of it with done tasks was last forgotten, or 0.
+        shrunk_index: u64,
         /// 1 if the job is a retry whose tasks the masters do not know; see `retry_tasks`.
         lacks_tasks: u8,
     }
@@ -100,6 +104,8 @@ message! {
         trouble_length: u64,
         /// Number of `noticed`.
         noticed_count: u64,
+        /// Number of `retried`.
+        retried_count: u64,
     }
     parts {
         /// The labels of the last `job_label`.
@@ -108,6 +114,8 @@ message! {
         trouble: [u8; "UTF-8"] by trouble_length,
         /// Up to 1,000 single tasks with notices, evenly spread.
         noticed: [TaskRange; "task_range"] by noticed_count,
+        /// The ranges of all `retry_tasks`, if they are complete and at most 100,000.
+        retried: [TaskRange; "task_range"] by retried_count,
     }
 }
 

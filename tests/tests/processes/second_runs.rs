@@ -1,6 +1,6 @@
 //! Tests what people do after a first run: retry, repair, cancel some tasks, and submit again.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Frozen};
 
 /// Submits `fit`, in which the samples b and d fail, and `merge`, which waits for it.
 const FLOW: &str = r#"
@@ -130,14 +130,18 @@ fn a_job_with_many_scattered_cancellations_ends() {
 }
 
 #[test]
-fn retries_with_stored_descriptions_add_up() {
-    Cluster::small().prints(
+fn retries_with_stored_descriptions_add_up_also_while_storage_is_away() {
+    let cluster = Cluster::small();
+    cluster.prints(
         r#"remuda submit --name a --array 0-2 --env LONG=$(seq -s, 2000) -- sh -c 'exit ${CODE:-$REMUDA_INDEX}' >&2
            remuda submit --name b --after a -- echo merged >&2
            for code in 1 2; do remuda wait b || remuda retry a --failed --exit-code $code --env CODE=0 >&2; done
            remuda wait b; remuda logs b"#,
         "merged\n",
     );
+    let _away = Frozen::freeze(cluster.tier("storage")[0].pid.expect("the node runs"));
+    assert_eq!(cluster.job("a")["done"], 3);
+    cluster.says("remuda tasks a; remuda wait a", 0, "2 tasks by version 2");
 }
 
 #[test]
@@ -180,4 +184,86 @@ fn shared_results_have_an_ordered_list_and_no_task_changes_them() {
     );
     cluster.stop();
     cluster.prints("! grep $PWD /proc/mounts", "");
+}
+
+#[test]
+fn a_second_retry_of_the_same_tasks_changes_no_done_result() {
+    failed_flow().prints(
+        r#"remuda retry fit --failed -- sh -c 'test {sample} = b || sleep 100; echo slow' >slow
+           until remuda status fit | grep -q 'done *3'; do sleep 0.05; done
+           remuda retry $(cat first) --failed --wait -- echo fast 2>&1 | grep -c 'retried before'
+           remuda logs fit --stdout; remuda cancel $(cat slow) >&2"#,
+        "1\nold a\nslow\nold c\nfast\n",
+    );
+}
+
+#[test]
+fn a_cancelled_retry_hides_no_failure_and_its_output_keeps_its_place() {
+    let cluster = failed_flow();
+    cluster.says(
+        r#"remuda retry fit --failed --exit-code 2 -- sh -c "echo begun; touch $PWD/runs; sleep 100"
+           until test -e runs; do sleep 0.05; done; remuda cancel fit/1"#,
+        0,
+        "task 1 is sample=b dose=2",
+    );
+    cluster.says("remuda wait fit", 1, "failed: 1 of 4");
+    cluster.prints(
+        "until remuda logs fit/1 | grep begun >&2; do sleep 0.05; done; remuda logs fit --stdout",
+        "old a\nbegun\nold c\n",
+    );
+}
+
+#[test]
+fn a_user_hears_if_an_input_is_not_what_its_name_suggests() {
+    let cluster = failed_flow();
+    cluster.says(
+        "remuda cancel merge; submit --name fit -- true; remuda retry merge --cancelled",
+        0,
+        "although \"fit\" now means",
+    );
+    cluster.says(
+        "remuda retry $(cat first) --failed -- true; remuda wait merge; remuda forget $(cat first)
+         submit --after fit -- true",
+        0,
+        "the other tasks were forgotten",
+    );
+}
+
+#[test]
+fn reuse_takes_no_result_of_a_forgotten_repair_or_of_an_edited_program() {
+    let cluster = failed_flow();
+    cluster.prints(
+        "count() { run --reuse --after-any fit --input p=job:fit -- sh -c 'wc -l <$REMUDA_PARTS/p'; }
+         remuda retry fit --failed -- echo {sample} >&2; remuda wait merge; count; remuda forget fit >&2; count
+         count 2>&1 | grep -c 'nothing new runs'", "4\n2\n1\n");
+    cluster.prints(
+        "remuda submit --hold --reuse --in-place -- w/fit.sh a >&2; sed -i s/old/new/ w/fit.sh
+         remuda release last >&2; remuda wait last 2>&1 | grep -c 'program has changed'
+         sed -i s/new/old/ w/fit.sh; run --reuse --in-place -- w/fit.sh a",
+        "1\nold a\n",
+    );
+}
+
+#[test]
+fn a_report_names_the_limit_that_a_task_has_reached() {
+    Cluster::small().prints(
+        "remuda submit --hold --name a --array 0-1 --time-limit 1s -- sleep {index}00 >&2
+         remuda cancel a/0 >&2; remuda release a >&2
+         remuda wait a || remuda retry a --cancelled --time-limit 1h --wait >&2
+         remuda report a | grep -o -- '--time-limit [^ ]*' | sort -u",
+        "--time-limit 2s\n",
+    );
+}
+
+#[test]
+fn the_reason_of_lost_attempts_reaches_the_user() {
+    let cluster = Cluster::small();
+    cluster.allow_warning("the folder of a task cannot be made");
+    cluster.says(
+        "tasks=$(find .remuda/worker-1 -name tasks); mv $tasks away; remuda submit -- true
+         until remuda status last | grep -q 'lost *[1-9]'; do sleep 0.05; done
+         mv away $tasks; remuda wait last",
+        0,
+        "the last reason: cannot make the task's folder",
+    );
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use mount::FailedReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::Runtime as RuntimeKind;
+use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
 use proto::time::Duration;
 
@@ -22,6 +23,7 @@ use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::per_task_inputs::PerTaskInputs;
+use super::program_watch::ProgramWatch;
 use super::software::{Startup, Wish};
 use super::stage::Stage;
 use super::supervision::{Ended, Supervision};
@@ -46,13 +48,21 @@ pub(super) struct CommandRuntime {
     /// A reusable folder that the last task left unchanged.
     spare: Option<TaskFolder>,
     startup: Arc<Startup>,
+    program: ProgramWatch,
     wake: Wake,
 }
 
 impl CommandRuntime {
     pub(super) fn new(context: RuntimeContext) -> CommandRuntime {
         let (spare, wake) = (None, Wake::default());
-        CommandRuntime { clock: context.clock, context, spare, startup: Arc::default(), wake }
+        CommandRuntime {
+            clock: context.clock,
+            context,
+            spare,
+            startup: Arc::default(),
+            program: ProgramWatch::default(),
+            wake,
+        }
     }
 
     /// Returns a folder for a task: the spare one, or a new one.
@@ -103,6 +113,9 @@ impl CommandRuntime {
         let mut command =
             Invocation { task, places, folder, view, inputs, start, context, software }
                 .command()?;
+        notes.extend(
+            self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
+        );
         let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
         let enclosed = software
             .map(|it| it.enclose(&mut command, &context.spawner, mount.unwrap_or(Path::new(""))));

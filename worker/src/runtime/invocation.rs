@@ -121,7 +121,6 @@ impl Invocation<'_> {
             folder,
             stdin,
             umask,
-            has_pipes: true,
             ..command_in(self.folder, program, environment)
         })
     }
@@ -227,7 +226,6 @@ pub(super) fn command_in(
         umask: DEFAULT_UMASK,
         stdout: into_bytes(folder.stdout()),
         stderr: into_bytes(folder.stderr()),
-        has_pipes: false,
         pid_file: into_bytes(folder.path().join(PID_FILE)),
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Memory<'a> {
     pub(super) peak_bytes: u64,
     pub(super) excess: Excess,
     /// The cost of the last measurement, less [`LOOK_US`] for each that was left out since.
-    owed_us: i64,
+    pub(super) owed_us: i64,
 }
 
 impl<'a> Memory<'a> {

@@ -25,6 +25,7 @@ mod noop;
 mod outputs;
 mod pattern;
 mod per_task_inputs;
+mod program_watch;
 mod removal;
 mod runtimes;
 mod secrets;

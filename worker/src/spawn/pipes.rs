@@ -1,16 +1,19 @@
 //! Copies what a process prints from pipes into the files of its streams.
 //!
 //! If the process had the files themselves, `>/dev/stdout` would empty them.
+//!
+//! Bytes leave a pipe only when they are in the file. So an interpreter, which lives on after a call,
+//! can tell from its empty pipes that the files are complete.
 
+use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, PipeReader, PipeWriter, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Seek, SeekFrom, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::ptr::null_mut;
 
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::ioctl_fionread;
-
-/// The usual capacity of a pipe.
-const PIECE_BYTES: usize = 64 << 10;
 
 pub(super) struct StreamPipe {
     reader: PipeReader,
@@ -22,7 +25,13 @@ pub(super) struct StreamPipe {
 }
 
 impl StreamPipe {
-    pub(super) fn new(file: File) -> io::Result<StreamPipe> {
+    pub(super) fn to(path: &[u8]) -> io::Result<StreamPipe> {
+        // `splice` refuses a file that is open for appending.
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(OsStr::from_bytes(path))?;
         let (reader, writer) = io::pipe()?;
         Ok(StreamPipe { reader, writer, file, error: None })
     }
@@ -38,19 +47,39 @@ impl StreamPipe {
     /// Copies the bytes that are in the pipe now, but no later ones: a process may print without end.
     pub(super) fn drain(&mut self) -> io::Result<()> {
         let mut left = ioctl_fionread(&self.reader)? as usize;
-        if left > 0 {
-            // The process can open the pipe for reading, and take the bytes first.
-            fcntl_setfl(&self.reader, OFlags::NONBLOCK)?;
-        }
-        let mut piece = vec![0; left.min(PIECE_BYTES)];
-        while left > 0
-            && let Ok(count @ 1..) = self.reader.read(&mut piece)
-        {
-            left = left.saturating_sub(count);
-            if let Err(error) = self.file.write_all(&piece[..count]) {
-                self.error.get_or_insert(error.raw_os_error().unwrap_or(libc::EIO));
+        while left > 0 {
+            match self.pass_on(left) {
+                Ok(0) => break,
+                Ok(count) => left -= count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                // The process has opened the pipe for reading, and has taken the bytes first.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => {
+                    self.error.get_or_insert(error.raw_os_error().unwrap_or(libc::EIO));
+                    break;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Moves up to `most` bytes. After a first error, it drops those that it cannot write.
+    fn pass_on(&mut self, most: usize) -> io::Result<usize> {
+        self.file.seek(SeekFrom::End(0))?;
+        let (from, to) = (self.reader.as_raw_fd(), self.file.as_raw_fd());
+        // SAFETY: both descriptors are open, and no offsets are passed.
+        let moved = unsafe {
+            libc::splice(from, null_mut(), to, null_mut(), most, libc::SPLICE_F_NONBLOCK)
+        };
+        match usize::try_from(moved).map_err(|_| io::Error::last_os_error()) {
+            // A few file systems lack `splice`.
+            Err(error) if error.kind() == ErrorKind::InvalidInput || self.error.is_some() => {
+                fcntl_setfl(&self.reader, OFlags::NONBLOCK)?;
+                let mut piece = vec![0; most];
+                let count = self.reader.read(&mut piece)?;
+                self.file.write_all(&piece[..count]).map(|()| count)
+            }
+            moved => moved,
+        }
     }
 }

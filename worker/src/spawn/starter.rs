@@ -98,8 +98,8 @@ struct Child {
     id: u64,
     pid: Pid,
     ending: OwnedFd,
-    /// Standard output and standard error, unless the process writes to the files itself.
-    pipes: Vec<StreamPipe>,
+    /// Standard output and standard error.
+    pipes: [StreamPipe; 2],
 }
 
 struct Usage {
@@ -114,7 +114,7 @@ impl Child {
     }
 
     fn stdout_error(&self) -> Option<i32> {
-        self.pipes.first()?.error
+        self.pipes[0].error
     }
 
     fn kill(&self) {
@@ -477,14 +477,8 @@ fn start(
 ) -> io::Result<Child> {
     let named = command.stdin.as_ref().map(|it| File::open(OsStr::from_bytes(it))).transpose()?;
     rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
-    let (stdout, stderr) = (append_to(&command.stdout)?, append_to(&command.stderr)?);
-    let (stdin, mut pipes) = (named.as_ref().unwrap_or(stdin).as_fd(), Vec::new());
-    let streams = if command.has_pipes {
-        pipes = vec![StreamPipe::new(stdout)?, StreamPipe::new(stderr)?];
-        [stdin, pipes[0].writer(), pipes[1].writer()]
-    } else {
-        [stdin, stdout.as_fd(), stderr.as_fd()]
-    };
+    let pipes = [StreamPipe::to(&command.stdout)?, StreamPipe::to(&command.stderr)?];
+    let streams = [named.as_ref().unwrap_or(stdin).as_fd(), pipes[0].writer(), pipes[1].writer()];
     let first = processes::ticks();
     let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
     let marked = || {
@@ -527,10 +521,6 @@ fn blame(error: &io::Error) -> Blame {
     }
 }
 
-fn append_to(path: &[u8]) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(OsStr::from_bytes(path))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -549,7 +539,6 @@ mod tests {
             folder: place(""),
             stdout: place("stdout"),
             stderr: place("stderr"),
-            has_pipes: true,
             pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();

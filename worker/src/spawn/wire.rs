@@ -74,8 +74,6 @@ pub(crate) struct Command {
     pub(crate) stdout: Vec<u8>,
     /// The file that standard error is appended to.
     pub(crate) stderr: Vec<u8>,
-    /// True if the process gets pipes that lead to these two files.
-    pub(crate) has_pipes: bool,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
 }

@@ -132,6 +132,8 @@ pub struct Added {
     pub(crate) retried: TaskSet,
     /// The log time from which tasks could start. It is 0 unless the job needs others or began held.
     pub(crate) ready_us: u64,
+    /// The log index at which a retry with done tasks was last forgotten.
+    pub(crate) shrunk_index: u64,
     pub(crate) labels: Vec<u8>,
     /// The last reason that a worker gave for a lost attempt.
     pub(crate) trouble: String,

@@ -48,6 +48,8 @@ fn compare_runs(runs: &Value, whole: &Whole) {
 impl Life {
     pub(super) fn compare_flow(&self) {
         let (home, http) = (&self.lab.site.home, Dashboard::of(&self.lab.site.home, &[]));
+        let rust = remuda::blocking::Cluster::connect_to(&self.lab.site.master_address(1))
+            .expect("a client");
         for (name, whole) in NAMES.into_iter().zip(&self.flow.wholes) {
             assert_eq!(home.run(&["wait", name]).exit, i32::from(!whole.is_done()), "{whole:?}");
             let get = |path: &str| http.ask(&format!("GET /api/v1/jobs/{name}{path}"), "");
@@ -64,6 +66,11 @@ impl Life {
             compare_runs(&get("/tasks").json(), whole);
 
             let all: String = whole.outcomes.iter().filter_map(Outcome::text).collect();
+            if !whole.waits() {
+                let results = rust.job(name).expect("the job").results_in_order();
+                let printed = results.map(|it| it.expect("a result")).filter(|it| it.success());
+                assert_eq!(String::from_iter(printed.map(|it| it.text().into_owned())), all);
+            }
             let print = "find got -name stdout | sort | xargs -r cat; rm -r got";
             assert_eq!(self.ok(&format!("remuda logs {name} --stdout")), all);
             assert_eq!(self.ok(&format!("rm -rf got; remuda get job:{name} got; {print}")), all);

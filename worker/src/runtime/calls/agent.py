@@ -11,12 +11,13 @@ import contextlib
 import faulthandler
 import os
 import resource
+import select
 import shutil
 import signal
 import struct
 import sys
 import threading
-from time import monotonic_ns, process_time_ns
+from time import monotonic_ns, process_time_ns, sleep
 from typing import Any, Callable
 
 HEAD = struct.Struct("<cI")
@@ -57,7 +58,15 @@ class Agent:
         nothing = os.open(os.devnull, os.O_RDONLY)
         os.dup2(nothing, 0)
         os.close(nothing)
-        self._streams = (os.dup(1), os.dup(2))
+        # The streams are pipes. They are empty when all their bytes are in these two files.
+        self._pipes = (os.dup(1), os.dup(2))
+        self._files = [
+            os.open(os.path.join(os.path.dirname(__file__), name), os.O_WRONLY)
+            for name in ("stdout", "stderr")
+        ]
+        self._unwritten = select.poll()
+        for pipe in self._pipes:
+            self._unwritten.register(os.open(f"/proc/self/fd/{pipe}", os.O_RDONLY), select.POLLIN)
         self._scratch = os.open(".", os.O_RDONLY)
         self._scratch_path = os.getcwd()
         self._peak = self._least_peak = 0
@@ -174,10 +183,10 @@ class Agent:
         first, count, self.attempt, deadline = BATCH.unpack_from(body)
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
-        stdout, stderr = self._streams
+        (stdout, stderr), unwritten = self._files, self._unwritten.poll
         flush, lseek, write, lock = sys.stdout.flush, os.lseek, os.write, self._lock
         self._reset_peak()
-        self._cpu = process_time_ns()
+        self._cpu = cpu_ns()
         began = monotonic_ns()
         for number in range(count):
             # The worker gives away the calls that have not begun by the deadline. This clock is read
@@ -200,10 +209,10 @@ class Agent:
             try:
                 flush()
             except (OSError, ValueError):
-                # The call closed its standard output, or the disk is full.
+                # The call closed its standard output.
                 is_spent = True
             is_plain = type(result) is bytes and not (is_spent or self.has_outputs)
-            if is_plain and not lseek(stdout, 0, 2) and not lseek(stderr, 0, 2):
+            if is_plain and not (unwritten(0) or lseek(stdout, 0, 2) or lseek(stderr, 0, 2)):
                 with lock:
                     self._serial += 1
                     self._loans = 0
@@ -231,7 +240,7 @@ class Agent:
             # A forked child returned from the call.
             os._exit(0)
         sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
-        now = process_time_ns()
+        now = cpu_ns()
         cpu, self._cpu = max(now - self._cpu, 0), now
         peak = peak_bytes()
         has_grown = (peak > self._peak or not self._first_bytes) and self._has_grown()
@@ -271,6 +280,8 @@ class Agent:
                     file.write(content)
         except OSError as error:
             sys.exit(f"remuda: cannot write the result of the call: {error}")
+        while not is_spent and any(it[1] & select.POLLIN for it in self._unwritten.poll(0)):
+            sleep(0.00002)
         with self._lock:
             self._serial += 1
             self._loans = 0
@@ -282,9 +293,9 @@ class Agent:
     def _clean(self) -> None:
         """Empties the streams and the working folder."""
         self.has_outputs = False
-        for number, stream in enumerate(self._streams, 1):
-            os.ftruncate(stream, 0)
-            os.dup2(stream, number)
+        for number, (pipe, file) in enumerate(zip(self._pipes, self._files), 1):
+            os.ftruncate(file, 0)
+            os.dup2(pipe, number)
         os.fchdir(self._scratch)
         os.makedirs(self.outputs, exist_ok=True)
         for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):
@@ -294,6 +305,11 @@ class Agent:
                 elif entry.path != self.outputs:
                     shutil.rmtree(entry.path, ignore_errors=True)
             os.utime(folder, CLEAN)
+
+
+def cpu_ns() -> int:
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return process_time_ns() + int((children.ru_utime + children.ru_stime) * 1e9)
 
 
 def peak_bytes() -> int:

@@ -120,6 +120,9 @@ impl Interpreter {
             is_used: false,
             process: None,
             exit_code: None,
+            sampled_bytes: 0,
+            owed_us: 0,
+            has_lost_stdout: false,
             sample_due: context.clock.now() + SAMPLE,
             code,
             software,
@@ -255,7 +258,10 @@ impl Interpreter {
                 Answer::NotStarted { reason, blame, .. } => {
                     return Err(RunError::of_start(blame, reason));
                 }
-                Answer::Ended { exit_code, .. } => self.exit_code = Some(exit_code),
+                Answer::Ended { exit_code, stdout_error, .. } => {
+                    (self.exit_code, self.has_lost_stdout) =
+                        (Some(exit_code), stdout_error.is_some());
+                }
             }
         }
         Ok(())
@@ -275,7 +281,7 @@ impl Interpreter {
         }
         self.sample_due = now + SAMPLE;
         self.folder().thin_stderr()?;
-        if crate::disk_space::is_outgrown_by(&self.folder().stdout()) {
+        if self.has_lost_stdout || crate::disk_space::is_outgrown_by(&self.folder().stdout()) {
             return Ok(Some(Cause::DiskFull));
         }
         if !self.running.resume_helper() {
@@ -283,7 +289,11 @@ impl Interpreter {
             return Err(RunError::HelperDied);
         }
         let mut memory = Memory::new(self.environment.memory_bytes, self.cgroup.as_ref());
-        memory.look((self.environment.memory_bytes != 0).then(|| self.running.helper_pid()));
+        memory.owed_us = self.owed_us;
+        memory.look(
+            (self.environment.memory_bytes != 0 || !is_urgent).then(|| self.running.helper_pid()),
+        );
+        (self.sampled_bytes, self.owed_us) = (memory.peak_bytes, memory.owed_us);
         let hit_process_limit = self.running.hit_process_limit()
             || self.cgroup.as_ref().is_some_and(Cgroup::hit_process_limit);
         Ok(match memory.excess {

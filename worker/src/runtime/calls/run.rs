@@ -54,6 +54,8 @@ const OVERHEAD: Duration = Duration::from_micros(5);
 struct LongCall {
     _listed: RunningGuard,
     file: PathBuf,
+    /// The highest sample of its memory, which includes its child processes.
+    peak_bytes: u64,
 }
 
 impl Drop for LongCall {
@@ -237,7 +239,11 @@ impl<'a> Run<'a> {
             let imports = if self.is_preparing { START } else { Duration::ZERO };
             let limit =
                 self.task.spec.description.time_limit.map(|it| self.limit_from + it + imports);
+            interpreter.sampled_bytes = 0;
             let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;
+            if let Some(call) = &mut self.long_call {
+                call.peak_bytes = call.peak_bytes.max(interpreter.sampled_bytes);
+            }
             let cause = cause.or(exit_code.map(|_| Cause::Signal));
             if let Some(cause) = cause.or(limit.filter(|it| *it <= now).map(|_| Cause::TimeLimit)) {
                 return self.abort(interpreter, cause, wake);
@@ -282,6 +288,9 @@ impl<'a> Run<'a> {
                 if is_spent {
                     interpreter.end(self.context, false, wake)?;
                 }
+                if interpreter.has_lost_stdout {
+                    return self.abort(interpreter, Cause::DiskFull, wake).map(Step::Return);
+                }
                 let ending = self.gather(interpreter, Ending::exit(has_failed.into()));
                 let wall = usage.wall + self.context.clock.now().since(began);
                 if is_spent || ending.state == TaskState::Lost {
@@ -324,9 +333,11 @@ impl<'a> Run<'a> {
         Step::Read
     }
 
-    fn end_of(&mut self, ending: Ending) -> TaskEnd {
+    fn end_of(&mut self, mut ending: Ending) -> TaskEnd {
         self.following.reclaim();
-        self.long_call = None;
+        if let Some(call) = self.long_call.take() {
+            ending.peak_memory_bytes = ending.peak_memory_bytes.max(call.peak_bytes);
+        }
         let (now, started) = (self.context.clock.now(), self.task.started);
         // Results are read in groups, so only the agent knows each call's time.
         let wall = self.wall.take().unwrap_or(Duration(u64::MAX)).min(now.since(started));
@@ -366,7 +377,7 @@ impl<'a> Run<'a> {
         let file = self.context.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));
         // Without the file, the worker's death counts as a lost attempt.
         let _ = fs::File::create(&file);
-        self.long_call = Some(LongCall { _listed: listed, file });
+        self.long_call = Some(LongCall { _listed: listed, file, peak_bytes: 0 });
     }
 
     /// Answers a request for the path of a stored file.

@@ -67,6 +67,11 @@ pub(super) struct Interpreter {
     pub(super) process: Option<node::process::ProcessHandle>,
     pub(super) exit_code: Option<i32>,
     pub(super) sample_due: Instant,
+    /// The memory of all its processes at the last sample, and the cost of measuring it.
+    pub(super) sampled_bytes: u64,
+    pub(super) owed_us: i64,
+    /// True if some of its standard output could not be written.
+    pub(super) has_lost_stdout: bool,
     pub(super) code: Vec<ProvidedFile>,
     pub(super) software: Option<Software>,
     pub(super) environment: Environment,

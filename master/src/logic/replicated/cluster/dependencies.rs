@@ -152,6 +152,10 @@ impl Cluster {
     /// Removes a forgotten job from the index of retries.
     pub(crate) fn remove_retry(&mut self, id: JobId, job: &Job) {
         self.retries.remove(&(job.original(id), id));
+        let has_shrunk = self.format >= 4 && !job.done.is_empty();
+        if let Some(first) = self.jobs.get_mut(&job.original(id)).filter(|_| has_shrunk) {
+            Arc::make_mut(first).added.shrunk_index = self.applied.0;
+        }
     }
 
     /// Rebuilds the derived state that a snapshot omits.

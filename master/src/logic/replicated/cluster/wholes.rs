@@ -11,7 +11,7 @@ use proto::status::JobState;
 use super::Cluster;
 use crate::logic::replicated::expiry::Standing;
 use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::retention::YOUNGEST_US;
+use crate::logic::replicated::retention::{RETENTION_US, YOUNGEST_US};
 use crate::logic::replicated::tasks::TaskSet;
 
 impl Cluster {
@@ -70,16 +70,26 @@ impl Cluster {
         let changed = self.expiry.set_inputs(first, inputs.unwrap_or_default());
         let changed = changed.into_iter().map(|input| self.first_of(input)).chain([first]);
         for whole in changed.collect::<Vec<_>>() {
-            self.expiry.set(whole, self.expiry_standing(whole));
+            let is_input = self.parts(whole).any(|(part, _)| self.expiry.is_input(part));
+            self.expiry.set(whole, self.expiry_standing(whole).filter(|_| !is_input));
         }
     }
 
-    /// Returns `None` while the whole cannot expire.
+    /// Returns the log time until which the whole of job `id` is kept at least, or `None` if it stays.
+    pub(crate) fn kept_until_us(&self, id: JobId) -> Option<u64> {
+        let first = self.first_of(id);
+        self.expiry.due_us_of(first).or_else(|| {
+            let standing = self.expiry_standing(first).filter(|it| !it.is_named)?;
+            Some(standing.since_us.saturating_add(RETENTION_US))
+        })
+    }
+
+    /// Returns `None` while a part has not ended.
     fn expiry_standing(&self, first: JobId) -> Option<Standing> {
         let job = self.jobs.get(&first).filter(|_| !self.is_internal(first))?;
         let (mut since_us, mut is_named) = (0, false);
         for (id, part) in self.parts(first) {
-            if !part.state.is_final() || self.expiry.is_input(id) {
+            if !part.state.is_final() {
                 return None;
             }
             let reuses = self.reuses.of(id).map(|(name, it)| (name, it.log_time_us));

@@ -12,6 +12,9 @@ use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status_as;
 use crate::logic::replicated::output::Output;
 
+/// The most runs of a retry in an answer. For more, the client reads the description.
+const RETRIED_RUNS: usize = 100_000;
+
 pub(super) fn list(
     record: &Record<'_>,
     cluster: &Cluster,
@@ -28,6 +31,8 @@ pub(super) fn list(
             ready_us: job.added.ready_us,
             cancelled_count: job.added.cancelled.len(),
             noticed_count: job.added.noticed.len(),
+            index: job.index.0,
+            shrunk_index: job.added.shrunk_index,
             lacks_tasks: job.lacks_tasks().into(),
         });
         let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);
@@ -39,9 +44,18 @@ pub(super) fn list(
 }
 
 pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>, Output> {
-    let added = &job(cluster, query.job_uuid.into())?.added;
+    let job = job(cluster, query.job_uuid.into())?;
+    let added = &job.added;
+    let retried = added.retried.runs(0..proto::limits::TASKS_PER_JOB).take(RETRIED_RUNS + 1);
+    let mut retried: Vec<_> = retried.map(|run| TaskRange::of(&run)).collect();
+    if job.lacks_tasks() || retried.len() > RETRIED_RUNS {
+        retried.clear();
+    }
     let noticed = added.noticed.spread(ANSWER_RECORDS as u64);
     let noticed: Vec<_> = noticed.map(|task| TaskRange::of(&(task..task + 1))).collect();
     let details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
-    Ok(encode(&details, &[&added.labels, added.trouble.as_bytes(), bytes_of(&noticed)]))
+    Ok(encode(
+        &details,
+        &[&added.labels, added.trouble.as_bytes(), bytes_of(&noticed), bytes_of(&retried)],
+    ))
 }

@@ -64,7 +64,7 @@ fn news(known: &WatchedJob, cluster: &Cluster, around: &QueryContext<'_>) -> Opt
     if !(job.state.is_final() || has_other_counts || has_segments) {
         return None;
     }
-    let due_us = cluster.expiry.due_us_of(cluster.first_of(id));
+    let due_us = cluster.kept_until_us(id);
     news.kept_for_us = due_us.map_or(u64::MAX, |due| due.saturating_sub(around.log_time_us));
     let ranges = if known.position == u64::MAX { Vec::new() } else { advance(job, &mut news) };
     let status = job_status(cluster, id, job, running, around.log_time_us);

@@ -1,0 +1,46 @@
+//! Reads and writes the facts that the masters keep about a job outside its description.
+
+use std::ops::Range;
+
+use proto::description::Labels;
+use proto::ids::JobId;
+use proto::messages::part::{DetailQuery, JobLabel, TaskRange};
+use proto::wire::items_of;
+
+use crate::blocking::Client;
+use crate::error::ClientError;
+
+/// The content of `job_details`. It is empty for masters before 0.4.0.
+#[derive(Default)]
+pub(super) struct Details {
+    labels: Labels,
+    pub(super) trouble: Vec<u8>,
+    pub(super) noticed: Vec<Range<u64>>,
+    pub(super) retried: Vec<Range<u64>>,
+}
+
+impl Client {
+    pub(super) fn details(&self, job: JobId) -> Result<Details, ClientError> {
+        let query = DetailQuery { job_uuid: job.to_wire(), ..DetailQuery::default() };
+        let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Details::default()) };
+        let (_, [labels, trouble, noticed, retried]) =
+            reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        let [noticed, retried] = [noticed, retried]
+            .map(|it| items_of(it).unwrap_or_default().iter().map(TaskRange::tasks).collect());
+        Ok(Details { labels: Labels::decode(labels), trouble: trouble.to_vec(), noticed, retried })
+    }
+
+    /// Returns the labels of a job.
+    pub fn labels(&self, job: JobId) -> Result<Labels, ClientError> {
+        Ok(self.details(job)?.labels)
+    }
+
+    /// Gives labels to a job that was just accepted. The job runs without them too, so a failure
+    /// must not look like one of the submission.
+    pub fn label(&self, job: JobId, labels: &Labels) {
+        if *labels != Labels::default() {
+            let label = JobLabel { job_uuid: job.to_wire(), ..JobLabel::default() };
+            let _ = self.ask(&label, &[&labels.encode()]);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Notices a program of `--in-place` that is not the one which was submitted.
+
+use proto::description::{IN_START_FOLDER, PROGRAM_VARIABLE, Program, Runtime};
+use proto::ids::JobId;
+
+use super::stamp::Stamp;
+use crate::logic::job::JobSpec;
+
+/// The last verdict of a slot, so that it reads a program only when that has changed.
+#[derive(Debug, Default)]
+pub(super) struct ProgramWatch {
+    looked_at: Option<(JobId, Stamp)>,
+    differs: bool,
+}
+
+impl ProgramWatch {
+    /// Returns true if the job names the content of its program, and the file at `path` has another.
+    pub(super) fn differs(&mut self, spec: &JobSpec, path: &[u8]) -> bool {
+        let wanted = spec.description.environment.iter().find(|it| it.0 == PROGRAM_VARIABLE);
+        // A program outside the shared folder may differ from machine to machine.
+        let is_shared = matches!(&spec.description.runtime, Runtime::Command { program: Program::Path(it), .. } if it.starts_with(IN_START_FOLDER));
+        let Some((_, wanted)) = wanted.filter(|_| is_shared) else { return false };
+        let now = rustix::fs::stat(path).ok().map(|it| (spec.job, Stamp::of(&it)));
+        if now.is_none() || now != self.looked_at {
+            let found = client::program_in_place(&spec.description.runtime, &spec.options.start);
+            (self.looked_at, self.differs) =
+                (now, found.is_some_and(|it| it.to_string() != *wanted));
+        }
+        self.differs
+    }
+}
