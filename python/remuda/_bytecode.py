@@ -35,7 +35,17 @@ class Uses:
     @functools.cached_property
     def hides_globals(self) -> bool:
         """True if the code may use globals that it does not name."""
-        return not self.names.isdisjoint(("eval", "globals", "query", "__subclasses__"))
+        names = ("eval", "globals", "query", "__subclasses__")
+        return not self.names.isdisjoint(names) or bool(self.in_formulas)
+
+    @functools.cached_property
+    def in_formulas(self) -> list[str]:
+        """The functions and modules that texts such as "y ~ np.log(x)" name."""
+        needs_no_tilde = not self.names.isdisjoint(("dmatrix", "model_matrix"))
+        formulas = (it for it in self.texts if needs_no_tilde or re.search(r"~(?!\w*/)", it))
+        return sorted(
+            {name for it in formulas for name in re.findall(r"(?<![\w.])(\w+)[\w.]*\(", it)}
+        )
 
     @functools.cached_property
     def reads_argv(self) -> bool:
@@ -80,6 +90,11 @@ def imported(function: types.FunctionType) -> set[str]:
         if module := _modules.absolute(name, level, package):
             found |= {module, *(f"{module}.{it}" for it in names)}
     return found
+
+
+def formula_globals(function: types.FunctionType) -> dict[str, Any]:
+    namespace = function.__globals__
+    return {it: namespace[it] for it in uses(function.__code__).in_formulas if it in namespace}
 
 
 def hidden_globals(function: types.FunctionType) -> dict[str, Any]:

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import dataclasses
 import functools
 import pickle
 import threading
 import weakref
+from concurrent import futures
 from concurrent.futures import CancelledError, InvalidStateError
 from typing import Any, Callable
 
 from . import _lookout, _setup
 from ._connection import Connection
-from ._future import Future, interrupt
+from ._future import Future
 from ._options import Options
 from ._output import Failure
 from ._parcels import CALL
 from ._pickler import Needs, ResultPickler
 from ._stored import LARGE_BYTES, KnownArrays, Packer
 from ._submission import name_of, nested, pack_function
+
+# Each thread's calls that are about to fail because of their arguments.
+_doomed = threading.local()
 
 
 class Call:
@@ -49,12 +54,13 @@ class Call:
         )
         self.setup, self.code = _setup.pack(packer, options, role, rescan=False)
         packer.needs = Needs()
-        # Its job once it is sent, and its position among the items of its first job.
-        self.job, self.index = "", 0
+        # Its job once it is sent.
+        self.job = ""
         self.future: Future[Any] = Future()
         self.future._call = weakref.ref(self)
-        # True if the future counts as running, and cannot be cancelled, once the call is sent.
-        self.runs_when_sent = False
+        # True if `cancel` spares it once it runs, as in a pool.
+        self.runs_to_its_end = False
+        self.has_started = False
         self._once = threading.Lock()
         self._is_running = False
         self.future.add_done_callback(functools.partial(_notify_waiters, self._once))
@@ -74,20 +80,49 @@ class Call:
                 else:
                     self.future.set_result(value)
 
+    def fail_with_argument(self, error: BaseException) -> None:
+        """Fails the call. A chain of them fails in a loop, because it may be deeper than the stack."""
+        queue = vars(_doomed).setdefault("queue", collections.deque())
+        queue.append((self, error))
+        if len(queue) > 1:
+            return
+        try:
+            while queue:
+                call, error = queue[0]
+                call.complete(Failure(error))
+                queue.popleft()
+        finally:
+            queue.clear()
+
+    def runs(self) -> bool:
+        """True once a worker has been seen to run it."""
+        dispatcher = self.packer.connection.dispatcher
+        if self.job and dispatcher and not self.has_started:
+            dispatcher.find_started()
+        return self.has_started
+
+    def cancel(self) -> bool:
+        if self.runs_to_its_end and not self._is_running and self.runs():
+            self.begin()
+        if is_cancelled := futures.Future.cancel(self.future):
+            self._drop()
+        return is_cancelled
+
     def interrupt(self) -> None:
-        """Cancels the call although it runs, and the calls that it waits for."""
-        if not self.future.done():
-            if not self.future.cancel():
-                self.complete(Failure(CancelledError("Ctrl-C has cancelled the call")))
-            if dispatcher := self.packer.connection.dispatcher:
-                dispatcher.drop_unwanted()
-            interrupt(self.waits_for)
+        """Cancels the call although it runs."""
+        if not futures.Future.cancel(self.future):
+            self.complete(Failure(CancelledError("Ctrl-C has cancelled the call")))
+        self._drop()
+
+    def _drop(self) -> None:
+        if dispatcher := self.packer.connection.dispatcher:
+            dispatcher.drop_unwanted()
 
     def obstacles(self) -> str:
-        if self.job:
-            return _lookout.obstacles(self.packer.connection, self.job)
-        earlier = next((it._call() for it in self.waits_for if not it.done()), None)
-        return earlier.obstacles() if earlier else ""
+        call: Any = self
+        while call and not call.job:
+            call = next((it._call() for it in call.waits_for if not it.done()), None)
+        return _lookout.obstacles(call.packer.connection, call.job) if call else ""
 
     def parcel(self, first: Call) -> bytes:
         """Returns the item for a job that has the function and the setup of `first`."""

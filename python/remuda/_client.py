@@ -265,6 +265,7 @@ class Client:
                 raise ValueError("buffersize must be None or above 0")
             return Stream(self, fn, arguments, name, buffersize)._own()
         connection = self._connection()
+        _warn_of_single_result(arguments)
         named = _resume.NamedMap(connection, name, resume) if name else None
         sources = {} if named and named.needs_values else _sources(connection, arguments, resume)
         arguments = Arguments(
@@ -424,6 +425,17 @@ def _with(fn: Callable[..., T], kwargs: dict[str, Any]) -> Callable[..., T]:
         hint = f". Settings of the job go into client.options({options})" if options else ""
         raise TypeError(f"the other keywords go to {name_of(fn)}(), which {error}{hint}") from None
     return functools.partial(fn, **kwargs)
+
+
+def _warn_of_single_result(arguments: Arguments) -> None:
+    iterables = arguments.iterables if arguments.form == "map" else ()
+    if any(type(it) is Job and len(it) == 1 for it in iterables) and any(
+        operator.length_hint(it) > 1 or inspect.isgenerator(it) for it in iterables
+    ):
+        warn(
+            "a job among the iterables has one result, so the map ends after one call, as zip does. To "
+            "give that result to every call, pass it as a keyword: total=job.result()"
+        )
 
 
 def _sources(connection: Connection, arguments: Arguments, resume: object) -> dict[int, Job[Any]]:

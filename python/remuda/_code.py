@@ -34,6 +34,8 @@ class Code:
 
     # The trees that interpreters search for modules, in that order.
     trees: tuple[Stored, ...] = ()
+    # How many of them, at the end, are those of `packages`.
+    package_trees: int = 0
     # The local files by their paths in the tree.
     files: dict[str, str] = dataclasses.field(default_factory=dict)
     # The sources of the user's own imported modules.
@@ -107,6 +109,7 @@ class Finder:
             code.trees = cached(
                 connection, pointers, lambda: tuple(Stored(address, it, None) for it in pointers)
             )
+            code.package_trees = _task.header["package_trees"]
             return code
         named = _layout.of_named(options.modules, options.exclude)
         code.files = {**_layout.of_local(self._wanted, options.exclude), **named}
@@ -115,7 +118,8 @@ class Finder:
             connection, "runtime", lambda: _tree(connection, _layout.of_named(_modules.RUNTIME))
         )
         own = [_tree(connection, code.files)] if code.files else []
-        code.trees = (runtime, *own, *_packages.trees(connection, options.packages))
+        packages = _packages.trees(connection, options.packages)
+        code.trees, code.package_trees = (runtime, *own, *packages), len(packages)
         return code
 
     def _warn_if_large(self, files: dict[str, str]) -> None:
@@ -164,14 +168,21 @@ class Finder:
                 with_code.append((value, parcel))
             return parcel
 
-        found = {name: _local_state.survey(name, sent, pack) for name in code.sources}
+        found, self._views = {}, []
+        for name in filter(sys.modules.__contains__, code.sources):
+            try:
+                found[name] = _local_state.survey(name, sent, pack)
+                self._views += _local_state.views(sys.modules[name])
+            except Exception as error:
+                warn(
+                    f"cannot tell what the script has changed in the module {name} ({error!r}), so "
+                    "calls may see it as its file defines it"
+                )
         states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
         state = packer.wrap(states, _MODULES_BYTES, keep=True)
         took = time.monotonic() - began
         self._survey_due = time.monotonic() + 10 * took if took > _QUICK_SURVEY else 0.0
         self._with_code = with_code
-        modules = (sys.modules[name] for name in code.sources if name in sys.modules)
-        self._views = [it for module in modules for it in _local_state.views(module)]
         self._bindings = self._viewed()
         return dataclasses.replace(code, state=state, stored=tuple(packer.stored.values()))
 

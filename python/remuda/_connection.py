@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -26,6 +27,7 @@ class Sender(Protocol):
     def interrupt(self) -> None: ...
     def abandon(self, reason: str) -> None: ...
     def drop_unwanted(self) -> None: ...
+    def find_started(self) -> None: ...
 
 
 class HasConnector(Protocol):
@@ -55,22 +57,32 @@ class Connection:
         *arguments: str,
         flags: Sequence[str] = (),
         timeout: float | None = None,
-        hear: Callable[[str], None] = lambda _: None,
+        hear: Callable[[str], None] | None = None,
     ) -> str:
-        """Runs `remuda` on this cluster, and returns its output. `hear` gets its standard error."""
-        done = subprocess.run(
-            [find_program(), command, *flags, "--cluster", self.address, "--", *arguments],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            check=False,
-            timeout=timeout,
-        )
-        if done.returncode:
-            raise ClusterError(done.stderr.strip().removeprefix("error: "))
-        hear(done.stderr)
-        return done.stdout
+        """Runs `remuda` on this cluster, and returns its output. `hear` gets each note at once."""
+        words = [find_program(), command, *flags, "--cluster", self.address, "--", *arguments]
+        pipe, said = subprocess.PIPE, ""
+        with subprocess.Popen(
+            words, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True, errors="replace"
+        ) as process:
+            try:
+                # A command with notes prints too little to fill the other pipe.
+                while hear and process.stderr and (line := process.stderr.readline()):
+                    if line.startswith("note: "):
+                        hear(line.rstrip())
+                    else:
+                        said += line
+                stdout, stderr = process.communicate(timeout=timeout)
+            except KeyboardInterrupt:
+                # It has got the signal too, and removes a partial download.
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    process.wait(1)
+                raise
+            finally:
+                process.kill()
+        if process.returncode:
+            raise ClusterError((said + stderr).strip().removeprefix("error: "))
+        return stdout
 
 
 class Connector:

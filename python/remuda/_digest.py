@@ -17,10 +17,13 @@ import sys
 import types
 from typing import Any
 
-from . import _draws, _reducers, _scope
+from . import _draws, _essence, _reducers, _scope
 from ._constant import ATOMS
 
 _CONTAINERS = (tuple, list, dict)
+
+# A larger object is not digested a second time.
+_TRIED_BYTES = 16 << 20
 
 
 def encoded(form: Any) -> bytes:
@@ -50,6 +53,12 @@ class Digester:
         self.is_ordered = is_ordered
         # The bytes that were hashed.
         self.size = 0
+        # The classes whose objects will have other digests in another process.
+        self.unstable: list[str] = []
+        # True if a library's object has circles or parts without a value, as a registry or a logger has.
+        self.has_machinery = False
+        self._oddities = 0
+        self._tried: set[int] = set()
         self._open: set[int] = set()
         self._known: dict[int, tuple[object, object]] = {}
 
@@ -67,6 +76,7 @@ class Digester:
             return self.form(value)
         except RecursionError:
             # The pickler gets deeper, because it is compiled.
+            self.has_machinery = True
             return {"pickle": _hash(pickle.dumps(value, 5))}
         finally:
             self._known.clear()
@@ -79,6 +89,7 @@ class Digester:
         if key in self._known:
             return self._known[key][1]
         if key in self._open:
+            self._oddities += 1
             return {"circle": kind.__name__}
         self._open.add(key)
         try:
@@ -143,20 +154,40 @@ class Digester:
             # So may the columns of equal tables.
             columns = [column.array for _, column in value.items()]
             return self.form((kind, value.columns, value.index, columns, value.attrs))
-        return self._reduced(value)
+        if (essence := _essence.of(value)) is not NotImplemented:
+            return self.form((kind, essence))
+        # The first object of each class is tried twice.
+        is_first, oddities, unstable = (
+            id(kind) not in self._tried,
+            self._oddities,
+            len(self.unstable),
+        )
+        self._tried.add(id(kind))
+        size, form = self.size, self._reduced(value, is_first)
+        if self._oddities > oddities:
+            self.has_machinery |= _essence.is_of_library(kind)
+        elif is_first and len(self.unstable) == unstable and self.size - size < _TRIED_BYTES:
+            size, again = self.size, self._reduced(value, False)
+            self.size = size
+            self.unstable += [kind.__qualname__] * (encoded(again) != encoded(form))
+        return form
 
-    def _reduced(self, value: Any) -> object:
+    def _reduced(self, value: Any, is_first: bool) -> object:
         kind = type(value)
         reducer = _reducers.BY_TYPE.get(kind) or copyreg.dispatch_table.get(kind)
         try:
             reduction: Any = reducer(value) if reducer else NotImplemented
             reduction = value.__reduce_ex__(5) if reduction is NotImplemented else reduction
         except Exception:
+            self._oddities += 1
             # A lock or an open file has no value. An object may refuse because it holds one.
             return self.form((kind, getattr(value, "__dict__", None) if _is_plain(kind) else None))
         if isinstance(reduction, str):
             return self.form((kind, reduction))
         make, arguments, state, items, pairs = (*reduction, None, None, None)[:5]
+        state = _essence.without_addresses(value, state)
+        if is_first and _essence.looks_new(value, arguments, state):
+            self.unstable.append(kind.__qualname__)
         is_ordered = self.is_ordered or isinstance(value, collections.OrderedDict)
         return (
             self.form((make, arguments, state, list(items or ()))),

@@ -42,6 +42,9 @@ _JOB_CALLS = 10_000
 _TICK = 0.5
 _IDLE_TICKS = 10
 
+# The least seconds between two questions for running calls.
+_LOOK_PAUSE = 0.05
+
 # Jobs have consecutive UUIDs in blocks. The masters forget a block once it is read and two newer ones
 # exist, so a loop of `submit` does not push other jobs out, and `remuda logs` shows the latest calls.
 BLOCK_JOBS = 250
@@ -70,13 +73,12 @@ class _Block:
 @dataclasses.dataclass
 class _Sent:
     calls: dict[int, Call]
-    submission: Calls
-    # The job that first had these calls.
-    origin: str
     block: _Block
     decoder: Decoder
     loan: contextlib.ExitStack
     since: float = dataclasses.field(default_factory=time.monotonic)
+    # True if it has cancelled calls that only the cancellation of the whole job stops.
+    has_leftovers: bool = False
 
 
 class Dispatcher:
@@ -96,6 +98,7 @@ class Dispatcher:
         # Identifies the two threads while they run.
         self._threads: object = None
         self._is_sending = False
+        self._look_due = 0.0
         _dispatchers.add(self)
 
     @classmethod
@@ -122,7 +125,7 @@ class Dispatcher:
                 left.discard(future)
                 is_last = not left
             if error is not None:
-                call.complete(Failure(error))
+                call.fail_with_argument(error)
             elif is_last and not call.future.done():
                 self._enqueue(call)
 
@@ -175,14 +178,12 @@ class Dispatcher:
         return calls
 
     def _send(self, calls: list[Call]) -> None:
-        is_alone = len(calls) == 1 and not calls[0].runs_when_sent
-        calls = [call for call in calls if (is_alone or call.begin()) and not call.future.done()]
+        calls = [call for call in calls if not call.future.done()]
         parcels: list[bytes] = []
         packed: list[Call] = []
         for call in calls:
             try:
                 parcels.append(call.parcel(calls[0]))
-                call.index = len(packed)
                 packed.append(call)
             except Exception as error:
                 call.complete(Failure(error))
@@ -209,14 +210,12 @@ class Dispatcher:
             list(files.values()),
         )
 
-    def _submit(self, submission: Calls, calls: list[Call], origin: str = "") -> None:
-        """Submits calls. With `origin`, they are some of those that this job had."""
+    def _submit(self, submission: Calls, calls: list[Call]) -> None:
         connection = self._connection
         block = self._block(submission.options.owner)
         job = str(uuid.UUID(int=block.first + block.used))
         block.used += 1
-        runs = joined([(call.index, call.index + 1) for call in calls]) if origin else []
-        submission.submit(job, retry=(origin, runs) if origin else None)
+        submission.submit(job)
         loan = contextlib.ExitStack()
         try:
             # The caller may wait in any way, so its slot is lent as long as these calls are open.
@@ -229,15 +228,11 @@ class Dispatcher:
             block.unread += 1
             decoder = Decoder(connection, job, f"job {job}", has_calls=True)
             tasks = dict(enumerate(calls))
-            self._sent[job] = _Sent(tasks, submission, origin or job, block, decoder, loan)
+            self._sent[job] = _Sent(tasks, block, decoder, loan)
             self._results.add(job, [(0, len(calls))], False)
             for call in calls:
                 call.job = job
                 self._has_unwanted |= call.future.done()
-        if len(calls) == 1:
-            calls[0].future.add_done_callback(
-                lambda it: self.drop_unwanted() if it.cancelled() else None
-            )
 
     def _check_open(self) -> None:
         if self._connection.abandoned:
@@ -250,21 +245,48 @@ class Dispatcher:
             self._changed.notify_all()
 
     def _cancel_unwanted(self) -> None:
-        """The cluster cancels only whole jobs, so their other calls are submitted again."""
         with self._changed:
-            jobs = [
-                job
+            unwanted = {
+                job: [task for task, call in sent.calls.items() if call.future.done()]
                 for job, sent in self._sent.items()
-                if any(call.future.done() for call in sent.calls.values())
-            ]
-            dropped = [self._sent.pop(job) for job in jobs]
-        for job, sent in zip(jobs, dropped):
-            with _failing(sent.calls.values()), sent.loan:
+            }
+        for job, tasks in unwanted.items():
+            if tasks and (sent := self._sent.get(job)):
+                runs = joined([(task, task + 1) for task in tasks])
+                is_all = set(tasks).issuperset(sent.calls)
+                sent.has_leftovers |= is_all or not self._connection.jobs.cancel_tasks(job, runs)
+                with self._taking(job, sent, tasks):
+                    pass
+
+    @contextlib.contextmanager
+    def _taking(self, job: str, sent: _Sent, tasks: Iterable[int]) -> Iterator[list[Call | None]]:
+        """Takes calls out of their job. After the block of the last ones, it may be forgotten."""
+        with self._changed:
+            calls = [sent.calls.pop(task, None) for task in tasks]
+            is_last = not sent.calls and self._sent.pop(job, None) is not None
+        if is_last:
+            sent.loan.close()
+        if is_last and sent.has_leftovers:
+            with contextlib.suppress(ClusterError, ClusterNotFound):
                 self._connection.jobs.cancel(job)
-                if wanted := [call for call in sent.calls.values() if not call.future.done()]:
-                    self._submit(sent.submission, wanted, sent.origin)
-            with self._changed:
-                sent.block.unread -= 1
+        yield calls
+        with self._changed:
+            sent.block.unread -= is_last
+
+    def find_started(self) -> None:
+        """Marks the calls that run now. A loop over many futures asks the workers only now and then."""
+        if (began := time.monotonic()) < self._look_due:
+            return
+        with contextlib.suppress(ClusterError, ClusterNotFound):
+            running, is_complete = self._connection.jobs.running()
+            for job, unseen in () if is_complete else list(self._sent.items()):
+                # The masters know only how many run. Most likely they are the oldest.
+                count = self._connection.jobs.status(job).running
+                running += [(job, task) for task in list(unseen.calls)[:count]]
+            for job, task in running:
+                if (sent := self._sent.get(job)) and (call := sent.calls.get(task)):
+                    call.has_started = True
+        self._look_due = time.monotonic() + max(_LOOK_PAUSE, time.monotonic() - began)
 
     def _block(self, owner: str) -> _Block:
         last = self._blocks[-1] if self._blocks else None
@@ -316,34 +338,29 @@ class Dispatcher:
     def _receive(self, job: str, first: int, entries: list[Entry]) -> None:
         with self._changed:
             sent = self._sent.get(job)
-            if sent is None:
-                return
-            calls = [sent.calls.pop(task) for task in range(first, first + len(entries))]
-            is_last = not sent.calls
-            if is_last:
-                del self._sent[job]
-        if is_last:
-            sent.loan.close()
-        for task, (call, entry) in enumerate(zip(calls, entries), first):
-            try:
-                if type(entry) is list:
-                    self._echo(call).ended(self._connection, job, task, entry, is_new=True)
-                value = sent.decoder.value(task, entry)
-                call.future._get_output = functools.partial(
-                    sent.decoder.output, task, entry if isinstance(entry, list) else b""
-                )
-            except BaseException as error:
-                value = Failure(error)
-            call.complete(value)
-        with self._changed:
-            sent.block.unread -= is_last
+        if sent is None:
+            return
+        with self._taking(job, sent, range(first, first + len(entries))) as calls:
+            for task, (call, entry) in enumerate(zip(calls, entries), first):
+                if call is None:
+                    continue
+                try:
+                    if type(entry) is list:
+                        self._echo(call).ended(self._connection, job, task, entry, is_new=True)
+                    value = sent.decoder.value(task, entry)
+                    call.future._get_output = functools.partial(
+                        sent.decoder.output, task, entry if isinstance(entry, list) else b""
+                    )
+                except BaseException as error:
+                    value = Failure(error)
+                call.complete(value)
 
     def _fail(self, jobs: list[str], error: BaseException) -> None:
         with self._changed:
             failed = [self._sent.pop(job) for job in jobs if job in self._sent]
         for sent in failed:
             sent.loan.close()
-            for call in sent.calls.values():
+            for call in list(sent.calls.values()):
                 call.complete(Failure(error))
 
     def abandon(self, reason: str) -> None:

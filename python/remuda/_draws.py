@@ -108,6 +108,10 @@ class Watch:
         loaded.clear()
         return self
 
+    def forget_draws(self) -> None:
+        """Takes the global generators as they are now, after the calls of another script."""
+        self._globals = [(it, pickle.dumps(it)) for it, _ in self._globals]
+
     def check(self, warn: Callable[[str], None], sets_back: bool = True) -> None:
         """Warns if the call has drawn. Sets the copies back, so the order of calls has no effect."""
         for generator, before in self._pickles:

@@ -12,10 +12,11 @@ from collections.abc import Iterable, Iterator
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
+from . import _dask
 from ._call import Call
 from ._client import Client
 from ._dispatcher import Dispatcher
-from ._errors import ClusterError, ClusterNotFound
+from ._errors import ClusterError, ClusterNotFound, warn
 from ._future import Future, interrupt
 from ._job import Job, was_interrupted
 from ._options import OptionArguments
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
+
+# A pool starts workers only for calls that wait.
+_LEAST_OPEN = 16
 
 # Executors with open calls. The process waits for these before it exits.
 _busy: set[Executor] = set()
@@ -39,27 +43,35 @@ class Executor(futures.Executor):
 
     def __init__(
         self,
-        client: Client | None = None,
+        client: Client | int | None = None,
         max_workers: int | None = None,
         *,
+        mp_context: object = None,
         max_tasks_per_child: int | None = None,
         **options: Unpack[OptionArguments],
     ) -> None:
-        if not isinstance(client, (Client, type(None))):
-            raise TypeError(
-                "the first argument is a remuda.Client; write max_workers=N for a limit"
-            )
+        if isinstance(client, int) and max_workers is None:
+            client, max_workers = None, client
+        if client is not None and not isinstance(client, Client):
+            raise TypeError("the first argument is a remuda.Client, or max_workers")
+        if mp_context is not None:
+            warn("mp_context has no effect: the workers start the interpreters")
         if max_workers is not None and operator.index(max_workers) <= 0:
             raise ValueError("max_workers must be greater than 0")
         if max_tasks_per_child is not None:
             options["max_calls"] = max_tasks_per_child
         self._client = (client or Client()).options(**options)
-        self._max_workers = max_workers
+        self._limit = max_workers
         self._changed = threading.Condition()
         self._waiting: collections.deque[Call] = collections.deque()
         self._sent: set[futures.Future[Any]] = set()
         self._jobs: set[Job[Any]] = set()
         self._is_shut_down = False
+
+    @property
+    def _max_workers(self) -> int:
+        """The calls that Dask keeps open. Twice the slots, so that none waits for the script."""
+        return self._limit or max(2 * sum(self._client._connection().jobs.slots()), _LEAST_OPEN)
 
     def _check_open(self) -> None:
         if self._is_shut_down:
@@ -67,8 +79,10 @@ class Executor(futures.Executor):
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         self._check_open()
+        if _dask.uses_local_disk(fn, args):
+            return _dask.run_here(fn, args)
         call = Call(self._client._connection(), self._client._options, (fn, args, kwargs))
-        call.runs_when_sent = True
+        call.runs_to_its_end = True
         with self._changed:
             self._check_open()
             self._waiting.append(call)
@@ -81,10 +95,10 @@ class Executor(futures.Executor):
         with self._changed:
             if ended is not None:
                 self._sent.discard(ended)
-            while self._waiting and len(self._sent) != self._max_workers:
+            while self._waiting and len(self._sent) != self._limit:
                 call = self._waiting.popleft()
                 # A call within `max_workers` counts as running, as in a pool.
-                if call.begin() if self._max_workers else not call.future.cancelled():
+                if call.begin() if self._limit else not call.future.cancelled():
                     self._sent.add(call.future)
                     calls.append(call)
             if not self._sent:
@@ -105,12 +119,14 @@ class Executor(futures.Executor):
         """Returns an iterator over the results. Dropping it early cancels the other calls."""
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
+        if chunksize > 1:
+            warn("chunksize has no effect: workers take short calls in batches by themselves")
         self._check_open()
-        if self._max_workers is not None:
+        if self._limit is not None:
             if buffersize is None:
                 return super().map(fn, *iterables, timeout=timeout)
-            buffersize = min(buffersize, self._max_workers)
-        job = self._client.map(fn, *iterables, buffersize=buffersize)
+            buffersize = min(buffersize, self._limit)
+        job = self._client.map(fn, *iterables or [()], buffersize=buffersize)
         if buffersize is None:
             self._jobs.add(job)
         return self._read(job, job.results(timeout=timeout))

@@ -14,15 +14,17 @@ import enum
 import functools
 import hashlib
 import os
+import pathlib
 import sys
 import types
 from concurrent import futures
 from typing import Any
 
-from . import _bytecode, _layout, _local_state, _modules, _scope, _source
+from . import _bytecode, _essence, _layout, _local_state, _modules, _scope, _source
 from ._code import Code
 from ._constant import ATOMS
 from ._digest import Digester, code_form, encoded
+from ._errors import ClusterError, ClusterNotFound
 from ._options import Options
 from ._reducers import CACHED, DEFINITIONS
 from ._stored import File, Ref
@@ -35,6 +37,10 @@ _MEANINGFUL = ("__annotations__", "__pydantic_fields__", "__private_attributes__
 _METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.cached_property)
 
 _VERSION = "the version of "
+_INPUT = "the input "
+
+# The most texts and paths that are looked up as files.
+_INPUTS = 100_000
 
 
 class _Walk(Digester):
@@ -50,11 +56,35 @@ class _Walk(Digester):
         self._imported: set[str] = set()
         self._used: set[str] = set()
         self._classes: dict[type, object] = {}
+        # The labels of the parts that will differ in the next run, each with the class at fault.
+        self.doubts: dict[str, str] = {}
+        self.paths: set[str] = set()
+
+    def form_of_part(self, label: str, value: Any) -> object:
+        try:
+            return self._content(value) if _is_own_code(value) else self.whole_form(value)
+        except (ClusterError, ClusterNotFound):
+            raise
+        except Exception as error:
+            # An object's own methods may raise anything. In doubt, the part has changed.
+            self.unstable.append(repr(error))
+            return os.urandom(16)
+        finally:
+            if self.unstable:
+                self.doubts.setdefault(label, self.unstable[0])
+                self.unstable.clear()
+
+    def form(self, value: Any) -> object:
+        if len(self.paths) < _INPUTS:
+            for it in value[:_INPUTS] if type(value) in (tuple, list) else (value,):
+                if type(it) is str and len(it) < 400 and ("." in it or "/" in it):
+                    self.paths.add(it)
+        return super().form(value)
 
     def add_part(self, label: str, value: Any) -> None:
         """Adds the content of a value, also if it has a name."""
         self.is_ordered = True
-        content = self._content(value) if _is_own_code(value) else self.whole_form(value)
+        content = self.form_of_part(label, value)
         self.parts[label] = self.hash((self.parts.get(label), content))
 
     def finish(self) -> dict[str, str]:
@@ -94,6 +124,8 @@ class _Walk(Digester):
         return self._classes[value]
 
     def other(self, value: Any) -> object:
+        if isinstance(value, pathlib.PurePath) and len(self.paths) < _INPUTS:
+            self.paths.add(str(value))
         if isinstance(value, Ref):
             return "ref", self.form(value._value)
         if isinstance(value, File):
@@ -149,6 +181,9 @@ class _Walk(Digester):
                 self._name(namespace, name, value)
         for name, value in _bytecode.hidden_globals(function).items():
             self._name(namespace, name, value)
+        for name, value in _bytecode.formula_globals(function).items():
+            if not isinstance(value, types.ModuleType):
+                self._name(namespace, name, value)
         if uses.reads_argv and namespace.get("__name__") in _scope.SCRIPT:
             self._name(vars(sys), "argv", sys.argv[1:])
         if "globals" in uses.names:
@@ -223,10 +258,14 @@ class Record:
         return differences(self.fingerprint, before.fingerprint)
 
     def other_changes(self, before: Record) -> list[str]:
-        # A script may import a package in one run and not in the next.
+        # A script may import a package in one run and not in the next, and calls may make files.
         both = self.surroundings.keys() & before.surroundings.keys()
         now, then = (
-            {k: v for k, v in it.surroundings.items() if k in both or not k.startswith(_VERSION)}
+            {
+                k: v
+                for k, v in it.surroundings.items()
+                if k in both or not k.startswith((_VERSION, _INPUT))
+            }
             for it in (self, before)
         )
         return differences(now, then)
@@ -261,7 +300,7 @@ class Fingerprint:
         if self._is_range and self._extend_range(item):
             return
         self._is_range = False
-        self._items.update(encoded(self._walk.whole_form(item)))
+        self._items.update(encoded(self._walk.form_of_part("an item", item)))
 
     def _extend_range(self, item: Any) -> bool:
         if type(item) is range:
@@ -303,7 +342,13 @@ class Fingerprint:
             around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(getattr(options, name))
         around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)
         around.update({_VERSION + name: it for name, it in _versions().items()})
-        return Record(walk.finish(), around)
+        parts = walk.finish()
+        around.update({_INPUT + it: at for it in sorted(walk.paths) if (at := _essence.stamp(it))})
+        return Record(parts, around)
+
+    def doubts(self) -> list[str]:
+        """Names the parts whose digests will be others in the next run."""
+        return [f"{label} ({kind})" for label, kind in self._walk.doubts.items()]
 
 
 def _file_digest(path: str) -> str:

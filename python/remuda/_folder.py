@@ -25,7 +25,7 @@ class Folder:
         if not self.is_empty:
             os.chdir(self._agent.path(*self._workdir) if self._workdir else str(self._in_place))
 
-    def enter(self) -> None:
+    def enter(self, of_initializer: str) -> None:
         if self._workdir:
             copy = os.path.join(self._own, _COPY)
             self._agent.has_outputs = True
@@ -33,6 +33,11 @@ class Folder:
             os.chdir(copy)
         elif self._in_place:
             os.chdir(self._in_place)
+        if of_initializer:
+            start = self._own if self.is_empty else os.getcwd()
+            # The call's own folder is emptied after each call.
+            os.makedirs(folder := os.path.join(start, of_initializer), exist_ok=True)
+            os.chdir(folder)
 
     def warn_of_files_left(self) -> None:
         top = os.path.join(self._own, _COPY) if self._workdir else self._own

@@ -21,6 +21,10 @@ _SIGNAL_CHECK = 0.5
 class OpenCall(Protocol):
     """The call behind a future. See `_call.py`."""
 
+    waits_for: list[Future[Any]]
+
+    def runs(self) -> bool: ...
+    def cancel(self) -> bool: ...
     def interrupt(self) -> None: ...
     def obstacles(self) -> str: ...
 
@@ -28,8 +32,8 @@ class OpenCall(Protocol):
 class Future(futures.Future[T]):
     """A `concurrent.futures.Future` that can also be awaited, and be an argument of another call.
 
-    `cancel` succeeds if the call has not been sent, or is the only one of its job. Ctrl-C while the
-    script waits for the future cancels the call in any case.
+    `cancel` also stops a running call, except for that of an `Executor`. Ctrl-C while the script
+    waits for the future cancels the call in any case.
     """
 
     # For the futures that `as_completed` makes of a job: the position of the item.
@@ -45,6 +49,14 @@ class Future(futures.Future[T]):
         import asyncio
 
         return asyncio.wrap_future(self).__await__()
+
+    def running(self) -> bool:
+        call = None if self.done() else self._call()
+        return super().running() or bool(call and call.runs())
+
+    def cancel(self) -> bool:
+        call = None if self.done() else self._call()
+        return call.cancel() if call else super().cancel()
 
     def result(self, timeout: float | None = None) -> T:
         self.exception(timeout)
@@ -78,11 +90,16 @@ class Future(futures.Future[T]):
 
 
 def interrupt(waited: Iterable[object]) -> None:
-    """Cancels the calls of futures, also those that run. The last goes first, so none is started."""
-    for future in reversed(list(waited)):
-        if isinstance(future, Job):
+    """Cancels the calls of futures, also those that run, and the calls that they wait for.
+
+    The last goes first, so none is started.
+    """
+    left = list(waited)
+    while left:
+        if isinstance(future := left.pop(), Job):
             future._on_interrupt()
-        elif isinstance(future, Future) and (call := future._call()):
+        elif isinstance(future, Future) and not future.done() and (call := future._call()):
+            left += call.waits_for
             call.interrupt()
 
 
@@ -120,6 +137,12 @@ def gather(
     if isinstance(futures, Future):
         raise TypeError("gather takes a list of futures, or a job: one future has future.result()")
     returns, deadline, waited = returns_errors(errors), Deadline(timeout), list(futures)
+    for it in waited:
+        if not isinstance(it, Job) and not hasattr(it, "exception"):
+            raise TypeError(
+                f"gather takes a flat list of futures and jobs, and has found a {type(it).__name__}. "
+                "For a dict, write dict(zip(named, gather(named.values())))"
+            )
     return [_outcome(it, waited, returns, deadline) for it in waited]
 
 

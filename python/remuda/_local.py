@@ -15,7 +15,7 @@ import time
 import weakref
 from concurrent import futures
 
-from . import _notebook
+from . import _notebook, _source
 from ._client import Client
 from ._connection import Connector, find_program, local_clusters
 from ._dispatcher import interrupt_all
@@ -67,6 +67,12 @@ class LocalCluster:
         if hasattr(self, "_counts"):
             self._take_up(counts)
             return
+        others = [it for it in _by_folder.values() if it._is_temporary and it._runs()]
+        if others and folder is None and _source.is_notebook():
+            warn(
+                f"an earlier LocalCluster of this notebook still runs, in {others[-1].folder}. Close it "
+                "first, or give a folder: a cell that runs again then gets the same cluster"
+            )
         self._counts = counts
         command = [find_program(), "dev", "--inherit-env", "--parent", str(os.getpid())]
         command += [f"--{name}={count}" for name, count in counts.items()]

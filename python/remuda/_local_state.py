@@ -90,16 +90,13 @@ def assigned(name: str) -> dict[str, Any]:
 def _functions(module: types.ModuleType) -> Iterator[tuple[str, types.FunctionType]]:
     own = entries(module)
     for name, value in list(own.items()):
-        if isinstance(value, type) and value.__module__ == module.__name__:
+        if issubclass(type(value), type) and value.__module__ == module.__name__:
             own.update({f"{name}.{key}": it for key, it in vars(value).items()})
     for name, value in own.items():
         for _ in range(8):
-            if (
-                isinstance(value, types.FunctionType)
-                and value.__code__.co_filename == module.__file__
-            ):
+            if type(value) is types.FunctionType and value.__code__.co_filename == module.__file__:
                 yield name, value
-            if isinstance(value, (staticmethod, classmethod, property)):
+            if issubclass(type(value), (staticmethod, classmethod, property)):
                 value = value.fget if isinstance(value, property) else value.__func__
             else:
                 value = _modules.attributes(value).get("__wrapped__")
@@ -164,7 +161,11 @@ def survey(name: str, sent: set[str], pack: Callable[[object], bytes]) -> Module
         ):
             continue
         digester = Digester()
-        state.digests[key] = digest_of(value, digester)
+        digest = digest_of(value, digester)
+        if key not in certain and (not digest or digester.unstable or digester.has_machinery):
+            # It would differ on a worker also if the script has not touched it.
+            continue
+        state.digests[key] = digest
         if key in certain and digester.size < _SENT_BYTES:
             try:
                 state.values[key] = pack(value)
@@ -203,5 +204,5 @@ def views(module: types.ModuleType) -> list[Iterable[object]]:
             room -= len(inner) + 1
             if room > 0:
                 found.append(inner.values() if isinstance(inner, Mapping) else inner)
-                waiting += () if isinstance(part, type) else found[-1]
+                waiting += () if issubclass(type(part), type) else found[-1]
     return found

@@ -202,11 +202,26 @@ def _code_text(code: object) -> str:
     return "" if code is None else repr(code)
 
 
+def _printable(error: BaseException, text: str) -> BaseException | None:
+    """Gives an exception the text that it had on the worker, if it lacks an attribute for that."""
+    with contextlib.suppress(Exception):
+        str(error)
+        return error
+    with contextlib.suppress(Exception):
+        kind = type(error)
+        own = {"__module__": kind.__module__, "__slots__": (), "__str__": lambda _: text}
+        error.__class__ = type(kind.__name__, (kind,), own)
+        return error
+    return None
+
+
 def _rebuilt(report: dict[str, Any], traceback: str) -> BaseException:
     """Returns the exception of a report, with its cause and its context."""
     error: object = None
     with contextlib.suppress(Exception):
         error = load_result(report["pickle"])
+    if report["text"] and isinstance(error, BaseException):
+        error = _printable(error, report["text"])
     if not isinstance(error, BaseException):
         error = RemoteError(f"{report['type']}: {report['text']}", report["type"], traceback)
     for key in ("cause", "context"):

@@ -7,6 +7,7 @@ import glob
 import hashlib
 import importlib.util
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -23,6 +24,12 @@ from ._task import platform
 
 # Otherwise uv takes an earlier build of a local project.
 _UV_INSTALL = ("pip", "install", "--reinstall")
+
+_INSTALL_SECONDS = 3600
+
+# The start of a command as installers write it, and one that Python takes for two comments.
+_OWN_FIRST_LINES = re.compile(rb"#!.*python.*\n|#!/bin/sh\n'{3}exec' .*\n' '{3}\n")
+_FIRST_LINES = b'#!/bin/sh\n\f#/ 2>/dev/null; exec "$_REMUDA_PYTHON" "$0" "$@"\n'
 
 
 def cache_folder(kind: str, key: str) -> str:
@@ -80,15 +87,32 @@ def _install(packages: str | tuple[str, ...]) -> str:
         arguments = ["--requirement", packages]
         with open(packages, "rb") as file:
             content = file.read()
-    key = repr((arguments, content, sys.version_info[:2], platform(), *stamps(packages)))
+    key = repr(
+        (_FIRST_LINES, arguments, content, sys.version_info[:2], platform(), *stamps(packages))
+    )
 
     def fill(target: str) -> None:
         if isinstance(packages, str) and os.path.basename(packages) == "uv.lock":
-            return _install_locked(packages, target)
-        name, command = _installer()
-        _run(name, [*command, "--quiet", "--target", target, *arguments], packages)
+            _install_locked(packages, target)
+        else:
+            name, command = _installer()
+            _run(name, [*command, "--quiet", "--target", target, *arguments], packages)
+        _relocate_commands(target)
 
     return make_once(cache_folder("packages", key), fill)
+
+
+def _relocate_commands(target: str) -> None:
+    """Makes the packages' commands start the call's Python, instead of that of this machine."""
+    for path in filter(os.path.isfile, glob.glob(os.path.join(glob.escape(target), "bin", "*"))):
+        with open(path, "rb") as file:
+            content = file.read()
+        if start := _OWN_FIRST_LINES.match(content):
+            # It may be a link into uv's cache.
+            os.unlink(path)
+            with open(path, "wb") as new:
+                new.write(_FIRST_LINES + content[start.end() :])
+            os.chmod(path, 0o755)
 
 
 def _install_locked(lock: str, target: str) -> None:
@@ -118,6 +142,7 @@ def _run(name: str, command: list[str], packages: object) -> None:
         text=True,
         errors="replace",
         check=False,
+        timeout=_INSTALL_SECONDS,
     )
     if done.returncode:
         raise ClusterError(f"{name} cannot install packages={packages!r}:\n{done.stderr.strip()}")

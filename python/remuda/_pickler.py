@@ -23,6 +23,7 @@ from typing import Any
 import cloudpickle
 
 from . import _bytecode, _draws, _modules, _rebuild, _reducers, _scope
+from ._errors import warn
 from ._reducers import Reduction
 
 _TABLE = cloudpickle.Pickler.dispatch_table.maps[0]
@@ -85,6 +86,9 @@ class Pickler(pickle.Pickler):
             return (_rebuild.global_generator, (module,)) if module else self._generator(value)
         if reducer := _reducers.BY_TYPE.get(kind) or _TABLE.get(kind):
             return reducer(value)
+        if kind.__name__ == "memmap" and kind.__module__ == "numpy":
+            self._memmap(value)
+            return NotImplemented
         self._ordinary.add(kind)
         return NotImplemented
 
@@ -118,7 +122,7 @@ class Pickler(pickle.Pickler):
         make, (code, basics, *rest), state, *end = self._cloud._dynamic_function_reduce(value)
         used = state[1]["__globals__"]
         if value.__module__ in _scope.SCRIPT:
-            used.update(_bytecode.hidden_globals(value))
+            used.update(_bytecode.hidden_globals(value), **_bytecode.formula_globals(value))
         return make, (code, self._globals(value, basics, used), *rest), state, *end
 
     def _globals(self, function: Any, basics: dict[str, Any], used: dict[str, Any]) -> object:
@@ -144,6 +148,9 @@ class Pickler(pickle.Pickler):
 
     def _named_marker(self, name: str, marker: object) -> Any:
         return _rebuild.find_marker, (name,)
+
+    def _memmap(self, array: Any) -> None:
+        pass
 
     def _generator(self, generator: Any) -> Any:
         return NotImplemented
@@ -260,6 +267,13 @@ class ScatterPickler(Pickler):
         token = _scope.origin(value)[0]
         self._needs.objects[token] = value
         return _rebuild.sent, (token,)
+
+    def _memmap(self, array: Any) -> None:
+        if array.mode in ("r+", "w+") and array.flags.writeable:
+            warn(
+                f"calls get a copy of the memmap of {array.filename}, so what they write does not reach "
+                'the file. Return the values, or open it with mode="r" if calls only read'
+            )
 
     def _generator(self, generator: Any) -> Any:
         return _draws.watched(generator)

@@ -24,11 +24,10 @@ def is_url(value: object) -> bool:
 _ADVICE = ("no name or job uses it", "the cluster keeps this job", "no task left a file")
 
 
-def pass_on(said: str) -> None:
-    """Turns the notes of the program into warnings."""
-    for line in said.splitlines():
-        if not (note := line.removeprefix("note: ")).startswith(_ADVICE):
-            warn(note)
+def pass_on(line: str) -> None:
+    """Turns a note of the program into a warning."""
+    if not (note := line.removeprefix("note: ")).startswith(_ADVICE):
+        warn(note)
 
 
 def put(connection: Connection, source: str, replicas: int, *flags: str) -> str:
@@ -69,7 +68,19 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
             source = "file:" + connection.files.name(source[5:])[0][0]
         is_recipe = kind == "conda" and os.path.isfile(source)
         named = stamps(source, os.path.dirname(source)) if is_recipe else []
-        key = (kind, source, os.path.exists(source) and os.stat(source).st_ctime_ns, *named)
+        overrides = sorted(it for it in os.environ.items() if it[0].startswith("CONDA_OVERRIDE_"))
+        sees_cuda = "CONDA_OVERRIDE_CUDA" in os.environ or os.path.exists("/proc/driver/nvidia")
+        if is_recipe and dict(options.resources).get("gpu") and not sees_cuda:
+            warn(
+                "conda may choose builds without CUDA here: set CONDA_OVERRIDE_CUDA, such as to 12.6"
+            )
+        key = (
+            kind,
+            source,
+            os.path.exists(source) and os.stat(source).st_ctime_ns,
+            *named,
+            *overrides,
+        )
         make = functools.partial(_tree, connection, kind, source, options.replicas)
         found["." + kind] = cached(connection, key, make)
     return found

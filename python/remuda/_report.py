@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pickle
+import re
 import sys
 import traceback
 from typing import Any
@@ -19,6 +20,25 @@ from ._upstream import ArgumentFailed
 # The most causes and contexts that travel with an exception.
 _LINKS = 16
 
+# Patterns in a traceback, each with its hint.
+_HINTS = (
+    (
+        r"managers\.py.* in RebuildProxy",
+        "The objects of a multiprocessing.Manager work only in the script's own child processes. Return "
+        "values instead, and report progress with remuda.current_task().progress().",
+    ),
+    (
+        r"(Type|Attribute)Error: .*'Job'",
+        "Only a job among the iterables stands for its results. Pass job.result(), or call that in the "
+        "function.",
+    ),
+    (
+        r"(Patsy|FactorEvaluation)Error: .*(NameError|not present)",
+        "Calls get only the globals that their code names. If the formula means one, name it in the "
+        "function too.",
+    ),
+)
+
 
 def report(error: BaseException) -> bytes:
     """Prints the traceback, and returns the content of `error.pickle`."""
@@ -29,7 +49,7 @@ def report(error: BaseException) -> bytes:
         while frames and os.path.dirname(frames.tb_frame.f_code.co_filename) == own:
             frames = frames.tb_next
         text = "".join(traceback.format_exception(type(error), error, frames))
-        described = {**_describe(error, [error]), "traceback": text, "hint": _hint(error)}
+        described = {**_describe(error, [error]), "traceback": text, "hint": _hint(error, text)}
     with contextlib.suppress(OSError, ValueError):
         print(printed(described), end="", file=sys.__stderr__, flush=True)
     return pickle.dumps(masked(described))
@@ -65,8 +85,21 @@ def _pickled(error: BaseException) -> bytes | None:
     return None
 
 
-def _hint(error: BaseException) -> str:
+def _hint(error: BaseException, trace: str) -> str:
     header = _task.header
+    for name, version in _task.versions().items():
+        of_script = header["versions"].get(name, version)
+        if (
+            of_script != version
+            and name in trace
+            and isinstance(error, (ImportError, AttributeError))
+        ):
+            return (
+                f"The script has {name} {of_script}, and calls have {version}. Install one version on "
+                'both sides, or send yours with options(packages="mine").'
+            )
+    if found := next((hint for sign, hint in _HINTS if re.search(sign, trace)), ""):
+        return found
     if isinstance(error, ModuleNotFoundError):
         name = (error.name or "NAME").partition(".")[0]
         return (

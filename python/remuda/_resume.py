@@ -142,6 +142,12 @@ class NamedMap:
         if not calls:
             return [], None
         record = fingerprint.record(function, options, calls.code)
+        if self._resume in (True, "auto") and (doubts := fingerprint.doubts()):
+            warn(
+                f"the next run will not recognise {_listed(doubts, '')}, whose pickle differs each time, "
+                f"so it cannot resume {self._name!r}. Make that value inside the function; unless it is an "
+                'item, resume="anyway" also keeps the results'
+            )
         mark: Mark = {"origins": [job for _, job in upstream], "after": list(calls.after)}
         if self._has_released:
             mark["has_released"] = True
@@ -206,9 +212,11 @@ class NamedMap:
         """Returns the parts whose results still count. Cancels those that should not go on."""
         if not history.parts:
             if self._namesake:
+                is_active = self._connection.jobs.status(self._namesake).is_active
+                rest = f"; the old one goes on until `remuda cancel {self._namesake}`" * is_active
                 (say if self._resume == "auto" else warn)(
                     f"the job {self._name!r} ({self._namesake}) has other items, another owner or "
-                    "forgotten parts, so this map starts anew"
+                    f"forgotten parts, so this map starts anew{rest}"
                 )
             return []
         last = history.marks[-1]
@@ -216,7 +224,12 @@ class NamedMap:
             return self._start_anew(history, "the job whose results it takes has started anew")
         changes = self._changes(history, mark, record, function)
         if changes and self._resume == "auto":
-            return self._start_anew(history, f"this has changed: {changes}")
+            self._start_anew(history, f"this has changed: {changes}")
+            say(
+                f"client.job({history.parts[0].job!r}) has the old results; "
+                'resume="anyway" would have kept them'
+            )
+            return []
         if changes and self._resume != "anyway":
             raise FunctionChanged(
                 f"this has changed since the job {self._name!r} began: {changes}. Give "

@@ -12,7 +12,7 @@ import types
 from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
-from . import _draws, _notices, _parcels, _script, _tally, _task
+from . import _draws, _notices, _parcels, _script, _settings, _tally, _task
 from ._constant import ATOMS
 from ._errors import ClusterError, NotPicklable
 from ._folder import Folder
@@ -91,6 +91,8 @@ class Runner:
         header = loads(program)
         if not _task.code_folders:
             _task.code_folders += sys.path[: len(header["code"])]
+            if header["package_trees"]:
+                _settings.show_packages(_task.code_folders[-header["package_trees"] :])
             imports.install(_task.code_folders)
             imports.after("multiprocessing.spawn", _script.pass_to_children)
         _task.agent, _task.header = agent, header
@@ -108,11 +110,13 @@ class Runner:
         self._is_first = True
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
-            function, is_plain = self._script(setup).function(header["function"])
+            script = self._script(setup)
+            function, is_plain = script.function(header["function"])
         except BaseException:
             # Each call tries again and reports the error.
             return
-        if is_plain and self._folder.is_empty and not header["sources"]:
+        needs_care = header["sources"] or script.folder or script.raises_warnings
+        if is_plain and self._folder.is_empty and not needs_care:
             self._shared = function
 
     def call(self, index: int, item: bytes) -> bytes | tuple[bool, dict[str, Any]]:
@@ -178,9 +182,13 @@ class Runner:
             args = self._with_results(index, [] if self._numbers else list(unpack(item)))
         else:
             args = (self._numbers[index],) if self._numbers else unpack(item)
-        self._folder.enter()
+        self._folder.enter(script.folder)
         before = _tally.of(script.variables(), function) if self._is_first else None
         try:
+            if script.raises_warnings:
+                return _settings.call_strictly(
+                    script.settings, lambda: _watched(function, args, kwargs)
+                )
             return _watched(function, args, kwargs)
         finally:
             script.watch.check(_notices.note_once)

@@ -11,7 +11,7 @@ import sys
 import types
 from typing import Any, Callable, NamedTuple
 
-from . import _constant, _draws, _notices, _parcels, _scope, _settings
+from . import _accessors, _constant, _draws, _notices, _parcels, _scope, _settings, _task
 from ._imports import imports
 from ._parcels import Pointer, unpack
 
@@ -34,6 +34,7 @@ class Setup(NamedTuple):
     paths: list[str]
     # True if the script seeds a global random generator, and its calls do not.
     is_seeded: bool
+    accessors: list[bytes]
 
 
 def _define(scope: _scope.Scope, parcel: bytes) -> None:
@@ -54,7 +55,13 @@ class _Initialized:
             _define(scope, parcels[0])
             function, arguments = unpack(parcels[1])
         _draws.loaded.clear()
+        settings, folder = _settings.of_script(True), os.getcwd()
         awaited(function(*arguments))
+        self.settings = _settings.changes(settings)
+        # The folder that it has entered. One below the call's own is relative.
+        self.folder = (os.getcwd() + os.sep).removeprefix(folder + os.sep)
+        # Workers before release 0.4.0 lack this.
+        getattr(_task.agent, "keep_children", bool)()
         self.names = set(vars(scope.main))
         self._objects = dict(scope.objects)
         self._namespaces = {key: dict(it) for key, it in scope.namespaces.items()}
@@ -82,7 +89,7 @@ class Script:
     def __init__(self, setup: bytes) -> None:
         global _initialized
         self._setup = own = Setup(*pickle.loads(setup))
-        self._settings, self._modules = unpack(own.settings), unpack(own.modules)
+        self.settings, self._modules = unpack(own.settings), unpack(own.modules)
         self._paths: dict[Pointer, str] = {}
         self._functions: dict[bytes, Callable[..., Any]] = {}
         # With an initializer, the next script changes this one's scope.
@@ -101,6 +108,12 @@ class Script:
                     base.define(own.definitions)
                 else:
                     _define(self._scope, own.definitions)
+                _accessors.register(own.accessors)
+        if base:
+            self.settings = _settings.changed(self.settings, base.settings)
+            _settings.apply(self.settings)
+        self.folder = base.folder if base else ""
+        self.raises_warnings = _settings.raises_warnings(self.settings)
         self._paths.update(base.paths if base else {})
         # A value that the script has assigned in a module may have brought a class.
         has_state = base or any(isinstance(it, type) for it in self._scope.objects.values())
@@ -130,7 +143,7 @@ class Script:
 
     def _enter(self) -> None:
         _scope.enter(self._scope)
-        _settings.apply(self._settings)
+        _settings.apply(self.settings)
         imports.begin(self._modules, unpack, keeps_caches=not self.can_return)
 
     def take_up(self) -> bool:
@@ -139,6 +152,7 @@ class Script:
             return False
         if _scope.current is not self._scope:
             self._enter()
+            self.watch.forget_draws()
         return True
 
     def variables(self) -> dict[str, Any]:

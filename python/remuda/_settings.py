@@ -5,6 +5,7 @@ Each job brings those of its script. A worker also takes back what the calls of 
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import functools
 import importlib
@@ -13,7 +14,7 @@ import re
 import sys
 import warnings
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, Callable
 
 from . import _notices
 
@@ -33,12 +34,10 @@ _levels: dict[str, int] = {}
 def of_script(with_argv: bool) -> dict[str, Any]:
     """Returns this process's settings as plain data."""
     found: dict[str, Any] = {"recursion": sys.getrecursionlimit()}
-    found["argv"] = sys.argv if with_argv else sys.argv[:1]
-    # The script decides whether a warning is an error, when it raises the warning again.
+    found["argv"] = sys.argv[:] if with_argv else sys.argv[:1]
     found["warnings"] = tuple(
-        (action == "ignore", _pattern(text), kind, _pattern(module), line)
+        (action, _pattern(text), _names(kind), _pattern(module), line)
         for action, text, kind, module, line in warnings.filters
-        if kind.__module__ == "builtins"
     )
     if decimal := sys.modules.get("decimal"):
         context = decimal.getcontext().copy()
@@ -55,6 +54,36 @@ def of_script(with_argv: bool) -> dict[str, Any]:
     return found
 
 
+def _names(kind: Any) -> tuple[tuple[str, str], ...]:
+    kinds = kind if isinstance(kind, tuple) else (kind,)
+    return tuple((it.__module__, it.__qualname__) for it in kinds)
+
+
+class _ByName(type):
+    """Stands for a class of warnings in a filter, so that its module need not be imported."""
+
+    def __subclasscheck__(cls, other: type) -> bool:
+        return _names(cls)[0] in _names(other.__mro__)
+
+
+def changes(before: dict[str, Any]) -> dict[str, Any]:
+    """Returns the settings that differ from an earlier result of `of_script`. None is the default."""
+    now = of_script(True)
+    found = {
+        key: now.get(key) for key in {*now, *before} if repr(now.get(key)) != repr(before.get(key))
+    }
+    return {
+        **found,
+        "warnings": tuple(it for it in now["warnings"] if it not in before["warnings"]),
+    }
+
+
+def changed(settings: dict[str, Any], by: dict[str, Any]) -> dict[str, Any]:
+    """Returns settings with a result of `changes`."""
+    both = {**settings, **by, "warnings": by["warnings"] + settings["warnings"]}
+    return {key: it for key, it in both.items() if it is not None}
+
+
 def _pattern(pattern: Any) -> str:
     return "" if pattern is None else getattr(pattern, "pattern", pattern)
 
@@ -67,22 +96,47 @@ def kept() -> Iterator[None]:
         yield
     finally:
         _variables.update(os.environb._data.items() - variables.items())  # type: ignore[attr-defined]
+        for name in variables.keys() - os.environb._data.keys():  # type: ignore[attr-defined]
+            _variables.pop(name, None)
         _path[:] = [it for it in sys.path if it in _path or it not in path]
         _filters[:0] = [it for it in warnings.filters if it not in filters and it not in _filters]
 
 
 @functools.lru_cache(maxsize=16)
-def _filter_list(filters: tuple[tuple[Any, ...], ...]) -> list[Any]:
+def _filter_list(filters: tuple[tuple[Any, ...], ...], kept_actions: tuple[str, ...]) -> list[Any]:
+    """The script takes the other actions, when it raises a warning again."""
     return [
         (
-            "ignore" if is_ignored else "default",
+            action if action in kept_actions else "default",
             re.compile(text, re.IGNORECASE) if text else None,
-            kind,
+            getattr(builtins, name)
+            if owner == "builtins" and hasattr(builtins, name)
+            else _ByName(name, (Warning,), {"__module__": owner}),
             re.compile(module) if module else None,
             line,
         )
-        for is_ignored, text, kind, module, line in filters
+        for action, text, kinds, module, line in filters
+        for owner, name in kinds
     ]
+
+
+def raises_warnings(settings: dict[str, Any]) -> bool:
+    return any(it[0] == "error" for it in settings["warnings"])
+
+
+def call_strictly(settings: dict[str, Any], function: Callable[[], Any]) -> Any:
+    """Lets the filter "error" count in one call. The script's imports may have come before it."""
+    with warnings.catch_warnings():
+        warnings.filters[:0] = _filter_list(settings["warnings"], ("ignore", "error"))  # type: ignore[index]
+        return function()
+
+
+def show_packages(folders: list[str]) -> None:
+    """Lets the processes that calls start find the modules and commands of `packages`."""
+    with kept():
+        os.environ["_REMUDA_PYTHON"] = sys.executable
+        for name, own in (("PYTHONPATH", folders), ("PATH", [f"{it}/bin" for it in folders])):
+            os.environ[name] = os.pathsep.join(filter(None, [*own, os.environ.get(name)]))
 
 
 def apply(settings: dict[str, Any]) -> None:
@@ -93,7 +147,7 @@ def apply(settings: dict[str, Any]) -> None:
     sys.path[:], sys.argv[:] = _path, settings["argv"]
     sys.setrecursionlimit(max(settings["recursion"], _LOWEST_RECURSION))
     warnings.resetwarnings()
-    warnings.filters.extend(_filter_list(settings["warnings"]) + _filters)  # type: ignore[attr-defined]
+    warnings.filters.extend(_filter_list(settings["warnings"], ("ignore",)) + _filters)  # type: ignore[attr-defined]
     if decimal := _module("decimal", settings):
         decimal.setcontext(settings.get("decimal", decimal.Context()).copy())
     if numpy := _module("numpy", settings):

@@ -12,12 +12,12 @@ import types
 
 import cloudpickle
 
-from . import _bytecode, _code, _constant, _modules, _settings, _source, _task
+from . import _accessors, _bytecode, _code, _constant, _modules, _settings, _source, _task
 from ._bytecode import Uses
 from ._connection import local_clusters
-from ._errors import warn
+from ._errors import NotPicklable, warn
 from ._options import Initializer, Options
-from ._pickler import CallPickler, DefinitionsPickler, Needs
+from ._pickler import CallPickler, DefinitionsPickler, Needs, ResultPickler
 from ._script import Setup
 from ._stored import LARGE_BYTES, Packer, Ref, Stored, cached
 
@@ -69,8 +69,20 @@ def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[
         _variables(uses, code, options, packer.connection.address),
         _paths(own),
         _is_seeded(uses, code),
+        _packed_accessors(packer, uses),
     )
     return pickle.dumps(tuple(setup), 5), code
+
+
+def _packed_accessors(packer: Packer, uses: list[Uses]) -> list[bytes]:
+    parcels = []
+    for it in _accessors.named({name for used in uses for name in used.names}):
+        role, pickler = f"the accessor {it[1]}", ResultPickler(LARGE_BYTES)
+        try:
+            parcels.append(packer.pack(it, role, pickler, inline=_SMALL_BYTES))
+        except NotPicklable as error:
+            warn(str(error))
+    return parcels
 
 
 def _definitions(packer: Packer, needs: Needs, role: str, inline: int) -> _Definitions:

@@ -150,6 +150,8 @@ class Calls:
             "form": self.form,
             "needs": needs,
             "code": [it.pointer for it in trees],
+            "package_trees": self.code.package_trees,
+            "versions": _task.versions(),
             "software": software,
             "in_place": options.in_place,
             "workdir": self.code.workdir and self.code.workdir.pointer,

@@ -5,8 +5,11 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, Protocol
+
+from ._modules import attributes
 
 if TYPE_CHECKING:
     import pathlib
@@ -98,6 +101,12 @@ def platform() -> str:
     except (OSError, ValueError):
         library = None
     return f"{os.uname().machine} with {library or 'another C library'}"
+
+
+def versions() -> dict[str, str]:
+    """The versions of the imported libraries whose pickles other versions often cannot read."""
+    names = filter(sys.modules.__contains__, ("numpy", "pandas", "scipy", "sklearn", "torch"))
+    return {it: str(attributes(sys.modules[it]).get("__version__")) for it in names}
 
 
 @contextlib.contextmanager

@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-import sys
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable
 
@@ -16,6 +15,7 @@ from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 from ._call import Call
 from ._client import Client
 from ._dispatcher import Dispatcher
+from ._errors import warn
 from ._future import Future, interrupt
 from ._options import OptionArguments
 from ._stored import KnownArrays
@@ -24,6 +24,12 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 __all__ = ["RemudaBackend"]
+
+# The values of joblib's settings that ask for nothing which this backend does not do.
+_HARMLESS = {"max_nbytes": (1 << 20, "1M"), "mmap_mode": ("r", "c")}
+
+# joblib itself acts on these.
+_OF_JOBLIB = ("prefer", "require", "verbose", "context")
 
 
 def _run(batch: Callable[[], list[Any]]) -> list[Any]:
@@ -45,9 +51,23 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> None:
         super().__init__(nesting_level=nesting_level)
         self._client = (client or Client()).options(**options)
+        self._options = self._client._options
         self._futures: set[futures.Future[Any]] = set()
         # The open calls of one `Parallel` share their large arrays.
         self._arrays = KnownArrays()
+
+    def configure(  # type: ignore[override]
+        self, n_jobs: int | None = 1, parallel: object = None, **given: Any
+    ) -> int:
+        """Takes the keywords of one `Parallel`."""
+        if "maxtasksperchild" in given:
+            given["max_calls"] = given.pop("maxtasksperchild")
+        own = {name: given.pop(name) for name in OptionArguments.__annotations__ if name in given}
+        self.parallel, self._options = parallel, self._client.options(**own)._options
+        for name, value in given.items():
+            if name not in _OF_JOBLIB and value not in (None, *_HARMLESS.get(name, ())):
+                warn(f"{name}={value!r} has no effect with the backend remuda")
+        return self.effective_n_jobs(n_jobs)
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -69,9 +89,7 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> Future[Any]:
         connection = self._client._connection()
         try:
-            call = Call(
-                connection, self._client._options, (_run, (func,), {}), self._arrays, "joblib"
-            )
+            call = Call(connection, self._options, (_run, (func,), {}), self._arrays, "joblib")
         except Exception as error:
             # joblib also submits from callbacks, where an exception would be lost.
             future: Future[Any] = Future()
@@ -92,10 +110,7 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
         return out.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
-        if isinstance(sys.exc_info()[1], KeyboardInterrupt):
-            interrupt(self._futures)
-        for future in list(self._futures):
-            future.cancel()
+        interrupt(self._futures)
 
 
 joblib.register_parallel_backend("remuda", RemudaBackend)

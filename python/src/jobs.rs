@@ -17,7 +17,7 @@ use proto::description::{
 };
 use proto::ids::{JobId, LogIndex};
 use proto::secret;
-use proto::status::{Role, TaskState};
+use proto::status::{ErrorCode, Role, TaskState};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
@@ -380,6 +380,23 @@ impl Jobs {
     fn wait(&self, py: Python<'_>, job: &str, longest: f64) -> PyResult<()> {
         let job = id(job)?;
         self.0.run(py, move |client| client.wait_at_most(job, seconds(longest)))
+    }
+
+    /// Returns false if the masters are too old to cancel single tasks.
+    fn cancel_tasks(&self, py: Python<'_>, job: &str, runs: Runs) -> PyResult<bool> {
+        let (job, tasks) =
+            (id(job)?, Vec::from_iter(runs.into_iter().map(|(start, end)| start..end)));
+        self.0.run(py, move |client| match client.cancel_tasks(&client.whole(job)?, &tasks) {
+            Err(error) if error.code() == Some(ErrorCode::UnknownType) => Ok(false),
+            cancelled => cancelled.map(|()| true),
+        })
+    }
+
+    /// Returns the job and the position of each running task, and true if all workers have answered.
+    fn running(&self, py: Python<'_>) -> PyResult<(Vec<(String, u64)>, bool)> {
+        let found = self.0.run(py, |client| client.workers()?.activities(None))?;
+        let tasks = found.tasks.iter().map(|(_, it)| (it.job.to_string(), it.task.0));
+        Ok((tasks.collect(), found.silent.is_empty()))
     }
 
     fn cancel(&self, py: Python<'_>, job: &str) -> PyResult<()> {

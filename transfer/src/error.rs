@@ -60,4 +60,12 @@ macro_rules! failures {
     )+};
 }
 
-failures!(std::io::Error, postcard::Error, proto::tree::TreeError, url::ParseError, client::Closed);
+failures!(
+    std::io::Error,
+    postcard::Error,
+    proto::tree::TreeError,
+    url::ParseError,
+    client::Closed,
+    reqwest::Error,
+    hyper::http::Error
+);

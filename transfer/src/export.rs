@@ -21,6 +21,9 @@ use crate::s3::quoted;
 /// The most parts that S3 takes for one object.
 const PARTS: u64 = 10_000;
 
+/// The codes by which S3 says that it no longer has the parts of an upload.
+const STALE: [&str; 2] = ["NoSuchUpload", "InvalidPart"];
+
 struct Export<'a> {
     remote: &'a Remote,
     to: S3Location,
@@ -29,6 +32,9 @@ struct Export<'a> {
     /// The uploads that have begun, by their keys.
     uploads: BTreeMap<String, Upload>,
     jobs: Vec<Job>,
+    /// True while the same command could go on after a failure.
+    can_resume: bool,
+    can_verify: bool,
 }
 
 impl Transfers<'_> {
@@ -36,12 +42,30 @@ impl Transfers<'_> {
     pub fn export(&mut self, source: &Source, to: &S3Location, overwrites: bool) -> Result<()> {
         let (to, files) = self.objects_of(source, to)?;
         let remote = &self.remote(to.to_string())?;
-        let mut export = Export { remote, to, files, uploads: BTreeMap::new(), jobs: Vec::new() };
+        let mut export = Export {
+            remote,
+            to,
+            files,
+            uploads: BTreeMap::new(),
+            jobs: Vec::new(),
+            can_resume: false,
+            can_verify: true,
+        };
         let result = export.begin(self, overwrites).and_then(|()| export.send(self));
-        let Export { to, uploads, jobs, .. } = export;
+        let Export { to, uploads, jobs, can_resume, .. } = export;
         if matches!(&result, Err(Error::Cluster(it)) if it.kind() == remuda::ErrorKind::Unreachable)
         {
             return result;
+        }
+        if can_resume
+            && result
+                .as_ref()
+                .is_err_and(|it| !STALE.iter().any(|code| it.to_string().contains(code)))
+        {
+            let parts =
+                if uploads.is_empty() { "" } else { "; until then, its multipart uploads remain" };
+            self.watcher.note(&format!("the same command goes on with this export{parts}"));
+            return result.map_err(|error| error.at(to));
         }
         if result.is_err() && !uploads.is_empty() {
             let abort = Order::Abort(to.clone(), uploads.into_values().collect());
@@ -49,7 +73,7 @@ impl Transfers<'_> {
                 self.watcher.note(&format!("unfinished multipart uploads remain in {to}"));
             }
         }
-        // Only an interrupted export goes on. The next one must not take these results.
+        // The next export must not take these results.
         let forgotten = jobs.iter().try_for_each(|job| job.forget().map(drop));
         result.map_err(|error| error.at(to)).and(forgotten.map_err(Error::from))
     }
@@ -64,7 +88,8 @@ impl Transfers<'_> {
             // The task needs the user's key, which reaches only workers that get the user's secrets.
             match self.remote(to.to_string())?.secret {
                 Some(_) => {
-                    self.ask(&self.remote(source.to_string())?, &Order::Gather(job, path.into()))
+                    let remote = self.remote(source.to_string())?;
+                    self.ask(&remote, &Order::Gather(job, path.into()))
                 }
                 None => gather(&self.client, job, path),
             }
@@ -154,6 +179,10 @@ impl Export<'_> {
         self.jobs.extend(started.jobs.iter().cloned());
         let mut texts = Vec::new();
         for outputs in transfers.finish(&mut started)? {
+            if let Some(note) = outputs.note(&transfers.client)? {
+                transfers.watcher.note(&note);
+                self.can_verify = false;
+            }
             texts.extend(outputs.answer::<Vec<String>>(&transfers.client)?);
         }
         Ok(texts)
@@ -173,6 +202,7 @@ impl Export<'_> {
         let step = Step { key, ..Step::single(self.remote, "prepare") };
         let begun = uploads.into_iter().zip(self.run(transfers, step, &[(order, Vec::new())])?);
         self.uploads = begun.map(|(it, id)| (it.key.clone(), Upload { id, ..it })).collect();
+        (self.can_resume, transfers.is_server_known) = (true, true);
         Ok(())
     }
 
@@ -211,7 +241,7 @@ impl Export<'_> {
                 self.uploads.keys().cloned().zip(transfers.ask::<Vec<_>>(self.remote, &order)?),
             );
         }
-        self.verify(transfers, &tags)
+        if self.can_verify { self.verify(transfers, &tags) } else { Ok(()) }
     }
 
     /// Finds objects that were removed or replaced while the export was interrupted.
@@ -222,6 +252,7 @@ impl Export<'_> {
     ) -> Result<()> {
         let listing: Listing =
             transfers.ask(self.remote, &Order::List(Location::S3(self.to.clone())))?;
+        self.can_resume = false;
         for it in listing.objects {
             let has_length = self.files.get(&it.key).map(|it| it.1) == it.length;
             if has_length && (it.tag.is_none() || it.tag == tags.get(&it.key).map(|it| quoted(it)))

@@ -22,7 +22,7 @@ use self::registry::Reference;
 use self::stack::Stack;
 use crate::error::{Error, Result, fail};
 use crate::jobs::{Remote, Step, Transfers, Work};
-use crate::order::{Image, Layer, Order};
+use crate::order::{Identity, Image, Layer, Order};
 use crate::outline::Outline;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +39,8 @@ impl ImageSource {
             Some(text) => Reference::parse(text).map(|_| ImageSource::Registry(text.into())),
             None if given.is_file() || given.is_dir() => Ok(ImageSource::Local(given.into())),
             None if node::text::is_url(given.as_os_str().as_encoded_bytes()) => Err(Error::Invalid(
-                "the URL of an image begins with docker://; fetch a copy of an archive or a .sif: \
-                 remuda get $(remuda put URL) PATH".into(),
+                "the URL of an image begins with docker://; fetch a copy of an archive or a .sif, \
+                 with `apptainer pull` or, from S3 and the web, `remuda get $(remuda put URL) PATH`".into(),
             )),
             None => Err(Error::Invalid(format!(
                 "there is no file {}: an image is docker://NAME, an archive, a .sif, a folder or name:NAME",
@@ -56,7 +56,8 @@ impl Transfers<'_> {
             ImageSource::Local(path) => path,
             ImageSource::Registry(text) => {
                 let remote = self.remote(Reference::parse(text)?.to_string())?;
-                let image = self.ask(&remote, &Order::Resolve(text.clone()))?;
+                let image = self.resolve(&remote, text)?;
+                self.is_server_known = true;
                 let work =
                     |it: &Layer| Ok((Order::Unpack(Some(text.clone()), it.clone()), Vec::new()));
                 return self.stack(&remote, &image, work);
@@ -76,6 +77,27 @@ impl Transfers<'_> {
         let work =
             |it: &Layer| Ok((Order::Unpack(None, it.clone()), vec![archive.store(it, client)?]));
         self.stack(&remote, &archive.image(&processor)?, work)
+    }
+
+    /// Finds the layers of an image. A known digest costs no pull.
+    fn resolve(&mut self, remote: &Remote, text: &str) -> Result<Image> {
+        let reference = Reference::parse(text)?;
+        let (digest, processor) = match reference.digest.clone() {
+            Some(digest) => (Some(digest), self.ask(remote, &Order::NameProcessor)?),
+            None => match self.ask::<Identity>(remote, &Order::Identify(text.into())) {
+                // Workers of 0.3.0 do not know this order.
+                Err(Error::Failed(_)) => Default::default(),
+                answer => answer?.map_err(Error::Failed)?,
+            },
+        };
+        let Some(digest) = digest else { return self.ask(remote, &Order::Resolve(text.into())) };
+        let pinned = format!("{reference}@{digest}");
+        let step = Step {
+            key: Some(format!("{pinned} {processor}").into()),
+            ..Step::single(remote, "resolve")
+        };
+        let mut started = self.start(step, |_| Ok((Order::Resolve(pinned.clone()), Vec::new())))?;
+        self.finish(&mut started)?[0].answer(&self.client)
     }
 
     /// Stores a folder with its links, and with the times that Python's compiled files depend on.

@@ -9,12 +9,12 @@ use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 
 use crate::error::{Result, fail};
+use crate::http::CHANGED;
 use crate::image::ImageSource;
 use crate::jobs::{Remote, Step, Transfers};
 use crate::location::Location;
 use crate::order::{Listing, OBJECTS, Object, Order, Piece, batches, cut};
 use crate::outline::{Outline, parts};
-use crate::web::CHANGED;
 
 /// Something that becomes a stored file or tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +53,23 @@ impl Transfers<'_> {
 
     fn import_data(&mut self, from: &Location) -> Result<Pointer> {
         let remote = self.remote(from.to_string())?;
+        if let key @ Some(_) = key_of_digest(from)
+            && let Some(outputs) = self.stored(Step { key, ..Step::single(&remote, "import") })?
+            && let Some((file, length)) = outputs[0].file(0)
+        {
+            return Ok(Pointer { is_tree: false, file, length });
+        }
         let mut listing: Listing = self.ask(&remote, &Order::List(from.clone()))?;
         listing.note.iter().for_each(|it| self.watcher.note(&format!("{from}: {it}")));
+        self.is_server_known = true;
+        if key_of_digest(from).is_some() {
+            // Mirrors have equal bytes under their own ETags.
+            listing.objects.iter_mut().for_each(|it| it.tag = None);
+        } else if listing.objects.is_empty() && from.to_string().contains(['*', '?', '[']) {
+            fail!(
+                "there is no such object, and a key takes no wildcards: name the prefix before them"
+            );
+        }
         check(&mut listing)?;
         let files = self.fetch(&remote, from, &listing)?;
         let Some(prefix) = &listing.prefix else {
@@ -76,22 +91,23 @@ impl Transfers<'_> {
         from: &Location,
         listing: &Listing,
     ) -> Result<Vec<Option<StoredFile>>> {
-        let has_digest = matches!(from, Location::Web { sha256: Some(_), .. });
-        let may_cut = listing.has_ranges && !has_digest;
-        let pieces: Vec<_> = listing.objects.iter().flat_map(|it| cut(it, may_cut)).collect();
+        let pieces: Vec<_> =
+            listing.objects.iter().flat_map(|it| cut(it, listing.has_ranges)).collect();
         let tasks = batches(&pieces, |it| it.length().unwrap_or(0));
-        let has_version = |it: &Object| has_digest || it.tag.is_some() || it.length == Some(0);
+        let has_version = |it: &Object| it.tag.is_some() || it.length == Some(0);
         let key = postcard::to_stdvec(&(from, &tasks))?;
         let step = Step {
             remote,
             verb: "import",
-            key: listing.objects.iter().all(has_version).then_some(key),
+            key: key_of_digest(from).or(listing.objects.iter().all(has_version).then_some(key)),
             task_count: tasks.len(),
             total_bytes: pieces.iter().filter_map(Piece::length).sum(),
         };
         let work = |at: usize| Ok((Order::Fetch(from.clone(), tasks[at].to_vec()), Vec::new()));
         let mut started = self.start(step, work)?;
         let outputs = self.finish(&mut started)?;
+        let note = outputs.iter().find_map(|it| it.note(&self.client).transpose()).transpose()?;
+        note.inspect(|it| self.watcher.note(&format!("{from}: {it}")));
         let mut stored =
             tasks.iter().zip(&outputs).flat_map(|(task, it)| (0..task.len()).map(|at| it.file(at)));
         let join = |of_object: &[Piece]| {
@@ -100,6 +116,11 @@ impl Transfers<'_> {
         };
         pieces.chunk_by(|a, b| a.object.key == b.object.key).map(join).collect()
     }
+}
+
+fn key_of_digest(from: &Location) -> Option<Vec<u8>> {
+    let Location::Web { sha256: Some(digest), .. } = from else { return None };
+    Some(format!("file {digest}").into())
 }
 
 /// Refuses objects that make no tree, and drops the markers of folders that have content.

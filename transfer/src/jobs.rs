@@ -1,9 +1,10 @@
 //! Runs the orders of a transfer as jobs, and takes over the results of earlier equal ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{Client, StoredFile};
+use proto::description::QUESTION_CPU_MILLI;
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::segment::OutputContent;
@@ -16,12 +17,16 @@ use serde::de::DeserializeOwned;
 
 use crate::credentials::{self, ENDPOINT};
 use crate::error::{Error, Result, fail};
-use crate::order::{ANSWER, INPUT, ORDER, Order};
+use crate::order::{ANSWER, EXIT_NOT_REFUSED, INPUT, NOTE, ORDER, Order};
+use crate::patience::KNOWN_VARIABLE;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The number of looks after which the user hears that no worker has begun.
 const QUIET_LOOKS: u32 = 20;
+
+/// The number of looks between two questions to the workers, whether tasks wait for their server.
+const ASKING_LOOKS: u32 = 6;
 
 /// The most tasks at a time for a web server, which is not built for a whole cluster.
 const WEB_TASKS: u64 = 2;
@@ -41,6 +46,10 @@ pub struct Transfers<'a> {
     replica_count: u8,
     /// The user, as the masters name the owner of a job. It is known after the first job.
     owner: Option<String>,
+    /// The priority of its jobs.
+    pub priority: i32,
+    /// True once the server has answered, so that its absence is an outage and not a wrong address.
+    pub(crate) is_server_known: bool,
 }
 
 /// The order and the input files of one task.
@@ -82,10 +91,19 @@ impl Outputs {
     }
 
     pub(crate) fn answer<T: DeserializeOwned>(&self, client: &Client) -> Result<T> {
-        let Some(&(file, length)) = self.0.get(ANSWER.as_bytes()) else {
-            fail!("a task gave no answer")
-        };
-        Ok(postcard::from_bytes(&client.begin_get(file, 0..length, length).wait()??)?)
+        let Some(bytes) = self.read(ANSWER, client)? else { fail!("a task gave no answer") };
+        Ok(postcard::from_bytes(&bytes)?)
+    }
+
+    pub(crate) fn note(&self, client: &Client) -> Result<Option<String>> {
+        Ok(self
+            .read(NOTE, client)?
+            .map(|it| String::from_utf8_lossy(&it).replace(char::is_control, " ")))
+    }
+
+    fn read(&self, name: &str, client: &Client) -> Result<Option<Vec<u8>>> {
+        let Some(&(file, length)) = self.0.get(name.as_bytes()) else { return Ok(None) };
+        Ok(Some(client.begin_get(file, 0..length, length).wait()??))
     }
 }
 
@@ -110,18 +128,31 @@ impl Started<'_> {
 impl<'a> Transfers<'a> {
     pub fn new(cluster: &'a Cluster, replica_count: u8, watcher: &'a mut dyn Watcher) -> Self {
         let client = cluster.client().with_replicas(replica_count);
-        Transfers { cluster, client, watcher, replica_count, owner: None }
+        Transfers {
+            cluster,
+            client,
+            watcher,
+            replica_count,
+            owner: None,
+            priority: 0,
+            is_server_known: false,
+        }
     }
 
     /// Chooses the user's secret for an address.
-    pub(crate) fn remote(&self, url: String) -> Result<Remote> {
+    pub(crate) fn remote(&mut self, url: String) -> Result<Remote> {
         let secret = credentials::choose(self.client.secrets()?.into_iter().map(|it| it.0), &url);
         let remote = Remote { url, secret };
-        let is_elsewhere = || credentials::variables().contains_key(ENDPOINT);
-        if remote.secret.is_none() && remote.url.starts_with("s3://") && is_elsewhere() {
+        if remote.secret.is_none() && remote.url.starts_with("s3://") {
             // Amazon may have a stranger's bucket of that name.
-            let advice = remote.advice();
-            return Err(Error::Invalid(format!("workers do not see your {ENDPOINT}{advice}")));
+            let advice = remote.advice(true);
+            if credentials::variables().contains_key(ENDPOINT) {
+                return Err(Error::Invalid(format!("workers do not see your {ENDPOINT}{advice}")));
+            } else if credentials::has_endpoint_in_profile() {
+                self.watcher.note(&format!(
+                    "workers do not see the endpoint of your profile, and ask Amazon{advice}"
+                ));
+            }
         }
         Ok(remote)
     }
@@ -144,6 +175,19 @@ impl<'a> Transfers<'a> {
         step: Step<'b>,
         work: impl Fn(usize) -> Result<Work>,
     ) -> Result<Started<'b>> {
+        self.take_up(step, Some(&work))
+    }
+
+    /// Returns the outputs of a step if earlier jobs of the user have them all.
+    pub(crate) fn stored(&mut self, step: Step<'_>) -> Result<Option<Vec<Outputs>>> {
+        Ok(self.take_up(step, None)?.results.into_iter().collect())
+    }
+
+    fn take_up<'b>(
+        &mut self,
+        step: Step<'b>,
+        work: Option<&dyn Fn(usize) -> Result<Work>>,
+    ) -> Result<Started<'b>> {
         if step.key.is_some() && self.owner.is_none() {
             self.ask::<String>(step.remote, &Order::NameProcessor)?;
         }
@@ -165,6 +209,7 @@ impl<'a> Transfers<'a> {
             let (known, is_new) = match look() {
                 Err(error) if error.code() == Some(ErrorCode::Forgotten) => continue,
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
+                    let Some(work) = work else { break };
                     let sent = self.submit(&started.step, &job, missing.iter().map(|it| work(*it)));
                     // Another command may have been faster.
                     (look().map_err(|it| sent.err().unwrap_or(it.into()))?, true)
@@ -200,6 +245,9 @@ impl<'a> Transfers<'a> {
         for work in all {
             let (order, files) = work?;
             command.access(order.needs_access());
+            if order.is_question() {
+                command.limits(Limits::new().cpus(f64::from(QUESTION_CPU_MILLI) / 1e3));
+            }
             let order = postcard::to_stdvec(&order)?;
             let order = (self.client.put_bytes(&order[..])?, order.len() as u64);
             let files = files.into_iter().enumerate().map(|(at, file)| (at.to_string(), file));
@@ -208,7 +256,10 @@ impl<'a> Transfers<'a> {
                 files.map(|(name, (file, length))| entry(name, Node::File { file, length }));
             tasks.push(entry(tasks.len().to_string(), Node::Folder(Folder::new(files.collect())?)));
         }
-        command.id(job.id()).name(step.name()).array(..tasks.len() as u64);
+        if self.is_server_known {
+            command.env(KNOWN_VARIABLE, "true");
+        }
+        command.priority(self.priority).id(job.id()).name(step.name()).array(..tasks.len() as u64);
         let tree = self.client.put_folder(&Folder::new(tasks)?)?;
         command.input(INPUT, Source::file(tree.file.to_uuid()).join("{index}"));
         if step.remote.url.starts_with("http") {
@@ -223,7 +274,7 @@ impl<'a> Transfers<'a> {
             self.wait(&job, &started.step)?;
             let reason = self.collect(JobId(job.id().as_u128()), started)?;
             match (job.wait_for_success(), reason) {
-                (Err(_), Some(reason)) => fail!("{reason}{}", started.step.remote.advice()),
+                (Err(_), Some(reason)) => fail!("{reason}"),
                 (ending, _) => drop(ending?),
             }
         }
@@ -232,20 +283,27 @@ impl<'a> Transfers<'a> {
     }
 
     fn wait(&mut self, job: &Job, step: &Step<'_>) -> Result<()> {
-        let (id, mut look_count) = (job.id(), 0);
+        let (id, mut look_count, mut said) = (job.id(), 0, BTreeSet::new());
+        let activities = || {
+            let asked =
+                self.client.workers().and_then(|mut it| it.activities(Some(JobId(id.as_u128()))));
+            asked.unwrap_or_default().tasks.into_iter().map(|it| it.1)
+        };
         while job.wait_timeout(LOOK_INTERVAL)?.is_none() {
             let JobStatus { tasks, done, running, .. } = job.status()?;
             look_count += 1;
             if look_count == QUIET_LOOKS && done + running == 0 {
                 self.watcher.note(&format!("the transfer waits for a worker: remuda explain {id}"));
             }
+            if look_count % ASKING_LOOKS == 0 {
+                for it in
+                    activities().filter(|it| !it.text.is_empty() && said.insert(it.text.clone()))
+                {
+                    self.watcher.note(&format!("{}: {}", step.name(), it.text));
+                }
+            }
             let bytes = || {
-                let asked = self
-                    .client
-                    .workers()
-                    .and_then(|mut it| it.activities(Some(JobId(id.as_u128()))));
-                let begun =
-                    asked.unwrap_or_default().tasks.into_iter().filter_map(|it| it.1.progress);
+                let begun = activities().filter_map(|it| it.progress);
                 let left = (tasks - done) as f64 - begun.map(f64::from).sum::<f64>() / 1_000.0;
                 (step.total_bytes as f64 * (1.0 - left.max(0.0) / step.task_count as f64)) as u64
             };
@@ -265,8 +323,10 @@ impl<'a> Transfers<'a> {
                 && let Some(failed) = job.result(task.task_index)?.filter(|it| !it.success())
             {
                 let text = String::from_utf8_lossy(failed.stderr.trim_ascii());
+                let advice =
+                    started.step.remote.advice(failed.exit_code != Some(EXIT_NOT_REFUSED.into()));
                 reason = reason
-                    .or(Some(text.replace(char::is_control, " ")).filter(|it| !it.is_empty()));
+                    .or((!text.is_empty()).then(|| text.replace(char::is_control, " ") + &advice));
                 continue;
             }
             self.client.expand(&mut task.outputs)?;
@@ -284,7 +344,7 @@ impl<'a> Transfers<'a> {
 
 impl Remote {
     /// Returns the end of an error message, which names the secret or says how to set one.
-    fn advice(&self) -> String {
+    fn advice(&self, was_refused: bool) -> String {
         let server = self.url.split('/').take(3).collect::<Vec<_>>().join("/");
         match (&self.secret, self.url.split_once("://")) {
             (Some(name), _) => format!(" (with the secret {name})"),
@@ -293,8 +353,8 @@ impl Remote {
                     " (without a secret; set one: remuda secret set {server} --from-environment)"
                 )
             }
-            (None, Some(_)) => format!(" (without a secret for {server})"),
-            (None, None) => String::new(),
+            (None, Some(_)) if was_refused => format!(" (without a secret for {server})"),
+            (None, _) => String::new(),
         }
     }
 }

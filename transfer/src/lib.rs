@@ -2,7 +2,8 @@
 //!
 //! A transfer consists of ordinary jobs. `import.rs`, `export.rs` and `image.rs` run in the client:
 //! they write the orders of `order.rs`, run them through `jobs.rs`, and build trees from the results.
-//! `task.rs` carries out one order on a worker, with `s3.rs`, `web.rs` and `image/`.
+//! `task.rs` carries out one order on a worker, with `s3.rs`, `web.rs` and `image/`. All make their
+//! requests with `http.rs`, and repeat them as `patience.rs` says.
 //!
 //! See `docs/decisions/storage/transfers.md` for the reasons.
 
@@ -12,6 +13,7 @@ pub mod credentials;
 mod error;
 mod export;
 mod hashing;
+mod http;
 mod image;
 mod import;
 mod jobs;
@@ -19,6 +21,7 @@ mod location;
 mod meter;
 mod order;
 mod outline;
+mod patience;
 mod s3;
 mod task;
 mod tool;

@@ -33,6 +33,9 @@ impl Location {
         if !matches!(url.scheme(), "https" | "http") {
             let advice = match url.scheme() {
                 "docker" => "give an image to --image",
+                "ftp" | "ftps" | "sftp" | "rsync" => {
+                    "many such servers answer to https:// too; otherwise download it first"
+                }
                 "file" => "write a local path without file://",
                 _ => {
                     "write s3:// for every service that speaks S3, and name its endpoint in the secret"

@@ -17,6 +17,12 @@ pub(crate) const INPUT: &str = "work";
 pub(crate) const ORDER: &str = "order";
 pub(crate) const ANSWER: &str = "answer";
 
+/// An output with a remark for the user, if there is one.
+pub(crate) const NOTE: &str = "note";
+
+/// The exit code of a task whose failure has nothing to do with credentials.
+pub(crate) const EXIT_NOT_REFUSED: u8 = 3;
+
 /// The size of one request. It is a multiple of a block, and an export's task holds eight in memory.
 pub(crate) const PIECE_BYTES: u64 = 16 << 20;
 
@@ -50,9 +56,22 @@ pub(crate) enum Order {
     /// Stores the outputs of a job, or those at a path, as files. Answers with their pointer and a
     /// remark.
     Gather(JobId, Vec<u8>),
+    /// Answers with the [`Identity`] of a reference. It does not fail.
+    Identify(String),
 }
 
+/// The digest of a tag if the registry tells it, and the worker's processor.
+pub(crate) type Identity = Result<(Option<Sha256>, String), String>;
+
 impl Order {
+    /// Returns true if the task moves no data, and so needs no slot.
+    pub(crate) fn is_question(&self) -> bool {
+        matches!(
+            self,
+            Order::List(_) | Order::NameProcessor | Order::Resolve(_) | Order::Identify(_)
+        )
+    }
+
     /// Returns true if the task acts in the name of its owner.
     pub(crate) fn needs_access(&self) -> bool {
         matches!(self, Order::Gather(..))

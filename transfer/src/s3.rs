@@ -2,7 +2,11 @@
 
 mod connector;
 
-use std::sync::OnceLock;
+use std::fs::File;
+use std::io::Seek;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker};
 
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -14,12 +18,14 @@ use object_store::{
 };
 use proto::description::MACHINE_CREDENTIALS_VARIABLE;
 
-use self::connector::{Connector, Destination};
-use crate::credentials::{self, ENDPOINT, KEY_ID, REGION, SECRET_KEY, Settings, TOKEN};
+pub(crate) use self::connector::quoted;
+use self::connector::{Connector, Destination, IsTruncated};
+use crate::credentials::{self, ENDPOINT, KEY_ID, SECRET_KEY, Settings, VIRTUAL_HOSTS};
 use crate::error::{Error, Result, fail};
+use crate::http::{CHANGED, words_of};
 use crate::location::{S3Location, path_of};
 use crate::order::{Listing, Object, Part, Piece, Upload};
-use crate::web::{CHANGED, RETRIES, first_pause};
+use crate::patience::{Passing, Setback, persist_with};
 
 /// The metadata of a multipart object that names its stored file.
 const FILE: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("remuda-file"));
@@ -34,16 +40,20 @@ pub(crate) struct Bucket {
 
 /// Configures a client that takes no keys from its surroundings. Without any, the library would ask
 /// a cloud's metadata address, so unsigned requests get empty ones.
-fn builder_of(mut settings: Settings) -> AmazonS3Builder {
+fn builder_of(mut settings: Settings, bucket: &str) -> AmazonS3Builder {
+    if settings.get(VIRTUAL_HOSTS).is_some_and(|it| it == "true")
+        && let Some(endpoint) = settings.get_mut(ENDPOINT)
+    {
+        let host = format!("://{bucket}.");
+        *endpoint = endpoint.replacen(&host, "://", 1).replacen("://", &host, 1);
+    }
     let builder = AmazonS3Builder::new()
         .with_skip_signature(!settings.contains_key(KEY_ID))
         .with_access_key_id(settings.remove(KEY_ID).unwrap_or_default())
         .with_secret_access_key(settings.remove(SECRET_KEY).unwrap_or_default());
-    settings.into_iter().fold(builder, |builder, (name, value)| match name {
-        TOKEN => builder.with_token(value),
-        ENDPOINT => builder.with_endpoint(value),
-        REGION => builder.with_region(value),
-        _ => builder,
+    settings.into_iter().fold(builder, |builder, (name, value)| {
+        builder
+            .with_config(name.to_lowercase().parse().expect("the library has each setting"), value)
     })
 }
 
@@ -52,31 +62,51 @@ impl Bucket {
         let settings = credentials::settings(secret.unwrap_or_default())?;
         let (has_keys, builder) = match std::env::var(MACHINE_CREDENTIALS_VARIABLE).as_deref() {
             Ok("true") if secret.is_none() => (true, AmazonS3Builder::from_env()),
-            _ => (settings.contains_key(KEY_ID), builder_of(settings)),
+            _ => (settings.contains_key(KEY_ID), builder_of(settings, &location.bucket)),
         };
-        let mut retry = RetryConfig { max_retries: RETRIES as usize, ..RetryConfig::default() };
-        retry.backoff.init_backoff = 2 * first_pause();
+        // The library would repeat a request with its old signature.
+        let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let connector = Connector::default();
         let builder = builder.with_bucket_name(&location.bucket).with_retry(retry);
         let builder = builder.with_http_connector(connector.clone());
         Ok(Bucket { builder, connector, stores: Default::default(), has_keys })
     }
 
-    /// Makes a request about a key, and once more if the bucket turns out to be in another region.
+    /// Returns a remark for the user on the objects that were read.
+    pub(crate) fn note(&self) -> Option<&str> {
+        self.connector.0.note.get().map(String::as_str)
+    }
+
+    /// Returns true if the keys are valid, but the last listing was denied to them.
+    pub(crate) fn may_not_list(&self) -> bool {
+        self.connector.0.may_not_list.load(Ordering::Relaxed)
+    }
+
     fn ask<T>(
         &self,
         key: &str,
+        request: impl AsyncFnMut(&AmazonS3, &Path) -> object_store::Result<T>,
+    ) -> Result<T> {
+        self.ask_with(|| 0, key, request)
+    }
+
+    /// Makes a request about a key, and once more if the bucket turns out to be in another region.
+    fn ask_with<T>(
+        &self,
+        progress: impl Fn() -> u64,
+        key: &str,
         mut request: impl AsyncFnMut(&AmazonS3, &Path) -> object_store::Result<T>,
     ) -> Result<T> {
-        let path = path_of(key)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        loop {
-            let region = self.connector.region.get();
-            match self.store(region).and_then(|store| runtime.block_on(request(store, &path))) {
-                Err(_) if self.connector.region.get() != region => {}
-                result => return result.map_err(|error| explain(&error)),
+        let (path, region) = (path_of(key)?, &self.connector.0.region);
+        persist_with(progress, || {
+            loop {
+                let before = region.get();
+                match self.store(before).and_then(|store| block_on(request(store, &path))) {
+                    Err(_) if region.get() != before => {}
+                    result => return result.map_err(|error| explain(&error)),
+                }
             }
-        }
+        })
     }
 
     fn store(&self, region: Option<&String>) -> object_store::Result<&AmazonS3> {
@@ -108,28 +138,49 @@ impl Bucket {
 
     /// Returns the object with this key.
     pub(crate) fn find(&self, key: &str) -> Result<Option<Object>> {
-        let head = self.ask(key, async |store, path| match store.head(path).await {
+        self.ask(key, async |store, path| match store.head(path).await {
+            Ok(found) => Ok(Some(object_of(found))),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
             // Keys that may read only below a prefix are refused here. A listing decides.
-            Err(object_store::Error::PermissionDenied { .. }) => Ok(None),
-            result => optional(result),
-        });
-        Ok(head?.map(object_of))
+            Err(object_store::Error::PermissionDenied { .. }) => {
+                match store.list_paginated(Some(key), Default::default()).await {
+                    Ok(page) => {
+                        Ok(page.result.objects.into_iter().map(object_of).find(|it| it.key == key))
+                    }
+                    Err(error) if is_passing(&error) => Err(error),
+                    Err(_) => Ok(None),
+                }
+            }
+            Err(error) if is_passing(&error) => Err(error),
+            // Only the answer to a `GET` has the server's reason.
+            Err(error) => Err(store.get_range(path, 0..1).await.err().unwrap_or(error)),
+        })
     }
 
     fn list_below(&self, prefix: &str, most: usize) -> Result<Vec<Object>> {
-        let (mut objects, mut options) = (Vec::new(), PaginatedListOptions::default());
+        let (mut objects, mut options, is_truncated) =
+            (Vec::new(), PaginatedListOptions::default(), IsTruncated::default());
+        options.extensions.insert(is_truncated.clone());
         loop {
             let page = self.ask(prefix, async |store, _| {
                 store.list_paginated(Some(prefix), options.clone()).await
             })?;
+            let last = page.result.objects.last().map(|it| it.location.to_string());
             // The library drops the last slash, so the marker of this folder lacks the prefix.
             let found = page.result.objects.into_iter().map(object_of);
             objects.extend(found.filter(|it| it.key.starts_with(prefix) || it.length != Some(0)));
-            match page.page_token.filter(|it| !it.is_empty() && objects.len() <= most) {
-                None => return Ok(objects),
-                next if next == options.page_token => fail!("the server repeats a page"),
-                next => options.page_token = next,
-            }
+            (options.page_token, options.offset) = match page.page_token.filter(|it| !it.is_empty())
+            {
+                _ if objects.len() > most => return Ok(objects),
+                None if !is_truncated.0.load(Ordering::Relaxed) => return Ok(objects),
+                // Some servers leave the token out.
+                None if last > options.offset => (None, last),
+                next if next.is_some() && next != options.page_token => (next, None),
+                _ => fail!(
+                    "the server cuts its listing after {} objects, and gives no next page",
+                    objects.len()
+                ),
+            };
         }
     }
 
@@ -143,17 +194,32 @@ impl Bucket {
 
     /// Writes a piece into a file. Returns false if there is no such object.
     pub(crate) fn download(&self, piece: &Piece, to: &std::path::Path) -> Result<bool> {
-        let Piece { object, range } = piece;
-        let mut options =
-            GetOptions::new().with_if_match(object.tag.clone()).with_range(range.clone());
-        options.extensions.insert(Destination(to.to_owned()));
-        let found = self.ask(&object.key, async |store, path| {
-            optional(store.get_opts(path, options.clone()).await)
+        let (Piece { object, range }, file) = (piece, Arc::new(File::create(to)?));
+        let all = range.clone().unwrap_or(0..object.length.unwrap_or(0));
+        let position = || (&*file).stream_position().unwrap_or(0);
+        let found = self.ask_with(position, &object.key, async |store, path| {
+            if object.tag.is_none() || all.start + position() >= all.end {
+                (&*file).rewind().map_err(|it| object_store::Error::Generic {
+                    store: "file",
+                    source: it.into(),
+                })?;
+            }
+            let start = (range.is_some() || position() > 0).then(|| all.start + position());
+            let mut options = GetOptions::new()
+                .with_if_match(object.tag.clone())
+                .with_range(start.map(|it| it..all.end));
+            options.extensions.insert(Destination {
+                file: file.clone(),
+                object: object.clone(),
+                start,
+            });
+            optional(store.get_opts(path, options).await)
         })?;
-        let Some(found) = found else { return Ok(false) };
-        // A server may ignore `If-Match`.
-        let is_other = object.tag.is_some() && object_of(found.meta).tag != object.tag;
-        if is_other || piece.length() != Some(to.metadata()?.len()) {
+        if found.is_none() {
+            return Ok(false);
+        }
+        file.set_len(position())?;
+        if piece.length() != Some(position()) {
             fail!("{CHANGED}");
         }
         Ok(true)
@@ -203,11 +269,6 @@ impl Bucket {
     }
 }
 
-/// Returns an ETag in quotes. Some servers leave them out in listings.
-pub(crate) fn quoted(tag: &str) -> String {
-    format!("\"{}\"", tag.trim_matches('"'))
-}
-
 fn object_of(found: ObjectMeta) -> Object {
     let tag = found.e_tag.filter(|it| !it.trim_matches('"').is_empty()).map(|it| quoted(&it));
     Object { key: found.location.into(), length: Some(found.size), tag }
@@ -220,19 +281,32 @@ fn optional<T>(result: object_store::Result<T>) -> object_store::Result<Option<T
     }
 }
 
-/// Keeps only the code and the message of a server's error. The rest may repeat keys and tokens.
-fn explain(error: &object_store::Error) -> Error {
+/// Runs a request of the library. It is pending only while another thread renews the machine's keys.
+fn block_on<T>(request: impl Future<Output = T>) -> T {
+    let mut request = std::pin::pin!(request);
+    loop {
+        match request.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => return result,
+            Poll::Pending => std::thread::park_timeout(std::time::Duration::from_millis(10)),
+        }
+    }
+}
+
+fn is_passing(error: &object_store::Error) -> bool {
+    matches!(explain(error), Setback::Passing(_))
+}
+
+fn explain(error: &object_store::Error) -> Setback {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
-    let text = causes.last().map(ToString::to_string).unwrap_or_default();
-    let field = |name| text.split_once(name)?.1.split('<').next();
-    Error::Failed(match (error, field("<Code>")) {
+    let cause = causes.last().unwrap_or(error);
+    Setback::Lasting(Error::Failed(match (error, cause.downcast_ref::<Passing>()) {
+        (_, Some(passing)) => return Setback::Passing(passing.clone()),
         (object_store::Error::Precondition { .. }, _) => CHANGED.into(),
         (object_store::Error::InvalidPath { source }, _) => {
             format!("a key is not a valid path: {source}")
         }
-        (_, Some(code)) => format!("{code}: {}", field("<Message>").unwrap_or_default()),
-        _ => format!("{:.200}", text.split('<').next().unwrap_or_default()),
-    })
+        _ => words_of(&cause.to_string()),
+    }))
 }
 
 #[cfg(test)]

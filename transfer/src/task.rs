@@ -11,13 +11,19 @@ use serde::Serialize;
 use crate::credentials::{self, KEY_ID, SECRET_KEY, TOKEN};
 use crate::error::{Error, Result, fail};
 use crate::export::gather;
+use crate::http::{CHANGED, WAS_REFUSED};
 use crate::image::registry::Registry;
 use crate::image::{layer, manifest};
 use crate::location::{Location, S3Location};
 use crate::meter::Meter;
-use crate::order::{ANSWER, INPUT, OBJECTS, ORDER, Order, Part, Piece, Upload};
+use crate::order::{
+    ANSWER, EXIT_NOT_REFUSED, INPUT, Identity, NOTE, OBJECTS, ORDER, Order, Part, Piece, Upload,
+};
 use crate::s3::Bucket;
-use crate::web::{CHANGED, CONNECTIONS, Resource};
+use crate::web::{Download, Resource};
+
+/// The requests of one task at a time.
+const CONNECTIONS: usize = 8;
 
 /// Runs the task. Its argument is the name of its secret, if it has one.
 #[must_use]
@@ -33,7 +39,7 @@ pub fn task_main() -> ExitCode {
     let settings = credentials::settings(&task.secret.unwrap_or_default()).unwrap_or_default();
     let keys = [KEY_ID, SECRET_KEY, TOKEN].into_iter().filter_map(|name| settings.get(name));
     eprintln!("{}", keys.fold(error.to_string(), |text, key| text.replace(key, "***")));
-    ExitCode::FAILURE
+    if WAS_REFUSED.load(Ordering::Relaxed) { ExitCode::FAILURE } else { EXIT_NOT_REFUSED.into() }
 }
 
 struct Task {
@@ -68,6 +74,13 @@ impl Task {
             }
             Order::NameProcessor => self.answer(&manifest::processor()),
             Order::Resolve(reference) => self.answer(&self.registry(&reference)?.image()?),
+            Order::Identify(reference) => {
+                let digest = self.registry(&reference).and_then(|it| it.identify());
+                let identity: Identity = digest
+                    .map(|it| (it, manifest::processor().into()))
+                    .map_err(|it| it.to_string());
+                self.answer(&identity)
+            }
             Order::Unpack(reference, layer) => {
                 let passes = 1 + u64::from(reference.is_some());
                 let meter = Meter::new(layer.length.saturating_mul(passes));
@@ -94,7 +107,7 @@ impl Task {
     }
 
     fn resource(&self, url: &str) -> Result<Resource> {
-        Ok(Resource { url: url.parse()?, authorization: self.authorization()? })
+        Ok(Resource::new(url.parse()?, self.authorization()?))
     }
 
     fn registry(&self, reference: &str) -> Result<Registry> {
@@ -107,13 +120,19 @@ impl Task {
         match from {
             Location::Web { url, sha256 } => {
                 let resource = self.resource(url)?;
-                in_parallel(pieces, |at, it| {
-                    resource.download(it, sha256.as_ref(), &output(at), &meter)
+                in_parallel(pieces, |at, piece| {
+                    Download {
+                        get: &|it| resource.get(it),
+                        piece,
+                        sha256: sha256.as_ref(),
+                        meter: &meter,
+                    }
+                    .into_file(&output(at))
                 })
             }
             Location::S3(from) => {
                 let bucket = self.bucket(from)?;
-                in_parallel(pieces, |at, piece| {
+                let fetched = in_parallel(pieces, |at, piece| {
                     let key = &piece.object.key;
                     // The key of a folder's marker was listed without its last slash.
                     if piece.length() == Some(0) && bucket.is_folder(key)? {
@@ -124,7 +143,9 @@ impl Task {
                     }
                     meter.add(piece.length().unwrap_or(0));
                     Ok(())
-                })
+                })?;
+                bucket.note().map(|it| fs::write(self.outputs.join(NOTE), it)).transpose()?;
+                Ok(fetched)
             }
         }
     }
@@ -134,7 +155,19 @@ impl Task {
         if !bucket.has_keys {
             fail!("writing needs keys");
         }
-        let found = bucket.list(to, 0)?;
+        let found = match bucket.list(to, 0) {
+            Err(_) if bucket.may_not_list() && overwrites => {
+                fs::write(
+                    self.outputs.join(NOTE),
+                    "the keys may not list the objects, so the export is not verified",
+                )?;
+                return in_parallel(uploads, |_, it| bucket.begin(it));
+            }
+            Err(error) if bucket.may_not_list() => fail!(
+                "{error}; the check for existing objects needs the right s3:ListBucket, and --overwrite does without"
+            ),
+            found => found?,
+        };
         // A key that is both a file and a folder hides objects from the listings of some servers.
         for above in to.key.match_indices('/').map(|(at, _)| &to.key[..at]) {
             let has_content = bucket.find(above)?.is_some_and(|it| it.length != Some(0));

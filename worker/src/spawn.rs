@@ -9,6 +9,7 @@
 //! See `docs/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
+mod home;
 pub(crate) mod host_files;
 mod launch;
 mod pipes;
@@ -47,7 +48,7 @@ use node::process::ProcessHandle;
 use processes::PID_FILE;
 pub use processes::children;
 use room::Room;
-pub(crate) use root::Root;
+pub(crate) use root::{Root, resolve};
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
 pub use user::TaskUser;

@@ -4,7 +4,7 @@
 //! balancer ignores batches that it did not request and items that it already knows.
 
 use proto::access::OwnerId;
-use proto::description::{DEFAULT_CPU_MILLI, FullDescription, Runtime};
+use proto::description::{DEFAULT_CPU_MILLI, FullDescription, QUESTION_CPU_MILLI, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -177,6 +177,12 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         }
         Err(_) => (Resources::new(u64::from(DEFAULT_CPU_MILLI), 0), false),
     };
+    if options.is_transfer
+        && submit.task_count == 1
+        && needs.cpu_milli == u64::from(QUESTION_CPU_MILLI)
+    {
+        tasks.questions.insert(item.job_uuid.into());
+    }
     let granted = GrantedJob {
         job: item.job_uuid.into(),
         owner,

@@ -29,6 +29,7 @@ mod owners;
 pub mod plan;
 pub mod ranges;
 mod recalls;
+mod slotless;
 mod stragglers;
 pub mod streaks;
 mod tasks;
@@ -36,7 +37,6 @@ mod tasks;
 pub(crate) mod tests;
 mod trials;
 mod waiting;
-mod walks;
 mod worker_queue;
 mod workers;
 

@@ -4,7 +4,7 @@
 //! for the dispatch decisions.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
@@ -123,6 +123,8 @@ pub struct Tasks {
     pub(super) limits: Limits,
     /// The last job of garbage collection that was granted.
     pub(super) walk: Option<JobId>,
+    /// The questions of transfers. Some may have ended.
+    pub(super) questions: BTreeSet<JobId>,
 }
 
 impl Tasks {

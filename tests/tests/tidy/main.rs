@@ -59,9 +59,9 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),
-    ("ureq", &["transfer"]),
+    ("reqwest", &["transfer"]),
     ("axum", &["gateway"]),
-    ("hyper", &["gateway"]),
+    ("hyper", &["gateway", "transfer"]),
     ("tokio-rustls", &["gateway"]),
     ("prometheus-client", &["gateway"]),
 ];
@@ -96,7 +96,7 @@ const EMPTY_NAMES: &[&str] = &[
 const ABBREVIATIONS: &[&str] = &["msg", "req", "ctx", "mgr"];
 
 /// The limit on packages in the lock file. More would make the first build take minutes.
-const PACKAGES_MAX: usize = 350;
+const PACKAGES_MAX: usize = 375;
 
 /// A workspace crate, as its manifest describes it.
 struct Package {

@@ -13,10 +13,10 @@ use ring::pbkdf2;
 
 use crate::credentials;
 use crate::error::{Error, Result, fail};
+use crate::http::CHANGED;
 use crate::location::S3Location;
 use crate::order::{Object, Part, cut};
 use crate::s3::Bucket;
-use crate::web::CHANGED;
 
 const MAGIC: &[u8] = b"RmdSeal\x01";
 

@@ -32,10 +32,10 @@ impl Recipe {
         Ok(recipe)
     }
 
-    /// Returns a name that changes with any of the files.
+    /// Returns a name that changes with any of the files, and with the settings of the solver.
     pub(super) fn key(&self) -> String {
         let all = (std::env::consts::ARCH, &self.text, &self.named);
-        digest_of(format!("{all:?}").as_bytes()).to_string()
+        digest_of(format!("{all:?}{}", solver_settings()).as_bytes()).to_string()
     }
 
     /// Refuses the source of an installed package if the key would miss its changes.
@@ -108,6 +108,31 @@ impl Recipe {
     fn add(&mut self, path: &Path) -> Result<bool> {
         Ok(self.named.insert(path.canonicalize()?, digest_of(&std::fs::read(path)?)).is_none())
     }
+}
+
+/// Returns the variables and files by which micromamba chooses other packages for the same recipe.
+fn solver_settings() -> String {
+    let counts = |name: &str| {
+        let rest = name.strip_prefix("CONDA_").or(name.strip_prefix("MAMBA_")).unwrap_or_default();
+        ["OVERRIDE_", "CHANNEL", "SUBDIR", "PLATFORM", "PINNED"].iter().any(|it| rest.contains(it))
+    };
+    let variables =
+        BTreeSet::from_iter(std::env::vars_os().filter(|it| it.0.to_str().is_some_and(counts)));
+    let folders = ["HOME", "MAMBA_ROOT_PREFIX"]
+        .iter()
+        .filter_map(std::env::var_os)
+        .chain(["/etc/conda".into()]);
+    let files = folders.flat_map(|it| {
+        [".condarc", ".mambarc", ".conda/.condarc", ".config/conda/.condarc"]
+            .map(|name| Path::new(&it).join(name))
+    });
+    let files =
+        files.chain(["CONDARC", "MAMBARC"].iter().filter_map(std::env::var_os).map(PathBuf::from));
+    variables
+        .iter()
+        .map(|it| format!("{it:?}"))
+        .chain(files.filter_map(|it| text_of(&it).ok()))
+        .collect()
 }
 
 /// Returns the lines of the section `variables:`, and the other lines.

@@ -1,5 +1,6 @@
 //! Reads images from a registry.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::path::Path;
 
@@ -9,9 +10,11 @@ use url::Url;
 use super::manifest::{self, DOCUMENT_BYTES};
 use crate::error::{Error, Result, fail};
 use crate::hashing::Sha256;
+use crate::http::Response;
 use crate::meter::Meter;
 use crate::order::{Image, Layer, Object, Piece};
-use crate::web::{Resource, header, persist, refusal};
+use crate::patience::{Setback, TIMEOUT, persist};
+use crate::web::{Download, Headers, Login, follow};
 
 const HUB: &str = "docker.io";
 
@@ -27,7 +30,7 @@ pub(super) struct Reference {
     host: String,
     name: String,
     tag: String,
-    digest: Option<Sha256>,
+    pub(super) digest: Option<Sha256>,
 }
 
 impl Reference {
@@ -77,6 +80,8 @@ pub(crate) struct Registry {
     repository: Url,
     /// The user's credentials.
     login: Option<String>,
+    /// The token or the credentials that the registry has last asked for.
+    accepted: RefCell<Login>,
 }
 
 #[derive(Deserialize)]
@@ -90,11 +95,44 @@ impl Registry {
         let reference = Reference::parse(reference)?;
         let host = if reference.host == HUB { "registry-1.docker.io" } else { &reference.host };
         let at = |scheme| Url::parse(&format!("{scheme}://{host}/v2/{}/", reference.name));
-        let plain = Resource { url: at("http")?.join("/v2/")?, authorization: None };
+        let plain = at("http")?.join("/v2/")?;
         // As Docker does, accept a registry without TLS on the same machine.
-        let is_plain = matches!(plain.url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"))
-            && plain.get(&[]).is_ok_and(|it| it.status() != 400);
-        Ok(Registry { repository: at(if is_plain { "http" } else { "https" })?, reference, login })
+        let is_plain = matches!(plain.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"))
+            && persist(|| match follow("GET", &plain, &None, &[]) {
+                Err(down)
+                    if node::network::connect_once(&format!("tcp://{host}"), *TIMEOUT).is_err()
+                        && plain.port().is_some() =>
+                {
+                    Err(down)
+                }
+                answer => Ok(answer.is_ok_and(|it| it.status() != 400)),
+            })?;
+        Ok(Registry {
+            repository: at(if is_plain { "http" } else { "https" })?,
+            reference,
+            login,
+            accepted: RefCell::default(),
+        })
+    }
+
+    /// Returns the digest of the tag, if the registry tells it. `HEAD` does not count as a pull.
+    pub(crate) fn identify(&self) -> Result<Option<Sha256>> {
+        persist(|| {
+            let response =
+                self.ask("HEAD", &format!("manifests/{}", self.reference.tag), &[ACCEPT]);
+            let setback = match response {
+                Ok(it) if it.status() == 200 => {
+                    return Ok(it
+                        .header("docker-content-digest")
+                        .and_then(|it| it.to_owned().try_into().ok()));
+                }
+                // Only the answer to a `GET` has the registry's reason.
+                Ok(it) if it.status() < 502 => return Ok(None),
+                Ok(it) => it.refusal(),
+                Err(setback) => setback,
+            };
+            if let Setback::Lasting(_) = setback { Ok(None) } else { Err(setback) }
+        })
     }
 
     pub(crate) fn image(&self) -> Result<Image> {
@@ -113,37 +151,37 @@ impl Registry {
             object: Object { length: Some(layer.length), ..Object::default() },
             range: None,
         };
-        self.resource(&format!("blobs/{digest}"))?.download(&piece, Some(&digest), to, meter)
+        let get = &|headers: Headers<'_>| self.ask("GET", &format!("blobs/{digest}"), headers);
+        Download { get, piece: &piece, sha256: Some(&digest), meter }.into_file(to)
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>> {
-        document(&self.resource(path)?).map_err(|error| error.at(path))
+        persist(|| document(self.ask("GET", path, &[ACCEPT])?)).map_err(|error| error.at(path))
     }
 
-    /// Returns a path of the repository, with the credentials that the registry asks for. It asks
-    /// with `HEAD`, which does not count as a pull.
-    fn resource(&self, path: &str) -> Result<Resource> {
-        let url = self.repository.join(path)?;
-        let response = persist(|| {
-            let response =
-                crate::web::AGENT.head(url.as_str()).header(ACCEPT.0, ACCEPT.1).call()?;
-            if matches!(response.status().as_u16(), 429 | 500 | 502..) {
-                Err(refusal(&response))
-            } else {
-                Ok(response)
-            }
-        })?;
-        let challenge = header(&response, "www-authenticate").and_then(|it| it.split_once(' '));
-        let authorization = match challenge.filter(|it| it.0.eq_ignore_ascii_case("bearer")) {
-            Some((_, fields)) => Some(self.token(fields).map_err(|it| it.at("cannot log in"))?),
-            None => self.login.clone(),
+    /// Makes a request, and logs in whenever the registry asks for that. Tokens last only minutes.
+    fn ask(&self, method: &str, path: &str, headers: Headers<'_>) -> Result<Response, Setback> {
+        let url = self.repository.join(path).map_err(Error::from)?;
+        let response = follow(method, &url, &self.accepted.borrow(), headers)?;
+        let asker = response.0.url().origin();
+        let login = self.login.clone().filter(|_| asker == url.origin());
+        let challenge = response.header("www-authenticate").and_then(|it| it.split_once(' '));
+        let authorization = match (
+            response.status(),
+            challenge.filter(|it| it.0.eq_ignore_ascii_case("bearer")),
+            login,
+        ) {
+            (401 | 403, Some((_, fields)), login) => self.token(fields, login)?,
+            (401 | 403 | 404, _, Some(login)) if self.accepted.borrow().is_none() => login,
+            _ => return Ok(response),
         };
-        Ok(Resource { url, authorization })
+        self.accepted.replace(Some((asker, authorization)));
+        follow(method, &url, &self.accepted.borrow(), headers)
     }
 
-    fn token(&self, challenge: &str) -> Result<String> {
+    fn token(&self, challenge: &str, login: Option<String>) -> Result<String, Setback> {
         let field = |name| challenge.split_once(name)?.1.split('"').next();
-        let mut url = Url::parse(field("realm=\"").unwrap_or_default())?;
+        let mut url = Url::parse(field("realm=\"").unwrap_or_default()).map_err(Error::from)?;
         if url.scheme() != "https" && self.repository.scheme() == "https" {
             fail!("the registry asks for a login without TLS");
         }
@@ -152,7 +190,7 @@ impl Registry {
         url.query_pairs_mut()
             .extend_pairs(service)
             .append_pair("scope", field("scope=\"").unwrap_or(&scope));
-        let reply = document(&Resource { url, authorization: self.login.clone() })?;
+        let reply = document(follow("GET", &url, &login.map(|it| (url.origin(), it)), &[])?)?;
         match serde_json::from_slice(&reply).ok().and_then(|it: Token| it.token.or(it.access_token))
         {
             Some(token) => Ok(format!("Bearer {token}")),
@@ -161,20 +199,16 @@ impl Registry {
     }
 }
 
-fn document(resource: &Resource) -> Result<Vec<u8>> {
-    persist(|| {
-        let response = resource.get(&[ACCEPT])?;
-        match response.status().as_u16() {
-            200 => {
-                Ok(response.into_body().into_with_config().limit(DOCUMENT_BYTES).read_to_vec()?)
-            }
-            404 => fail!("the registry has no such image or tag"),
-            401 | 403 => fail!(
-                "{}: the credentials are wrong, or the image does not exist",
-                response.status()
-            ),
-            _ => Err(refusal(&response)),
-        }
+fn document(mut response: Response) -> Result<Vec<u8>, Setback> {
+    let meaning = match response.status() {
+        200 => return response.bytes(DOCUMENT_BYTES),
+        404 => "the registry has no such image or tag",
+        401 | 403 => "the credentials are wrong, or the image does not exist",
+        _ => return Err(response.refusal()),
+    };
+    Err(match response.refusal() {
+        Setback::Lasting(error) => error.at(meaning).into(),
+        passing => passing,
     })
 }
 

@@ -1,32 +1,54 @@
-//! Carries the requests of `object_store` over the blocking client of `web.rs`.
-//!
-//! Each request has a thread of its own, so it may block. A response is read whole, so the library
-//! repeats one that breaks off.
+//! Carries the requests of `object_store` over the client of `http.rs`, and keeps the facts of the
+//! responses that the library drops. Each request has a thread of its own, so it may block.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use base64::Engine;
 use http_body_util::BodyExt;
+use hyper::Request;
+use hyper::body::Bytes;
+use md5::{Digest, Md5};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use ureq::http::{Method, Request};
 
-use crate::web::{AGENT, Setback, header, save};
+use crate::error::fail;
+use crate::http::{self, CHANGED, ERROR_BYTES, Response, field};
+use crate::meter::Meter;
+use crate::order::Object;
+use crate::patience::Setback;
 
 /// The longest response that is not an object.
 const RESPONSE_BYTES: u64 = 64 << 20;
 
-/// The file for the content of a successful response. The library then gets an empty one.
+/// The file to which the content of a successful response is added. The library gets an empty one.
 #[derive(Clone)]
-pub(super) struct Destination(pub(super) PathBuf);
+pub(super) struct Destination {
+    pub(super) file: Arc<File>,
+    pub(super) object: Object,
+    /// The first byte, if the request has a range.
+    pub(super) start: Option<u64>,
+}
+
+/// The answer to whether a page of a listing says that more follow.
+#[derive(Clone, Default)]
+pub(super) struct IsTruncated(pub(super) Arc<AtomicBool>);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Connector {
+pub(super) struct Connector(pub(super) Arc<Findings>);
+
+#[derive(Debug, Default)]
+pub(super) struct Findings {
     /// The region of the bucket, once a server has refused a request for another.
-    pub(super) region: Arc<OnceLock<String>>,
+    pub(super) region: OnceLock<String>,
+    /// A remark on the first object that has come with an encoding.
+    pub(super) note: OnceLock<String>,
+    pub(super) may_not_list: AtomicBool,
+    /// True for a bucket with Object Lock.
+    needs_checksums: AtomicBool,
 }
 
 impl HttpConnector for Connector {
@@ -39,10 +61,9 @@ impl HttpConnector for Connector {
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
-        let body = body.collect().await?.to_bytes();
-        self.exchange(Request::from_parts(parts, &body[..])).map_err(|setback| match setback {
-            // Every request of a transfer may be repeated.
-            Setback::Passing(text) => HttpError::new_boxed(HttpErrorKind::Request, text.into()),
+        let request = Request::from_parts(parts, body.collect().await?.to_bytes());
+        self.0.exchange(request).map_err(|setback| match setback {
+            Setback::Passing(it) => HttpError::new(HttpErrorKind::Unknown, it),
             Setback::Lasting(it) => {
                 HttpError::new_boxed(HttpErrorKind::Unknown, it.to_string().into())
             }
@@ -50,27 +71,68 @@ impl HttpService for Connector {
     }
 }
 
-impl Connector {
-    fn exchange(&self, request: Request<&[u8]>) -> Result<HttpResponse, Setback> {
-        let wants_range = request.headers().contains_key("range");
-        let destination = request.extensions().get::<Destination>().cloned();
-        let response = match *request.method() {
-            Method::PUT | Method::POST => AGENT.run(request)?,
-            _ => AGENT.run(request.map(drop))?,
+impl Findings {
+    fn exchange(&self, mut request: Request<Bytes>) -> Result<HttpResponse, Setback> {
+        let (is_put, has_checksum) =
+            (request.method() == "PUT", self.needs_checksums.load(Ordering::Relaxed));
+        if is_put && has_checksum {
+            let sum = base64::prelude::BASE64_STANDARD.encode(Md5::digest(request.body()));
+            request.headers_mut().insert("content-md5", sum.parse().expect("Base64 is ASCII"));
+        }
+        let mut response = http::send(request.clone())?;
+        let is_success = response.0.status().is_success();
+        let bytes = match request.extensions().get::<Destination>() {
+            _ if !is_success => response.bytes(ERROR_BYTES).unwrap_or_default(),
+            Some(to) => self.save(&mut response, to).map(|()| Vec::new())?,
+            None => response.bytes(RESPONSE_BYTES)?,
         };
-        if matches!(response.status().as_u16(), 301 | 307 | 400)
-            && let Some(region) = header(&response, "x-amz-bucket-region")
+        let text = String::from_utf8_lossy(&bytes);
+        let code = field(&text, "Code");
+        if is_put && !has_checksum && matches!(code, Some("InvalidRequest" | "MissingContentMD5")) {
+            self.needs_checksums.store(true, Ordering::Relaxed);
+            return self.exchange(request);
+        }
+        // The completion of an upload may fail after its status 200.
+        if (!is_success || code.is_some())
+            && let passing @ Setback::Passing(_) = response.refusal_with(&text)
+        {
+            return Err(passing);
+        }
+        if let Some(IsTruncated(is_truncated)) = request.extensions().get() {
+            is_truncated.store(
+                field(&text, "IsTruncated").is_some_and(|it| it.eq_ignore_ascii_case("true")),
+                Ordering::Relaxed,
+            );
+            self.may_not_list.store(code == Some("AccessDenied"), Ordering::Relaxed);
+        }
+        if matches!(response.status(), 301 | 307 | 400)
+            && let Some(region) = response.header("x-amz-bucket-region")
             && region.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
         {
             self.region.get_or_init(|| region.to_owned());
         }
-        let (parts, body) = response.into_parts();
-        let mut bytes = Vec::new();
-        match destination.filter(|_| parts.status.is_success()) {
-            _ if wants_range && parts.status == 200 => {}
-            Some(Destination(path)) => save(body.into_reader(), &mut File::create(path)?)?,
-            None => bytes = body.into_with_config().limit(RESPONSE_BYTES).read_to_vec()?,
-        }
-        Ok(HttpResponse::from_parts(parts, bytes.into()))
+        let mut whole = HttpResponse::new(bytes.into());
+        *whole.status_mut() = response.0.status();
+        // The library fails on metadata that is not ASCII.
+        let headers = response.0.headers().iter().filter(|it| it.1.to_str().is_ok());
+        whole.headers_mut().extend(headers.map(|(name, value)| (name.clone(), value.clone())));
+        Ok(whole)
     }
+
+    fn save(&self, response: &mut Response, to: &Destination) -> Result<(), Setback> {
+        let Object { key, length, tag } = &to.object;
+        if to.start.is_some() && response.range().map(|it| it.0) != to.start {
+            fail!("the server sends another range than the requested one");
+        } else if tag.is_some() && response.header("etag").map(quoted) != *tag {
+            // A server may ignore `If-Match`.
+            fail!("{CHANGED}");
+        }
+        response.encoding_note().map(|it| self.note.get_or_init(|| format!("{key}: {it}")));
+        response.save(&mut &*to.file, length.unwrap_or(0), &Meter::default())
+    }
+}
+
+/// Returns an ETag in quotes. Some servers leave them out in listings.
+pub(crate) fn quoted(tag: &str) -> String {
+    format!("\"{}\"", tag.trim_matches('"'))
 }

@@ -72,8 +72,12 @@ impl Worker {
         }
         let (attempt, assignment) = (request.attempt, request.assignment);
         match spec {
-            Ok(spec) if is_walk => {
-                self.start_walk(now, WaitingRun { spec, tasks, attempt, assignment }, effects);
+            Ok(spec) if is_walk || self.takes_as_question(&spec, &tasks) => {
+                self.start_without_slot(
+                    now,
+                    WaitingRun { spec, tasks, attempt, assignment },
+                    effects,
+                );
             }
             Ok(spec) if self.capacity.holds(&spec.description) => {
                 self.held.wait(WaitingRun { spec, tasks, attempt, assignment });

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use node::logic::network::NetworkEffect;
+use proto::description::QUESTION_CPU_MILLI;
 use proto::description::Runtime;
 use proto::ids::{FileId, JobId};
 use proto::messages::task::{TaskFree, TaskRun};
@@ -13,6 +14,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::inventory::{Started, WaitingRun, task_run};
+use super::job::JobSpec;
 use super::packing::Written;
 use super::results::Outcome;
 use super::worker::{CrashedTask, Effect, Freed, MEANS, TaskAverages, TaskEnd, Worker};
@@ -208,9 +210,24 @@ impl Worker {
         }
     }
 
-    /// Starts the walk of garbage collection at once. Its slot counts as lent from the start, so it
-    /// takes nothing from the tasks.
-    pub(super) fn start_walk(&mut self, now: Instant, run: WaitingRun, effects: &mut Vec<Effect>) {
+    /// Returns true for the question of a transfer, unless too many run already.
+    pub(super) fn takes_as_question(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
+        let job = &spec.description;
+        spec.options.is_transfer
+            && job.cpu_milli == QUESTION_CPU_MILLI
+            && job.resources.is_empty()
+            && *tasks == (0..1)
+            && self.capacity.takes_question()
+    }
+
+    /// Starts the walk of garbage collection, or a question, at once. Its slot counts as lent from the
+    /// start, so it takes nothing from the tasks.
+    pub(super) fn start_without_slot(
+        &mut self,
+        now: Instant,
+        run: WaitingRun,
+        effects: &mut Vec<Effect>,
+    ) {
         let slot = self.capacity.unused_slot();
         self.held.wait_first(run);
         let Some(Started { spec, tasks, attempt, .. }) = self.held.start(slot, 1) else { return };

@@ -24,8 +24,9 @@ use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::per_task_inputs::PerTaskInputs;
 use super::program_watch::ProgramWatch;
-use super::software::{Startup, Wish};
+use super::software::Wish;
 use super::stage::Stage;
+use super::startup::Startup;
 use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use super::{outputs, pattern};
@@ -110,15 +111,21 @@ impl CommandRuntime {
             .map(|it| context.provide(&it, &mut self.startup, cancel))
             .transpose()?;
         let software = software.as_ref();
-        let mut command =
-            Invocation { task, places, folder, view, inputs, start, context, software }
-                .command()?;
+        let invocation =
+            Invocation { task, places, folder, view, inputs, start, context, software };
+        let mut command = invocation.command()?;
         notes.extend(
             self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
         );
         let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
-        let enclosed = software
-            .map(|it| it.enclose(&mut command, &context.spawner, mount.unwrap_or(Path::new(""))));
+        let enclosed = software.map(|it| {
+            it.enclose(
+                &mut command,
+                &invocation.variables(),
+                &context.spawner,
+                mount.unwrap_or(Path::new("")),
+            )
+        });
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);

@@ -17,7 +17,8 @@ use super::calls::Pool;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::secrets::SecretCache;
-use super::software::{Software, Startup, Wish};
+use super::software::{Software, Wish};
+use super::startup::Startup;
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
@@ -106,6 +107,7 @@ impl RuntimeContext {
         let is_passed = |name: &str| {
             name.to_uppercase().ends_with("_PROXY")
                 || name.starts_with("SSL_CERT_")
+                || name.ends_with("_CA_BUNDLE")
                 || has_machine_credentials && name.starts_with("AWS_")
         };
         let settings = [

@@ -66,7 +66,8 @@ impl Invocation<'_> {
         else {
             unreachable!("the description selects the runtime");
         };
-        let mut environment = self.environment();
+        let mut environment = shared_environment(self.folder, self.context, self.software);
+        environment.extend(self.variables());
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
         let umask = umask.and_then(|it| u32::from_str_radix(it.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());
@@ -125,9 +126,8 @@ impl Invocation<'_> {
         })
     }
 
-    /// Returns the environment. Remuda's variables override the job's, which override the worker's.
-    fn environment(&self) -> BTreeMap<OsString, OsString> {
-        let own = shared_environment(self.folder, self.context, self.software).into_iter();
+    /// Returns the task's own variables. Remuda's override the job's.
+    pub(super) fn variables(&self) -> BTreeMap<OsString, OsString> {
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
         let bytes = self.task.spec.options.byte_variables.iter();
@@ -137,7 +137,7 @@ impl Invocation<'_> {
         let threads = (![DEFAULT_CPU_MILLI, ALL_CPUS].contains(&cpu_milli))
             .then(|| cpu_milli.div_ceil(1_000));
         let own =
-            own.chain(threads.map(|count| (THREADS_VARIABLE.into(), count.to_string().into())));
+            threads.into_iter().map(|count| (THREADS_VARIABLE.into(), count.to_string().into()));
         let remudas: [(&str, OsString); 5] = [
             ("REMUDA_JOB", self.task.spec.job.to_string().into()),
             ("REMUDA_TASK", self.task.index.to_string().into()),
@@ -204,7 +204,7 @@ pub(super) fn shared_environment(
     let named = |(name, value): (&str, OsString)| (name.into(), value);
     let mut all =
         context.inherited.iter().cloned().chain(variables.into_iter().map(named)).collect();
-    software.inspect(|it| it.set_variables(&mut all, folder.scratch()));
+    software.inspect(|it| it.startup.set_variables(&mut all, folder.scratch()));
     all.extend(places.into_iter().chain(cluster).map(named));
     all
 }

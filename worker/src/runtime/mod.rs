@@ -32,6 +32,7 @@ mod secrets;
 mod software;
 mod stage;
 mod stamp;
+mod startup;
 mod streams;
 mod supervision;
 mod task;

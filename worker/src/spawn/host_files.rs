@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ const OWN_FOLDER: &str = "/remuda/lib";
 /// The driver's libraries. Those for graphics would hide the image's, and may need a newer C library.
 const DRIVER: [&str; 4] = ["libcuda.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
 
+/// The file by which OpenCL finds the driver.
+const OPENCL: &str = "/etc/OpenCL/vendors/nvidia.icd";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostFiles {
     /// Each file, and its path in an image.
@@ -26,9 +29,13 @@ pub(crate) struct HostFiles {
     pub(super) script: String,
 }
 
-pub(crate) fn host_files() -> &'static HostFiles {
-    static FOUND: OnceLock<HostFiles> = OnceLock::new();
-    FOUND.get_or_init(HostFiles::find)
+/// Looks again in each minute, because a driver may be installed after the worker has started.
+pub(crate) fn host_files() -> Arc<HostFiles> {
+    static FOUND: Mutex<Option<(u64, Arc<HostFiles>)>> = Mutex::new(None);
+    let minute = node::clock::time_of_day().as_micros() / 60_000_000;
+    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    found.take_if(|it| it.0 != minute);
+    found.get_or_insert_with(|| (minute, HostFiles::find().into())).1.clone()
 }
 
 impl HostFiles {
@@ -43,7 +50,16 @@ impl HostFiles {
         let is_driver = |line: &&str| {
             DRIVER.iter().any(|it| line.trim_start().starts_with(it)) && !line.contains("(libc6)")
         };
-        let mut files = placed(cache.lines().filter(is_driver), GPU_FOLDER);
+        // Some clouds name the driver only in this variable. The toolkit's stubs are for linking.
+        let folders = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
+        let folders =
+            std::env::split_paths(&folders).filter(|it| it.is_absolute() && !it.ends_with("stubs"));
+        let entries = folders.filter_map(|it| it.read_dir().ok()).flatten().flatten();
+        let named = String::from_iter(
+            entries.map(|it| format!("{} => {}\n", it.file_name().display(), it.path().display())),
+        );
+        let mut files = placed(named.lines().chain(cache.lines()).filter(is_driver), GPU_FOLDER);
+        files.extend((!files.is_empty()).then(|| (OPENCL.into(), OPENCL.into())));
         let tool = look_up(b"nvidia-smi", Some(&path));
         files.extend(tool.map(|it| (it, Path::new(PROGRAMS_FOLDER).join("nvidia-smi"))));
 
@@ -51,7 +67,9 @@ impl HostFiles {
         let loader = placed(loaded.lines().filter(|it| !it.contains("=>")), OWN_FOLDER).pop();
         let loader = loader.map(|it| format!("{} --library-path {OWN_FOLDER}", it.1.display()));
         files.extend(placed(loaded.lines(), OWN_FOLDER));
-        files.extend(std::env::current_exe().map(|it| (it, Path::new(OWN_FOLDER).join("remuda"))));
+        // After an upgrade, Linux adds a word to the path.
+        static PROGRAM: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
+        files.extend(PROGRAM.clone().map(|it| (it, Path::new(OWN_FOLDER).join("remuda"))));
         let script =
             format!("#!/bin/sh\nexec {} {OWN_FOLDER}/remuda \"$@\"\n", loader.unwrap_or_default());
         HostFiles { files, script }

@@ -19,6 +19,7 @@ use rustix::mount::{
 use rustix::process::{DumpableBehavior, getegid, geteuid, pivot_root, set_dumpable_behavior};
 use serde::{Deserialize, Serialize};
 
+use super::home;
 use super::host_files::{HostFiles, PROGRAMS_FOLDER};
 use super::user::TaskUser;
 
@@ -37,6 +38,10 @@ pub(crate) struct Root {
     /// `None` for the machine's own root.
     pub(crate) image: Option<PathBuf>,
     pub(crate) conda: Option<PathBuf>,
+    /// The folder of the image that becomes writable.
+    pub(crate) home: Option<PathBuf>,
+    /// True if the image gets NVIDIA's driver.
+    pub(crate) has_gpu: bool,
     /// The machine's folders that the image gets at the same paths.
     pub(crate) folders: Vec<PathBuf>,
     /// A helper sees only the mounts that are older than itself.
@@ -54,6 +59,8 @@ pub(super) struct Entrance {
     /// An empty folder on which the root is built.
     pub(super) site: PathBuf,
     pub(super) temporary: PathBuf,
+    /// An empty folder that takes the place of the home folder, if the root has one.
+    pub(super) home: Option<PathBuf>,
     pub(super) host: HostFiles,
     /// The user to become, with all their groups.
     pub(super) user: Option<(TaskUser, Vec<u32>)>,
@@ -102,8 +109,9 @@ impl Entrance {
         if self.root.image.is_some() {
             added.extend(self.additions(base, host));
         }
-        let added: BTreeMap<_, _> =
+        let mut added: BTreeMap<_, _> =
             added.into_iter().map(|(path, it)| (resolve(base, &path), it)).collect();
+        self.add_home(base, &mut added)?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("remuda", &self.site, "tmpfs", flags, c"mode=755")?;
         // The site lies in a folder that is bound into it.
@@ -126,6 +134,20 @@ impl Entrance {
         }
         mount_change(&self.site, MountPropagationFlags::PRIVATE)?;
         Ok(mount_remount(&self.site, flags | MountFlags::BIND | MountFlags::RDONLY, "")?)
+    }
+
+    fn add_home(&self, image: &Path, added: &mut BTreeMap<PathBuf, Content>) -> io::Result<()> {
+        let (Some(path), Some(copy)) = (&self.root.home, &self.home) else { return Ok(()) };
+        let path = resolve(image, path);
+        if path.parent().is_none() || added.keys().any(|it| path.starts_with(it)) {
+            return Ok(());
+        }
+        let mounts = Vec::from_iter(added.keys().filter_map(|it| it.strip_prefix(&path).ok()));
+        let original = Some(image.join(&path)).filter(|it| it.is_dir());
+        home::fill(copy, original.as_deref(), &mounts)?;
+        added.extend(original.map(|it| (home::ORIGINAL[1..].into(), Content::Bound(it))));
+        added.insert(path, Content::Bound(copy.clone()));
+        Ok(())
     }
 
     fn additions(&self, image: &Path, host: &[(File, PathBuf)]) -> Vec<(PathBuf, Content)> {
@@ -210,7 +232,7 @@ fn bind(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Follows the links of a path as a process with `root` would. The result is relative to `root`.
-fn resolve(root: &Path, path: &Path) -> PathBuf {
+pub(crate) fn resolve(root: &Path, path: &Path) -> PathBuf {
     fn walk(root: &Path, found: &mut PathBuf, path: &Path, link_count: &mut u32) {
         for part in path.components() {
             match part {

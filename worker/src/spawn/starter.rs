@@ -443,7 +443,10 @@ impl Helper {
             let name = OsStr::from_bytes(&command.program);
             return Err((
                 Blame::Task,
-                format!("there is no program {name:?} in the PATH of the image or environment"),
+                format!(
+                    "there is no program {name:?} in the PATH of the image or environment; if the \
+                     image's ENTRYPOINT sets the PATH, put that script before the program"
+                ),
             ));
         };
         command.program = found.into_os_string().into_encoded_bytes();

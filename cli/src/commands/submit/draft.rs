@@ -240,10 +240,9 @@ fn set_inputs(
         let (name, origin) = inputs::read(text, flags.table.is_some())?;
         Ok(match origin {
             Origin::Known(input) => (name, input),
-            Origin::Remote(location, entry) => (
-                name,
-                finder.import_later(Import::Data(location), flags.replicas).join(entry).into(),
-            ),
+            Origin::Remote(location, entry) => {
+                (name, finder.import_later(Import::Data(location), flags).join(entry).into())
+            }
             Origin::Job { job, path } => {
                 (name, Source::job(finder.find(&job)?.original).join(path).into())
             }
@@ -270,14 +269,19 @@ fn set_software(
     if let Some(image) = &flags.image {
         command.image(match is_source(image.as_os_str()) {
             true => Source::parse(image)?,
-            false => finder.import_later(Import::Image(ImageSource::parse(image)?), flags.replicas),
+            false => finder.import_later(Import::Image(ImageSource::parse(image)?), flags),
         });
     }
     if let Some(file) = &flags.conda {
         command.conda(match is_source(file.as_os_str()) {
             true => Source::parse(file)?,
             false if file.is_file() => {
-                finder.import_later(Import::Conda(file.clone()), flags.replicas)
+                let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some() || std::path::Path::new("/proc/driver/nvidia").exists();
+if !sees_cuda && flags.limits.resources.iter().any(|it| it.0 == "gpu") {
+crate::output::note("this machine has no NVIDIA driver, so conda may choose builds without CUDA; set \
+                 CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6");
+}
+finder.import_later(Import::Conda(file.clone()), flags)
             }
             false => {
                 return Err(Failure::usage(format!("--conda {} is not a file", file.display()))

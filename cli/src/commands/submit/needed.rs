@@ -8,7 +8,7 @@ use transfer::{Import, Transfers};
 
 use crate::commands::connect::cluster;
 use crate::failure::Failure;
-use crate::flags::ClusterArgs;
+use crate::flags::{ClusterArgs, Submit};
 use crate::output::progress::RemoteBar;
 
 /// The base of placeholder UUIDs. Until a job from a file is submitted, or an import is done, its UUID
@@ -39,8 +39,8 @@ pub(super) struct Finder<'a> {
     pub(super) names: Vec<String>,
     /// The number of the file's jobs that precede the current one.
     pub(super) above: usize,
-    /// The imports of all jobs, each with its number of replicas.
-    imports: Vec<(Import, u8)>,
+    /// The imports of all jobs, each with its number of replicas and its priority.
+    imports: Vec<(Import, u8, i32)>,
 }
 
 impl<'a> Finder<'a> {
@@ -79,8 +79,8 @@ impl<'a> Finder<'a> {
     }
 
     /// Returns a placeholder for the result of an import.
-    pub(super) fn import_later(&mut self, import: Import, replica_count: Option<u8>) -> Source {
-        let wanted = (import, replica_count.unwrap_or(0));
+    pub(super) fn import_later(&mut self, import: Import, flags: &Submit) -> Source {
+        let wanted = (import, flags.replicas.unwrap_or(0), flags.priority.unwrap_or(0));
         let at = self.imports.iter().position(|it| *it == wanted).unwrap_or(self.imports.len());
         self.imports.extend((at == self.imports.len()).then_some(wanted));
         Source::file(placeholder(at))
@@ -89,17 +89,18 @@ impl<'a> Finder<'a> {
     /// Carries out the imports. Returns their files by position.
     pub(super) fn import(&mut self) -> Result<Vec<FileId>, Failure> {
         let (imports, cluster) = (std::mem::take(&mut self.imports), self.cluster()?);
-        let run = |(import, replica_count)| {
-            Ok(Transfers::new(cluster, replica_count, &mut RemoteBar::default())
-                .import(&import, None)?
-                .file)
+        let run = |(import, replica_count, priority)| {
+            let mut bar = RemoteBar::default();
+            let mut transfers = Transfers::new(cluster, replica_count, &mut bar);
+            transfers.priority = priority;
+            Ok(transfers.import(&import, None)?.file)
         };
         imports.into_iter().map(run).collect()
     }
 
     /// Replaces the placeholders in a text by imports, and by the names of the file's jobs.
     pub(super) fn label(&self, text: &mut String) {
-        for (at, (import, _)) in self.imports.iter().enumerate() {
+        for (at, (import, ..)) in self.imports.iter().enumerate() {
             *text = text.replace(
                 &format!("file:{}", placeholder(at)),
                 import.to_string().trim_end_matches('/'),

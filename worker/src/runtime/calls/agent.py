@@ -76,6 +76,7 @@ class Agent:
         machine = os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
         self._memory_bytes = memory_bytes or machine // (os.cpu_count() or 1)
         self._first_bytes = 0
+        self._kept_children: set[str] = set()
 
     def path(self, file: str, length: int, is_tree: bool) -> str:
         """Returns the path of a stored file or tree. It is valid until the call ends."""
@@ -110,6 +111,10 @@ class Agent:
                 )
             tasks.append(files)
         return tasks
+
+    def keep_children(self) -> None:
+        """Lets the present child processes outlive calls. Needs a worker after release 0.3.0."""
+        self._kept_children = children()
 
     def lend(self) -> int:
         """Lends the call's slot to other calls. Returns a token for `reclaim`."""
@@ -256,7 +261,7 @@ class Agent:
             os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         except ChildProcessError:
             return cpu, has_grown
-        return cpu, True
+        return cpu, has_grown or not (self._kept_children and children() <= self._kept_children)
 
     def _has_grown(self) -> bool:
         """True if calls have left behind half of the memory that was free after the first one."""
@@ -305,6 +310,14 @@ class Agent:
                 elif entry.path != self.outputs:
                     shutil.rmtree(entry.path, ignore_errors=True)
             os.utime(folder, CLEAN)
+
+
+def children() -> set[str]:
+    found: set[str] = set()
+    for thread in os.listdir("/proc/self/task"):
+        with contextlib.suppress(OSError), open(f"/proc/self/task/{thread}/children") as file:
+            found.update(file.read().split())
+    return found
 
 
 def cpu_ns() -> int:

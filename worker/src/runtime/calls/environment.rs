@@ -67,8 +67,9 @@ impl Environment {
         }
     }
 
-    /// Adds the variables of this environment to those that every task has.
-    pub(super) fn add_variables(&self, all: &mut BTreeMap<OsString, OsString>) {
+    /// Returns the variables that this environment adds to those of every task.
+    pub(super) fn variables(&self) -> BTreeMap<OsString, OsString> {
+        let mut all = BTreeMap::new();
         if self.cpu_milli != ALL_CPUS {
             let threads = self.cpu_milli.div_ceil(1_000).to_string();
             all.extend(THREAD_VARIABLES.map(|name| (name.into(), threads.clone().into())));
@@ -76,6 +77,7 @@ impl Environment {
         let own = self.variables.iter().chain(&self.devices);
         all.extend(own.map(|(name, value)| (name.into(), value.into())));
         all.extend(self.secrets.variables());
+        all
     }
 
     /// Returns the programs to try, in order. `own_folder` is the folder of the worker's

@@ -81,7 +81,7 @@ impl Interpreter {
         let mut made = TaskFolder::make_at(spawner, path)?;
         made.secrets = environment.secrets.clone();
         let mut variables = shared_environment(&made, context, software.as_ref());
-        environment.add_variables(&mut variables);
+        variables.extend(environment.variables());
         let mut command = command_in(&made, program.to_owned(), variables);
         let folder = Folder(Some(made));
         fs::write(&agent, AGENT)?;
@@ -104,7 +104,9 @@ impl Interpreter {
         let cgroup = spawner.cgroup(environment.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         // Each interpreter gets a new helper, which sees the mounts of its code.
-        let enclosed = software.as_ref().map(|it| it.enclose(&mut command, spawner, &agent));
+        let enclosed = software
+            .as_ref()
+            .map(|it| it.enclose(&mut command, &environment.variables(), spawner, &agent));
         let spawner = enclosed.as_ref().unwrap_or(spawner);
         let running =
             spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
