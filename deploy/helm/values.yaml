@@ -7,7 +7,13 @@ storageClass: ""
 # Added to every pod. A change restarts the pods, one of each tier at a time.
 podAnnotations: {}
 
-# Each tier also takes `nodeSelector`, `tolerations`, and `env` with settings such as
+# True leaves the user and the group of pods to the platform, as OpenShift demands.
+anyUser: false
+
+# These count for every pod when they stand here, and for some when they stand in a tier or a pool:
+#   podAnnotations, podLabels, podSecurityContext, securityContext, nodeSelector, tolerations, affinity,
+#   topologySpreadConstraints, priorityClassName, runtimeClassName, serviceAccountName, imagePullSecrets
+# A tier or a pool also takes extraVolumes, extraVolumeMounts, envFrom, and `env` with settings such as
 # REMUDA_NODE_LOG: debug. Kubernetes does not let an upgrade change a `volume`.
 
 # There are always three masters.
@@ -28,7 +34,7 @@ gateway:
   volume: 1Gi
   resources: {requests: {cpu: 50m, memory: 128Mi}}
   serviceType: ClusterIP
-  # The address under which clients reach it. Without it, only IP addresses and localhost are served.
+  # The address under which clients reach it. Empty means the name of its Service.
   url: ""
   # A Secret of type kubernetes.io/tls. Without it the gateway speaks plain HTTP, for an ingress.
   tlsSecret: ""
@@ -44,12 +50,15 @@ worker:
   # tasks with cgroups, and run them as another user.
   mount: false
 
+# The pod of each pool itself, with the settings of a tier. It runs where the balancers do.
+poolPod: {}
+
 # Workers that start while tasks wait, by the name of their pool.
 pools: {}
 #  large:
 #    max: 50
 #    cpus: 4
-#    mem: 16G
+#    mem: 16Gi
 #    resources: [gpu=1]
 #    idleTimeout: 5m
 #    image: ""

@@ -39,6 +39,11 @@ impl PublicUrl {
     }
 }
 
+/// Returns true if `name` is that of a Service in Kubernetes, and `host` is another of its names.
+fn is_same_service(name: &str, host: &str) -> bool {
+    name.ends_with(".svc") && format!("{name}.cluster.local.").starts_with(&format!("{host}."))
+}
+
 impl FromStr for PublicUrl {
     type Err = &'static str;
 
@@ -62,7 +67,7 @@ pub(crate) fn check(headers: &HeaderMap, url: Option<&PublicUrl>) -> Result<()> 
     // A tunnel may have any port. Only a name can be rebound, so every IP address is accepted.
     let is_ours = |it: &Authority| {
         let mut names = ["localhost"].into_iter().chain(url.map(|it| it.authority.host()));
-        names.any(|name| name.eq_ignore_ascii_case(it.host()))
+        names.any(|name| name.eq_ignore_ascii_case(it.host()) || is_same_service(name, it.host()))
             || it.host().trim_matches(['[', ']']).parse::<core::net::IpAddr>().is_ok()
     };
     let Some(host) = host.parse::<Authority>().ok().filter(is_ours) else {

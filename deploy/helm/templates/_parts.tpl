@@ -1,4 +1,4 @@
-{{/* Each part takes a list that begins with the root context. */}}
+{{/* Unless it says otherwise, a part takes a list that begins with the root context. */}}
 
 {{- define "remuda.image" -}}
 {{ index . 1 | default (index . 0).Values.image | required "set `image`, such as --set image=remuda-kubernetes:latest" }}
@@ -9,20 +9,63 @@
 {app.kubernetes.io/name: remuda, app.kubernetes.io/instance: {{ (index . 0).Release.Name | quote }}, app.kubernetes.io/component: {{ index . 1 | quote }}}
 {{- end }}
 
+{{/* Returns a map from the top of the values, merged with that of a tier and with defaults. It takes the
+root, the tier's values, the key and the defaults. */}}
+{{- define "remuda.merged" -}}
+{{- $all := deepCopy (index . 3) }}{{ $key := index . 2 }}
+{{- range list (first .).Values (index . 1) }}
+{{- range $name, $value := get . $key | default dict }}{{ $_ := set $all $name $value }}{{ end }}
+{{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{/* Takes the root, the tier's values, its fixed labels, and its fixed annotations. */}}
+{{- define "remuda.metadata" -}}
+{{- $labels := include "remuda.merged" (list (first .) (index . 1) "podLabels" dict) | fromJson -}}
+{labels: {{ merge (index . 2 | fromYaml) $labels | toJson }}, annotations: {{ include "remuda.merged" (list (first .) (index . 1) "podAnnotations" (index . 3)) }}}
+{{- end }}
+
+{{/* Takes the root, the tier's values, and the tier's own part of the pod's spec. */}}
 {{- define "remuda.pod" -}}
-{{- $root := index . 0 }}{{ $own := index . 1 -}}
-enableServiceLinks: false
-imagePullSecrets: {{ toJson $root.Values.imagePullSecrets }}
-nodeSelector: {{ toJson ($own.nodeSelector | default dict) }}
-tolerations: {{ toJson ($own.tolerations | default list) }}
+{{- $root := index . 0 }}{{ $own := index . 1 }}{{ $spec := index . 2 }}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "runtimeClassName" "serviceAccountName" }}
+{{- with get $own $key | default (get $spec $key) | default (get $root.Values $key) }}{{ $_ := set $spec $key . }}{{ end }}
+{{- end }}
+{{- $security := $root.Values.anyUser | default false | ternary dict ($spec.securityContext | default dict) }}
+{{- $_ := set $spec "securityContext" (include "remuda.merged" (list $root $own "podSecurityContext" $security) | fromJson) }}
+{{- $_ := set $spec "volumes" (concat ($spec.volumes | default list) ($own.extraVolumes | default list)) }}
+{{- set $spec "enableServiceLinks" false | toYaml }}
 {{- end }}
 
-{{- define "remuda.unprivileged" -}}
-{runAsUser: 10001, runAsGroup: 10001, runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}
+{{/* Takes the root, the tier's values, its fixed mounts, and true for a privileged container. */}}
+{{- define "remuda.container" -}}
+{{- $root := index . 0 }}{{ $own := index . 1 }}
+{{- $security := fromYaml "{runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}" }}
+{{- if not $root.Values.anyUser }}
+{{- $ofPod := include "remuda.merged" (list $root $own "podSecurityContext" (dict "runAsUser" 10001 "runAsGroup" 10001)) | fromJson }}
+{{- $_ := merge $security (pick $ofPod "runAsUser" "runAsGroup") }}
+{{- end }}
+{{- if index . 3 }}{{ $security = dict "privileged" true "runAsUser" 0 }}{{ end -}}
+imagePullPolicy: {{ $root.Values.imagePullPolicy }}
+securityContext: {{ include "remuda.merged" (list $root $own "securityContext" $security) }}
+{{- with concat (index . 2) ($own.extraVolumeMounts | default list) }}
+volumeMounts: {{ toJson . }}
+{{- end }}
+{{- with $own.envFrom }}
+envFrom: {{ toJson . }}
+{{- end }}
 {{- end }}
 
-{{- define "remuda.workerSecurity" -}}
-{{ if .Values.worker.mount }}{privileged: true, runAsUser: 0}{{ else }}{{ include "remuda.unprivileged" . }}{{ end }}
+{{/* Takes one value. Helm would print a large number as 2e+10. */}}
+{{- define "remuda.text" -}}
+{{ if kindIs "float64" . }}{{ toJson . }}{{ else if not (kindIs "invalid" .) }}{{ . }}{{ end }}
+{{- end }}
+
+{{/* Takes the `env` of a tier: a map, or a list as in Kubernetes. */}}
+{{- define "remuda.ownEnv" -}}
+{{- range $name, $value := . }}
+- {{ kindIs "slice" $ | ternary $value (dict "name" $name "value" (include "remuda.text" $value)) | toJson }}
+{{- end }}
 {{- end }}
 
 {{/* The variables of a node. Takes the root, the tier and its port. */}}
@@ -34,7 +77,5 @@ tolerations: {{ toJson ($own.tolerations | default list) }}
 {{- if ne $tier "master" }}
 - {name: REMUDA_NODE_JOIN, valueFrom: {secretKeyRef: {name: {{ $root.Release.Name }}-keys, key: {{ $tier }}}}}
 {{- end }}
-{{- range $name, $value := (index $root.Values $tier).env }}
-- {name: {{ $name }}, value: {{ $value | quote }}}
-{{- end }}
+{{- include "remuda.ownEnv" (index $root.Values $tier).env }}
 {{- end }}

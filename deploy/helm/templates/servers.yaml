@@ -1,3 +1,20 @@
+{{- define "remuda.serverPod" -}}
+{{- $own := index . 1 }}{{ $tier := index . 2 }}{{ $labels := index . 3 -}}
+automountServiceAccountToken: false
+securityContext: {fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+    - weight: 100
+      podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ $labels }}}}
+{{- if eq $tier "master" }}
+volumes:
+- {name: secret, secret: {secretName: {{ (first .).Release.Name }}-keys, defaultMode: 288, items: [{key: founders, path: founders.toml}]}}
+{{- else if $own.tlsSecret }}
+volumes:
+- {name: secret, secret: {secretName: {{ $own.tlsSecret }}, defaultMode: 288}}
+{{- end }}
+{{- end }}
 {{- range $tier, $port := dict "master" 7101 "balancer" 7201 "storage" 7401 "gateway" 7410 }}
 {{- $own := index $.Values $tier }}
 {{- $name := printf "%s-%s" $.Release.Name $tier }}
@@ -33,7 +50,9 @@ spec:
   podManagementPolicy: Parallel
   selector: {matchLabels: {{ $labels }}}
   volumeClaimTemplates:
-  - metadata: {name: data}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata: {name: data}
     spec:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: {{ $own.volume }}}}
@@ -41,36 +60,20 @@ spec:
       storageClassName: {{ . | quote }}
       {{- end }}
   template:
-    metadata: {labels: {{ $labels }}, annotations: {{ toJson $.Values.podAnnotations }}}
+    metadata: {{ include "remuda.metadata" (list $ $own $labels dict) }}
     spec:
-      {{- include "remuda.pod" (list $ $own) | nindent 6 }}
-      automountServiceAccountToken: false
-      securityContext: {fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ $labels }}}}
-      {{- if eq $tier "master" }}
-      volumes:
-      - {name: secret, secret: {secretName: {{ $.Release.Name }}-keys, defaultMode: 288, items: [{key: founders, path: founders.toml}]}}
-      {{- else if $own.tlsSecret }}
-      volumes:
-      - {name: secret, secret: {secretName: {{ $own.tlsSecret }}, defaultMode: 288}}
-      {{- end }}
+      {{- $spec := include "remuda.serverPod" (list $ $own $tier $labels) | fromYaml }}
+      {{- $_ := merge $spec (dict "affinity" ($.Values.affinity | default dict)) }}
+      {{- $mounts := list (dict "name" "data" "mountPath" "/var/lib/remuda") }}
+      {{- if $spec.volumes }}{{ $mounts = append $mounts (dict "name" "secret" "mountPath" "/etc/remuda" "readOnly" true) }}{{ end }}
+      {{- include "remuda.pod" (list $ $own $spec) | nindent 6 }}
       containers:
       - name: {{ $tier }}
         image: {{ include "remuda.image" (list $ "") | quote }}
-        imagePullPolicy: {{ $.Values.imagePullPolicy }}
         command: [remuda, serve, {{ $tier }}, --wait]
-        securityContext: {{ include "remuda.unprivileged" $ }}
+        {{- include "remuda.container" (list $ $own $mounts false) | nindent 8 }}
         resources: {{ toJson $own.resources }}
         ports: [{name: {{ $tier }}, containerPort: {{ $port }}}]
-        volumeMounts:
-        - {name: data, mountPath: /var/lib/remuda}
-        {{- if or (eq $tier "master") $own.tlsSecret }}
-        - {name: secret, mountPath: /etc/remuda, readOnly: true}
-        {{- end }}
         env:
         {{- include "remuda.env" (list $ $tier $port) | nindent 8 }}
         - {name: REMUDA_NODE_DATA, value: /var/lib/remuda/{{ $tier }}}
@@ -80,8 +83,9 @@ spec:
         - {name: REMUDA_CLUSTER, value: /var/lib/remuda/master}
         {{- end }}
         {{- if eq $tier "gateway" }}
-        {{- with $own.url }}
-        - {name: REMUDA_GATEWAY_URL, value: {{ . | quote }}}
+        {{- if or $own.url (not (contains "REMUDA_GATEWAY_URL" (toJson $own.env))) }}
+        {{- $inside := printf "%s://%s.%s.svc:%d" (empty $own.tlsSecret | ternary "http" "https") $name $.Release.Namespace $port }}
+        - {name: REMUDA_GATEWAY_URL, value: {{ $own.url | default $inside | quote }}}
         {{- end }}
         {{- if $own.tlsSecret }}
         - {name: REMUDA_GATEWAY_CERTIFICATE, value: /etc/remuda/tls.crt}

@@ -6,16 +6,15 @@ spec:
   replicas: {{ .Values.worker.replicas }}
   selector: {matchLabels: {{ $labels }}}
   template:
-    metadata: {labels: {{ $labels }}, annotations: {{ toJson .Values.podAnnotations }}}
+    metadata: {{ include "remuda.metadata" (list $ .Values.worker $labels dict) }}
     spec:
-      {{- include "remuda.pod" (list $ .Values.worker) | nindent 6 }}
+      {{- include "remuda.pod" (list $ .Values.worker dict) | nindent 6 }}
       automountServiceAccountToken: false
       containers:
       - name: worker
         image: {{ include "remuda.image" (list $ .Values.worker.image) | quote }}
-        imagePullPolicy: {{ .Values.imagePullPolicy }}
         command: [remuda, serve, worker, --wait, --allocation, fixed]
-        securityContext: {{ include "remuda.workerSecurity" $ }}
+        {{- include "remuda.container" (list $ .Values.worker list .Values.worker.mount) | nindent 8 }}
         resources: {{ toJson .Values.worker.resources }}
         env:
         {{- include "remuda.env" (list $ "worker" 7301) | nindent 8 }}

@@ -17,7 +17,7 @@ pub struct NodeConfig {
     /// The folder for all of this node's data. It is created if missing.
     pub data: PathBuf,
     /// The address to listen on, `tcp://HOST:PORT` or `ipc:///PATH`. Port 0 picks a free port.
-    #[serde(default = "any_port_of_loopback", deserialize_with = "address")]
+    #[serde(default = "any_port_of_loopback", deserialize_with = "own_address")]
     pub listen: String,
     /// The address that other nodes use for this node, if it differs from `listen` (a wildcard or a
     /// translated address).
@@ -104,11 +104,15 @@ pub fn check_address(text: &str) -> Result<(), String> {
     if is_address(text) || crate::exposure::is_socket_path(text) {
         return Ok(());
     }
-    let bare = text.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':'));
-    let bracketed = bare.map(|(host, port)| format!("tcp://[{host}]:{port}"));
-    let is_ipv6 = bare.is_some_and(|(host, _)| host.parse::<core::net::Ipv6Addr>().is_ok());
-    let example = bracketed.filter(|_| is_ipv6).unwrap_or_else(|| "tcp://10.0.0.1:7000".to_owned());
-    Err(format!("an address such as {example}"))
+    Err(format!(
+        "an address such as {}",
+        with_brackets(text).as_deref().unwrap_or("tcp://10.0.0.1:7000")
+    ))
+}
+
+fn with_brackets(text: &str) -> Option<String> {
+    let (host, port) = text.strip_prefix("tcp://")?.rsplit_once(':')?;
+    host.parse::<core::net::Ipv6Addr>().is_ok().then(|| format!("tcp://[{host}]:{port}"))
 }
 
 fn is_address(text: &str) -> bool {
@@ -132,6 +136,12 @@ fn checked<E: serde::de::Error>(text: String) -> Result<String, E> {
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     checked(String::deserialize(deserializer)?)
+}
+
+/// Takes IPv6 without brackets too, because a pod's template cannot know its kind of address.
+fn own_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    checked(with_brackets(&text).unwrap_or(text))
 }
 
 fn address_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {

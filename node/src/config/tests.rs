@@ -241,8 +241,8 @@ fn addresses_and_ids_are_validated_on_load() {
     ];
     for address in bad {
         let example = if address == "tcp://::1:5" { "[::1]:5" } else { "10.0.0.1:7000" };
-        given(SMALL).flag("--listen", "node.listen", address).refused(&format!(
-            "flag --listen: node.listen: is string {address:?}, \
+        given(SMALL).flag("--telemetry", "node.telemetry", address).refused(&format!(
+            "flag --telemetry: node.telemetry: is string {address:?}, \
              but must be an address such as tcp://{example}"
         ));
     }
