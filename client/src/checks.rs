@@ -1,5 +1,7 @@
 //! Asks nodes to check their machines, and tries each storage node with a block.
 
+use std::collections::BTreeMap;
+
 use node::checks::Report;
 use node::clock::time_of_day;
 use proto::digest::Digest;
@@ -20,6 +22,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The size of a trial block. It needs many packets, so it finds links that lose large ones.
 const TRIAL_BYTES: usize = 128 << 10;
+
+/// The most blocks that are drawn for each node, to find one that it owns.
+const DRAWS: usize = 200;
 
 /// The result of a node's check.
 #[derive(Clone, Debug)]
@@ -82,16 +87,43 @@ impl Client {
     ) -> Result<Vec<Result<(), String>>, ClientError> {
         let (ring, mut direct) = (self.ring()?.ring, self.connect_directly()?);
         let (ring_version, kind) = (ring.version().0, BlockKind::Content);
-        let content = trial_bytes()?;
-        let block_uuid = Digest::of(kind, &content).block_id().to_wire();
-        let put =
-            BlockPut { block_uuid, kind: kind.to_wire(), ring_version, ..BlockPut::default() };
-        let get = BlockGet { block_uuid, ring_version, ..BlockGet::default() };
-        let to_all = |record: Vec<u8>| nodes.iter().map(|node| (*node, record.clone())).collect();
-        let stored = exchange(&mut direct, to_all(encode(&put, &[&content])), |_| Ok(()));
-        let read = exchange(&mut direct, to_all(encode(&get, &[])), |record| {
-            let (_, [found]) = record.open::<BlockContent, 1>().map_err(|it| it.to_string())?;
-            if found == content { Ok(()) } else { Err("it returned other bytes".to_owned()) }
+        let (mut puts, mut gets, mut trials) = (Vec::new(), Vec::new(), BTreeMap::new());
+        // A block on another node than its owner would count as lacking replicas.
+        for _ in 0..nodes.len() * DRAWS {
+            if nodes.iter().all(|it| trials.contains_key(&it.node)) {
+                break;
+            }
+            let content = trial_bytes()?;
+            let block = Digest::of(kind, &content).block_id();
+            trials.extend(ring.owners(block, 1).pop().map(|owner| (owner, content)));
+        }
+        let spare = trial_bytes()?;
+        let content_of = |node: &NodeSummary| trials.get(&node.node).unwrap_or(&spare);
+        for node in nodes {
+            let block_uuid = Digest::of(kind, content_of(node)).block_id().to_wire();
+            let put = BlockPut {
+                block_uuid,
+                kind: kind.to_wire(),
+                ring_version,
+                replica_count: 1,
+                ..BlockPut::default()
+            };
+            puts.push((*node, encode(&put, &[content_of(node)])));
+            gets.push((
+                *node,
+                encode(&BlockGet { block_uuid, ring_version, ..BlockGet::default() }, &[]),
+            ));
+        }
+        let stored = exchange(&mut direct, puts, |_| Ok(()));
+        let read = exchange(&mut direct, gets, |record| {
+            Ok(record.open::<BlockContent, 1>().map_err(|it| it.to_string())?.1[0].to_vec())
+        });
+        let read = nodes.iter().zip(read).map(|(node, found)| {
+            if found? == *content_of(node) {
+                Ok(())
+            } else {
+                Err("it returned other bytes".to_owned())
+            }
         });
         Ok(stored.into_iter().zip(read).map(|(stored, read)| stored.and(read)).collect())
     }

@@ -91,6 +91,9 @@ class Lookout:
             since = self._questions[job][0]
             self._questions[job] = (since, now + min(now - since, _LONGEST_PAUSE))
             summary = self._connection.jobs.status(job)
+            if job not in self._said and (trouble := self._connection.jobs.trouble(job)):
+                self._said.add(job)
+                say(f"the job {summary.name or job} has lost an attempt: {trouble}")
             waits = summary.is_active and not summary.running
             if waits and (why := obstacles(self._connection, job)) and why not in self._said:
                 self._said.add(why)

@@ -27,7 +27,8 @@ class SlurmCluster(LocalCluster):
     The compute nodes must see `folder`, which keeps jobs, files and keys for the next start. Each of
     up to `max_workers` Slurm jobs has `cpus`, `gpus`, `memory` such as "120G", and `time` such as "4h".
     `sbatch` has further arguments, such as `["--partition=big"]`. `host` is the name or address under
-    which the compute nodes reach this machine. Closing the cluster cancels its Slurm jobs.
+    which the compute nodes reach this machine, and `port` is the first of eight. Closing the cluster
+    cancels its Slurm jobs.
     """
 
     def __init__(
@@ -42,13 +43,15 @@ class SlurmCluster(LocalCluster):
         idle_timeout: str = "5m",
         sbatch: Sequence[str] = (),
         host: str | None = None,
+        port: int | None = None,
     ) -> None:
         if isinstance(sbatch, str):
             raise TypeError(f"sbatch takes a list of arguments, such as [{sbatch!r}]")
         flags = {"max": max_workers, "cpus": cpus, "mem": memory, "time": time}
         flags |= {"idle-timeout": idle_timeout, "resource": f"gpu={gpus}" if gpus else None}
         words = [f"--{name}={value}" for name, value in flags.items() if value is not None]
-        self._pool_words = [*words, "--", *sbatch]
+        self._pool_words = [*words, "--", "--export=ALL", *sbatch]
+        self._port = port
         self._host = host or _own_address()
         # A notebook's cell may run again, with another size.
         earlier: subprocess.Popen[str] | None = getattr(self, "_pool", None)
@@ -72,13 +75,15 @@ class SlurmCluster(LocalCluster):
         known = []
         with contextlib.suppress(OSError), open(os.path.join(self.folder, "dev.toml")) as plan:
             known = [int(it) for it in re.findall(r'listen = "tcp:.*:(\d+)"', plan.read())[:1]]
-        for first in known + random.SystemRandom().sample(_PORTS, 50):
+        for first in (
+            [self._port] if self._port else known + random.SystemRandom().sample(_PORTS, 50)
+        ):
             with contextlib.suppress(OSError):
                 for port in range(first, first + _PORT_COUNT):
                     socket.create_server((self._host, port)).close()
                 return first
         raise ClusterError(
-            f"cannot listen on {self._host}: pass an address of this machine as host"
+            f"cannot listen on {self._host}: pass an address of this machine as host, and free ports"
         )
 
     def _start_pool(self) -> None:

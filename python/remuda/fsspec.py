@@ -32,9 +32,25 @@ __all__ = ["RemudaFileSystem"]
 # A path, its new content (a file, True for a folder, False for nothing), and the content's round.
 _Change = tuple[str, Union[Pointer, bool], Union[int, None]]
 
+# Options that ask for what happens anyway, or that libraries pass to every file system.
+_HARMLESS = {
+    "auto_mkdir",
+    "callback",
+    "size",
+    "use_listings_cache",
+    "listings_expiry_time",
+    "max_paths",
+}
+
 
 def _error(code: int, path: str) -> OSError:
     return OSError(code, os.strerror(code), f"remuda://{path}")
+
+
+def _warn_of_ignored(options: dict[str, Any]) -> None:
+    for name in options.keys() - _HARMLESS:
+        if options[name]:
+            warn(f"the option {name} has no effect on remuda:// files")
 
 
 def _current_error() -> BaseException | None:
@@ -70,6 +86,7 @@ class RemudaFileSystem(AbstractFileSystem):
         self, cluster: str | None = None, client: Client | None = None, **kwargs: Any
     ) -> None:
         super().__init__(**kwargs)
+        _warn_of_ignored(kwargs)
         self._client = client or Client(cluster)
 
     @classmethod
@@ -343,7 +360,12 @@ class RemudaFileSystem(AbstractFileSystem):
             raise _error(errno.EEXIST, path)
         if pointer is None:
             self._refuse_folder(path)
-        return _File(self, path, mode, block_size, autocommit, cache_options, pointer)
+        cache = {
+            "cache_type": kwargs.pop("cache_type", "readahead"),
+            "cache_options": cache_options,
+        }
+        _warn_of_ignored(kwargs)
+        return _File(self, path, mode, block_size, autocommit, cache, pointer)
 
     def cat_file(
         self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any
@@ -364,7 +386,7 @@ class _File(AbstractBufferedFile):
         mode: str,
         block_size: int | None,
         autocommit: bool,
-        cache_options: dict[str, Any] | None,
+        cache: dict[str, Any],
         pointer: Pointer | None,
     ) -> None:
         self._pointer = pointer
@@ -373,9 +395,7 @@ class _File(AbstractBufferedFile):
         self._has_failed = False
         self._earlier_error = _current_error()
         size = pointer and pointer[1]
-        super().__init__(
-            fs, path, mode, block_size, autocommit, cache_options=cache_options, size=size
-        )
+        super().__init__(fs, path, mode, block_size, autocommit, size=size, **cache)
 
     def _fetch_range(self, start: int, end: int) -> bytes:
         assert self._pointer is not None

@@ -399,6 +399,11 @@ impl Jobs {
         Ok((tasks.collect(), found.silent.is_empty()))
     }
 
+    fn trouble(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.trouble(job))
+    }
+
     fn cancel(&self, py: Python<'_>, job: &str) -> PyResult<()> {
         let job = id(job)?;
         self.0.run(py, move |client| client.cancel(job).map(drop))

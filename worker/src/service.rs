@@ -38,7 +38,7 @@ use crate::inputs::sharing::Sharer;
 use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::running::Running;
-use crate::runtime::{Pool, RuntimeContext, task_of};
+use crate::runtime::{RuntimeContext, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
@@ -172,7 +172,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         daemon,
         logic,
         slots,
-        interpreters: context.interpreters.clone(),
+        context: context.clone(),
         running,
         inputs,
         locator,
@@ -274,7 +274,7 @@ struct Service {
     daemon: Daemon,
     logic: Worker,
     slots: Slots,
-    interpreters: Pool,
+    context: RuntimeContext,
     running: Running,
     inputs: Inputs,
     locator: Locator,
@@ -314,6 +314,9 @@ impl Service {
             is_due |= !is_stopping && self.is_due_to_leave();
             if (is_due || stop.is_requested()) && !is_stopping {
                 is_stopping = true;
+                self.leaves_at
+                    .filter(|_| is_due)
+                    .inspect(|at| self.context.tell_of_long_tasks(Duration(at.0)));
                 if stop.signal().is_some() {
                     self.logic.handle(self.daemon.clock.now(), Event::Signalled, &mut effects);
                 }
@@ -417,7 +420,8 @@ impl Service {
             self.is_short_of_space = is_short;
             self.logic.handle(now, Event::Space { is_short }, effects);
         }
-        self.interpreters.end_idle(now);
+        self.context.interpreters.end_idle(now);
+        self.context.learn_masters(self.logic.master_addresses());
         let full = "the disk of the data folder is full: no tasks are begun until there is room";
         let status = self.publish(is_full.then(|| full.to_owned()).into_iter().collect());
         self.logic.handle(now, Event::Published(status), effects);

@@ -58,6 +58,12 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
              their keys",
         );
     }
+    if tier.is_none() && client.secrets().is_ok_and(|it| !it.is_empty()) {
+        output::note(
+            "among several people, jobs with secrets start only on personal workers, and on those with \
+             user = \"owner\"",
+        );
+    }
     if tier.is_some() {
         output::note("for a service that starts at boot, add --install and run it as root");
     }

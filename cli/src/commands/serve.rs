@@ -4,6 +4,7 @@ mod dismissal;
 mod gateway;
 mod install;
 mod joining;
+mod moving;
 
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
@@ -103,6 +104,7 @@ fn serve<C: DeserializeOwned + Serialize>(
     tracing::info!(%tier, version = VERSION, "starting");
     let log_file = settings.log_file.is_some();
     end_with_folder(&settings.data, stop.clone());
+    let has_moved = moving::watch(&settings.listen, entrance.routed_to.clone(), stop.clone());
     let ended = run(
         loaded.settings,
         stop.clone(),
@@ -110,6 +112,10 @@ fn serve<C: DeserializeOwned + Serialize>(
     );
     if let Some(dismissal) = stop.dismissal().filter(|_| stop.signal().is_none()) {
         return dismissal::obey(&dismissal, settings, tier);
+    }
+    if has_moved.is_requested() && stop.signal().is_none() {
+        drop(entrance);
+        return Err(moving::start_again(copy.is_none()));
     }
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
@@ -205,6 +211,9 @@ fn settings<C: DeserializeOwned>(
         derived.iter().filter(|key| *loaded.origin(&format!("node.{key}")) == Origin::Default)
     {
         let masters = invited.unwrap_or(&settings.masters);
+        if *key == "listen" && tier != Tier::Master {
+            entrance.routed_to.clone_from(masters);
+        }
         overrides.push(setting(key, own_address(masters, &settings.data, key, tier.role())?));
     }
     Ok((load(file, &overrides)?, entrance))

@@ -23,6 +23,9 @@ const BAR_PAUSE: Duration = Duration::from_millis(50);
 /// The interval between checks of a job's dependencies.
 const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The interval between questions whether workers lose attempts.
+const TROUBLE_INTERVAL: Duration = Duration::from_secs(15);
+
 /// Waits for each job in turn, with a progress bar on a terminal. Fails at the first job that does
 /// not succeed or that depends on a failed job.
 pub(crate) fn wait_for(cluster: &Cluster, jobs: &[Job]) -> Result<(), Failure> {
@@ -69,6 +72,7 @@ fn await_end(
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
     let mut watch = client.watch(&[shown.job], interest).or_fail()?;
     let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
+    let mut trouble_due = Some(clock.now() + TROUBLE_INTERVAL);
     while !shown.state.is_final() {
         let count = shown.done_count + shown.failed_count;
         progress.show_tasks(count, shown.failed_count, shown.running_count);
@@ -86,6 +90,14 @@ fn await_end(
                 Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => return Err(stuck.into()),
                 Err(_) => {}
             }
+        }
+        if trouble_due.is_some_and(|due| due <= clock.now()) {
+            // An outage of the masters must not delay Ctrl-C for long.
+            let mut hasty = client.with_replicas(0);
+            hasty.set_timeout(AWAITED_INTERVAL);
+            let trouble = hasty.trouble(shown.job).unwrap_or_default();
+            trouble_due = trouble.is_none().then(|| clock.now() + TROUBLE_INTERVAL);
+            output::notes(trouble.map(|it| format!("an attempt was lost: {it}")));
         }
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;

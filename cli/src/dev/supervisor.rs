@@ -21,6 +21,9 @@ use rustix::process::{Pid, Signal};
 /// The delay before a dead process is restarted, like `RestartSec=1` in systemd.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// The same for a process that has refused its configuration.
+const REFUSAL_DELAY: Duration = Duration::from_secs(10);
+
 /// How long a node may take to exit after SIGTERM before it is killed.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(17);
 
@@ -215,6 +218,11 @@ impl Supervisor {
         if state.running.as_ref().is_some_and(|running| running.start == start) {
             state.running = None;
             self.ended(position, describe(status), wanted);
+            if status.as_ref().is_ok_and(|it| it.code() == Some(2))
+                && let Some(due) = &mut self.states[position].due
+            {
+                *due = self.clock.now() + REFUSAL_DELAY;
+            }
         }
     }
 

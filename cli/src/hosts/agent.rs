@@ -27,7 +27,10 @@ pub(crate) fn run() -> Result<(), Failure> {
     let mut reply = Reply::default();
     match request {
         Request::Show => {}
-        Request::Check { digest, place } => check(folder, &digest, place)?,
+        Request::Check { digest, place } => {
+            check(folder, &digest, place)?;
+            service::enable(folder);
+        }
         Request::Prepare { name, place, cluster, tiers } => {
             std::fs::write(&changed, "").context(|| format!("write {}", changed.display()))?;
             for (tier, entrance) in tiers {
@@ -43,7 +46,7 @@ pub(crate) fn run() -> Result<(), Failure> {
             if changed.exists() {
                 std::fs::remove_file(&changed).context(failed)?;
             }
-            reply.starts_at_boot = service::start(folder)?;
+            service::start(folder)?;
         }
         Request::Stop { purge } => {
             service::stop(folder)?;
@@ -55,6 +58,8 @@ pub(crate) fn run() -> Result<(), Failure> {
         }
     }
     reply.is_changed = changed.exists();
+    (reply.starts_at_boot, reply.errors) =
+        (service::starts_at_boot(folder), service::errors(folder));
     reply.is_running = is_held(folder);
     let key = |tier: Role| {
         let data = Some(folder.join(tier.name())).filter(|_| config_of(folder, tier).exists())?;
@@ -70,6 +75,19 @@ fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
         // The next run then copies the program again.
         let _ = std::fs::remove_file(folder.join("digest"));
         return Err(Failure::failed("the copy of the program is damaged: run `remuda up` again"));
+    }
+    let any_port = core::net::SocketAddr::new(place.ip, 0).to_string();
+    if node::network::listen_once(&any_port)
+        .is_err_and(|it| it.kind() == std::io::ErrorKind::AddrNotAvailable)
+    {
+        let connection = std::env::var("SSH_CONNECTION").unwrap_or_default();
+        let new = connection.split(' ').nth(2).unwrap_or("ADDRESS");
+        return Err(Failure::failed(format!(
+            "it has lost the address {}: give that back; or, among three or more hosts, run `remuda \
+             down HOST`, rename {} there, and run `remuda up {new} --remove HOST`",
+            place.ip,
+            folder.display()
+        )));
     }
     for tier in TIERS.into_iter().filter(|tier| !is_held(&folder.join(tier.name()))) {
         let address = place.address(tier);

@@ -2,7 +2,8 @@
 
 use node::stop::Stop;
 
-use super::record::{Files, Host, Record};
+use super::adoption;
+use super::record::{EXTENSION, Files, Host, Record};
 use super::requests::Request;
 use super::ssh::{Ssh, for_all};
 use crate::failure::{Context, Failure};
@@ -28,12 +29,19 @@ done"#;
 /// Runs `remuda down`.
 pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
     let files = Files::open(flags.cluster.as_deref())?;
-    let mut record = files.read()?.ok_or_else(|| {
+    let may_adopt = files.key.exists() && !flags.hosts.is_empty();
+    let mut record = files.read()?.or(may_adopt.then(Record::default)).ok_or_else(|| {
         Failure::usage(format!("`remuda up` has made no cluster {} from here", files.name))
-            .hint("name it with --cluster; a local cluster stops with: remuda dev stop")
+            .hint("name it with --cluster, or name the hosts of another admin; a local cluster stops with: remuda dev stop")
     })?;
     if flags.cluster.is_none() {
         files.refuse_other_variable(&record)?;
+    }
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    let ssh = Ssh::of(&record, stop);
+    adoption::adopt(&files, &mut record, &ssh, &flags.hosts)?;
+    if flags.hosts.is_empty() {
+        record.refuse_partial()?;
     }
     let named = flags.hosts.iter().map(|name| record.host(name).cloned());
     let named: Vec<Host> = named.collect::<Result<_, _>>()?;
@@ -42,13 +50,17 @@ pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
         let names = node::text::first_few(Vec::from_iter(hosts.iter().map(|it| it.name.clone())));
         output::note(&format!("deleting the cluster {} with all its data, on {names}", files.name));
     }
-    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    let errors = end(&Ssh::of(&record, stop), &files, &mut record, &hosts, flags.purge)?;
+    let errors = end(&ssh, &files, &mut record, &hosts, flags.purge)?;
     let (count, what) =
         (hosts.len() - errors.len(), if flags.purge { "purged" } else { "stopped" });
     output::print(&format!("{count} of {} hosts are {what}\n", hosts.len()))?;
     match errors.is_empty() {
         true => Ok(()),
+        false if flags.purge => Err(Failure::failed(errors.join("\n")).hint(format!(
+            "run the same command again later; if these hosts are gone for good, delete {} and {}",
+            files.key.with_extension(EXTENSION).display(),
+            files.key.display()
+        ))),
         false => Err(Failure::failed(errors.join("\n")).hint("run the same command again later")),
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! On the user's machine, `record` remembers the hosts and `ssh` calls them. `survey` checks them and
 //! copies the program, `up` starts them, `settling` waits for their nodes, and `down` stops them.
+//! `adoption` finds the hosts of another admin.
 //! On a host, `agent` answers the `requests`, `service` starts and stops the supervisor, and `machine`
 //! is that supervisor.
 
+mod adoption;
 pub(crate) mod agent;
 pub(crate) mod down;
 pub(crate) mod machine;

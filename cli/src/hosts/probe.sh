@@ -33,6 +33,13 @@ if [ -n "$network" ]; then
 else
   say address "$(echo "$SSH_CONNECTION" | awk '{ print $3 }')"
 fi
+logind() { timeout 5 busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager "$1" 2>/dev/null; }
+if [ -n "$XDG_SESSION_ID" ] && [ "$(id -u)" != 0 ] && [ ! -e "/var/lib/systemd/linger/$(id -un)" ]; then
+  case $(logind KillExcludeUsers)/$(logind KillOnlyUsers)/$(logind KillUserProcesses) in
+    *\""$(id -un)"\"*/*/*) ;;
+    *\""$(id -un)"\"* | */"as 0/b true") say logout kills ;;
+  esac
+fi
 for program in "$python_path" "python$python"; do
   [ "$("$program" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null)" = "$python" ] && say python yes
 done

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::requests::Place;
 use crate::failure::{Context, Failure};
 
-const EXTENSION: &str = "hosts";
+pub(super) const EXTENSION: &str = "hosts";
 
 /// The hosts of a cluster, and the options of the last `remuda up`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -25,6 +25,9 @@ pub(super) struct Record {
     pub(super) data: Option<String>,
     pub(super) port: Option<u16>,
     pub(super) network: Option<String>,
+    /// True if the hosts were adopted, and may lack one with a master.
+    #[serde(default)]
+    pub(super) is_partial: bool,
     #[serde(default, rename = "host")]
     pub(super) hosts: Vec<Host>,
 }
@@ -45,6 +48,9 @@ pub(super) struct Host {
     /// The public keys of its nodes. The roster drops a worker that is away for long.
     #[serde(default)]
     pub(super) keys: BTreeMap<Role, String>,
+    /// True if this entry rests on the word of the host itself.
+    #[serde(default)]
+    pub(super) is_adopted: bool,
 }
 
 /// The files of one cluster on the user's machine. No other `up` or `down` runs while this lives.
@@ -136,6 +142,14 @@ impl Record {
         Ok(Record { cluster: ClusterId::from_random(bits).to_string(), ..Record::default() })
     }
 
+    pub(super) fn refuse_partial(&self) -> Result<(), Failure> {
+        match self.is_partial {
+            true => Err(Failure::usage("this machine may not know all hosts of the cluster")
+                .hint("name them once, while the masters run: remuda up HOST…")),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn master_count(&self) -> usize {
         self.hosts.iter().filter(|it| it.tiers.contains(&Role::Master)).count()
     }
@@ -150,12 +164,12 @@ impl Record {
 }
 
 /// Gives the first hosts the masters and balancers that the cluster lacks.
-pub(super) fn assign_tiers(hosts: &mut [&mut Host]) {
+pub(super) fn assign_tiers(hosts: &mut [&mut Host], is_partial: bool) {
     let master_count = if hosts.len() >= 3 { 3 } else { 1 };
     let all = hosts.len();
     for (tier, wanted) in [
-        (Role::Master, master_count),
-        (Role::Balancer, 2),
+        (Role::Master, if is_partial { 0 } else { master_count }),
+        (Role::Balancer, if is_partial { 0 } else { 2 }),
         (Role::Storage, all),
         (Role::Worker, all),
     ] {

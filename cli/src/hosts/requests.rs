@@ -77,8 +77,10 @@ pub(super) struct Reply {
     pub(super) keys: BTreeMap<Role, String>,
     /// True if the host has got tiers since its last start.
     pub(super) is_changed: bool,
-    /// True if the last start also holds after a reboot.
+    /// True if a unit starts the nodes after a reboot.
     pub(super) starts_at_boot: bool,
+    /// The error of each node that fails at each start.
+    pub(super) errors: BTreeMap<Role, String>,
 }
 
 /// Returns the digest of this program.

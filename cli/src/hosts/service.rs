@@ -3,12 +3,15 @@
 //! It is a systemd unit if that outlives a logout: for root, or for a user who lingers. Otherwise it is
 //! a process in a session of its own.
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use node::clock::Clock;
 use node::stop::Stop;
+use proto::status::Role;
 use proto::time::Duration;
 
 use super::requests::TIERS;
@@ -23,28 +26,72 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Starts the supervisor. Returns true if it also starts at boot.
-pub(super) fn start(folder: &Path) -> Result<bool, Failure> {
-    let (program, log) = (folder.join("remuda"), folder.join("machine.log"));
+/// A node that fails at each start has written to the log within this time.
+const FRESH: Duration = Duration::from_secs(15);
+
+const LOG: &str = "machine.log";
+
+/// The file that says that systemd could not run the program, as under SELinux.
+const NO_UNIT: &str = "no-unit";
+
+/// Starts the supervisor.
+pub(super) fn start(folder: &Path) -> Result<(), Failure> {
+    let (program, log) = (folder.join("remuda"), folder.join(LOG));
+    let failed = || format!("start {}", program.display());
+    let file = std::fs::File::create(&log).context(failed)?;
     let unit = Unit::of(folder).filter(Unit::outlives_logout);
-    let starts_at_boot = unit.as_ref().is_some_and(|unit| unit.install(folder));
-    if !starts_at_boot {
-        unit.inspect(Unit::remove);
-        let failed = || format!("start {}", program.display());
-        let log = std::fs::File::create(&log).context(failed)?;
+    if !unit.as_ref().is_some_and(|it| it.install(folder) && it.control(&["start", &it.name])) {
+        if let Some(unit) = unit {
+            unit.remove();
+            std::fs::write(folder.join(NO_UNIT), "").context(failed)?;
+        }
         let mut command = Command::new(&program);
         command.args(["serve", "machine", "--config"]).arg(folder).current_dir(folder);
-        command.stdin(Stdio::null()).stdout(log.try_clone().context(failed)?).stderr(log);
+        command.stdin(Stdio::null()).stdout(file.try_clone().context(failed)?).stderr(file);
         // SAFETY: the closure makes one system call, and neither allocates nor locks.
         unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
         command.spawn().context(failed)?;
     }
     // A probe of the lock could make the supervisor fail to take it. So this waits for a node.
-    if awaits(START_TIMEOUT, || any_node_runs(folder)) {
-        return Ok(starts_at_boot);
+    if awaits(START_TIMEOUT, || {
+        TIERS.iter().any(|it| runs(folder, *it)) || !errors(folder).is_empty()
+    }) {
+        return Ok(());
     }
     let said = child::last_lines(&std::fs::read_to_string(log).unwrap_or_default());
     Err(Failure::failed(format!("its nodes do not start: {said}")))
+}
+
+/// Gives a running supervisor a unit for the next boot, if that has become possible.
+pub(super) fn enable(folder: &Path) {
+    if let Some(unit) = Unit::of(folder).filter(|it| it.outlives_logout() && !it.path.exists())
+        && is_held(folder)
+        && !folder.join(NO_UNIT).exists()
+        && !unit.install(folder)
+    {
+        unit.remove();
+    }
+}
+
+pub(super) fn starts_at_boot(folder: &Path) -> bool {
+    Unit::of(folder).is_some_and(|it| it.outlives_logout() && it.path.exists())
+}
+
+/// Returns the error of each node that has refused its configuration, or has failed three times.
+pub(super) fn errors(folder: &Path) -> BTreeMap<Role, String> {
+    let path = folder.join(LOG);
+    let is_fresh = path.metadata().is_ok_and(|it| {
+        Duration::from_secs(it.mtime().unsigned_abs()) + FRESH > node::clock::time_of_day()
+    });
+    let log = is_fresh.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default();
+    let of = |tier: Role| {
+        let mark = format!("note: the {tier} ended (exit code ");
+        let (before, code) = log.rsplit_once(&mark)?;
+        let error = before.lines().rev().find_map(|it| it.strip_prefix("error: "))?;
+        (code.starts_with("2)") || log.matches(&mark).count() >= 3)
+            .then(|| (tier, error.to_owned()))
+    };
+    TIERS.into_iter().filter(|it| !runs(folder, *it)).filter_map(of).collect()
 }
 
 /// Stops the supervisor and its nodes, also for the next boot.
@@ -63,12 +110,11 @@ pub(super) fn stop(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Returns true if a node's lock file names a running process.
-fn any_node_runs(folder: &Path) -> bool {
-    let pid = |tier: &proto::status::Role| {
-        let text = std::fs::read_to_string(folder.join(tier.name()).join("lock")).ok()?;
-        text.trim().parse::<u32>().ok().filter(|pid| *pid != std::process::id())
-    };
-    TIERS.iter().filter_map(pid).any(|pid| Path::new(&format!("/proc/{pid}")).exists())
+fn runs(folder: &Path, tier: Role) -> bool {
+    let text = std::fs::read_to_string(folder.join(tier.name()).join("lock")).unwrap_or_default();
+    text.trim()
+        .parse::<u32>()
+        .is_ok_and(|pid| pid != std::process::id() && Path::new(&format!("/proc/{pid}")).exists())
 }
 
 fn awaits(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
@@ -112,7 +158,7 @@ impl Unit {
         let target = if self.is_of_root { "multi-user" } else { "default" };
         let text = format!(
             "[Unit]\nDescription=The nodes of Remuda in {folder}\nRequiresMountsFor=\"{folder}\"\n\n\
-             [Service]\nExecStart=\"{folder}/remuda\" serve machine --config \"{folder}\"\n\
+             [Service]\nType=exec\nExecStart=\"{folder}/remuda\" serve machine --config \"{folder}\"\n\
              Environment=\"PATH={path}\"\nStandardError=append:{folder}/machine.log\nRestart=always\n\
              KillMode=mixed\nTimeoutStopSec={STOP_SECONDS}\nTasksMax=infinity\nOOMPolicy=continue\n\n\
              [Install]\nWantedBy={target}.target\n"
@@ -120,7 +166,7 @@ impl Unit {
         self.path.parent().is_some_and(|units| std::fs::create_dir_all(units).is_ok())
             && std::fs::write(&self.path, text.replace('%', "%%")).is_ok()
             && self.control(&["daemon-reload"])
-            && self.control(&["enable", "--now", &self.name])
+            && self.control(&["enable", &self.name])
     }
 
     /// Stops the unit and deletes it. The caller checks that the nodes have stopped.

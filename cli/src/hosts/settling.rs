@@ -16,7 +16,8 @@ use remuda::blocking::Cluster;
 use remuda::view::{HealthState, KeyState};
 
 use super::record::Host;
-use super::requests::{Entrance, Reply, TIERS};
+use super::requests::{Entrance, Reply, Request, TIERS};
+use super::ssh::Ssh;
 use crate::child;
 use crate::commands::connect::{OrFail, cluster};
 use crate::commands::{invitations, masters};
@@ -36,6 +37,9 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
 const INVITATION: Duration = Duration::from_secs(600);
 
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The interval between questions to a host for the errors of its nodes.
+const ASKING: Duration = Duration::from_secs(3);
 
 /// An admin's connection to the cluster of `remuda up`.
 pub(super) struct Admin {
@@ -67,7 +71,7 @@ impl Admin {
     }
 
     /// Returns the roster's nodes, with the masters that do not vote yet.
-    fn nodes(&self) -> Result<Vec<NodeSummary>, Failure> {
+    pub(super) fn nodes(&self) -> Result<Vec<NodeSummary>, Failure> {
         let mut nodes = self.cluster.client().nodes().or_fail()?;
         nodes.retain(|it| it.role != Role::Master);
         nodes.extend(masters::members(self.cluster.client())?.into_iter().map(|it| it.summary));
@@ -75,8 +79,8 @@ impl Admin {
     }
 
     /// Waits until all nodes of a host have joined and answer.
-    pub(super) fn await_host(&self, host: &Host, state: &Reply) -> Result<(), Failure> {
-        let mut missing = Vec::new();
+    pub(super) fn await_host(&self, ssh: &Ssh, host: &Host, state: &Reply) -> Result<(), Failure> {
+        let (mut missing, mut errors, mut clock) = (Vec::new(), Vec::new(), Clock::start());
         let is_there = self.awaits(START_TIMEOUT, || {
             let mut own = self.nodes().unwrap_or_default();
             own.retain(|it| is_of(it, state));
@@ -84,8 +88,14 @@ impl Admin {
             let answering: Vec<Role> =
                 own.iter().zip(answers).filter(|it| it.1).map(|it| it.0.role).collect();
             missing = host.tiers.iter().filter(|tier| !answering.contains(tier)).copied().collect();
-            missing.is_empty()
+            if !missing.is_empty() && clock.now().0 > ASKING.0 {
+                (errors, clock) = (errors_of(ssh, host), Clock::start());
+            }
+            missing.is_empty() || !errors.is_empty()
         })?;
+        if !errors.is_empty() {
+            return Err(Failure::failed(errors.join("\n")));
+        }
         let Some(tier) = missing.first().filter(|_| !is_there) else { return Ok(()) };
         let Host { name, folder, place, .. } = host;
         Err(Failure::failed(format!(
@@ -164,11 +174,12 @@ impl Admin {
     /// Drains the worker and the storage node of a running host.
     pub(super) fn hand_over(
         &self,
+        ssh: &Ssh,
         host: &Host,
         state: &Reply,
         node: NodeId,
     ) -> Result<(), Failure> {
-        self.await_host(&Host { tiers: [Role::Storage].into(), ..host.clone() }, state)?;
+        self.await_host(ssh, &Host { tiers: [Role::Storage].into(), ..host.clone() }, state)?;
         self.drain(host, state)?;
         output::note(&format!("{}: its files move to the other hosts", host.name));
         if self.ring_state(node)? != Some(RingState::Drained) {
@@ -274,7 +285,19 @@ impl Admin {
     }
 }
 
-fn is_at(node: &NodeSummary, host: &Host) -> bool {
+/// Returns the errors of a host's nodes that cannot start.
+pub(super) fn errors_of(ssh: &Ssh, host: &Host) -> Vec<String> {
+    let mut errors = ssh.ask(host, &Request::Show).unwrap_or_default().errors;
+    errors.retain(|tier, _| host.tiers.contains(tier));
+    errors
+        .iter()
+        .map(|(tier, it)| {
+            format!("{}: its {tier} cannot start: {}", host.name, child::last_lines(it))
+        })
+        .collect()
+}
+
+pub(super) fn is_at(node: &NodeSummary, host: &Host) -> bool {
     node.plain_address() == host.place.address(node.role)
 }
 

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use node::stop::Stop;
 use node::text::quoted;
 use proto::time::Duration;
+use tempfile::TempDir;
 
 use super::record::{Host, Record};
 use super::requests::{MARK, Reply, Request};
@@ -15,6 +18,9 @@ use crate::child;
 /// The most hosts that are called at once.
 const AT_ONCE: usize = 32;
 
+/// The most logins at once. A jump host begins to refuse them at ten.
+const LOGINS: usize = 8;
+
 /// The time for a script. Stopping a host may take 75 s.
 const TIMEOUT: Duration = Duration::from_secs(150);
 
@@ -22,11 +28,12 @@ const TIMEOUT: Duration = Duration::from_secs(150);
 const COPY_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// The user's options come first, because `ssh` takes the first value of each.
-const OPTIONS: [&str; 7] = [
+const OPTIONS: [&str; 8] = [
     "-T",
     "-oBatchMode=yes",
     "-oConnectTimeout=10",
     "-oServerAliveInterval=10",
+    "-oLogLevel=INFO",
     "-oRemoteCommand=none",
     "-oClearAllForwardings=yes",
     "--",
@@ -40,20 +47,67 @@ const REMEDIES: [(&str, &str); 2] = [
 
 #[derive(Clone)]
 pub(super) struct Ssh {
-    words: Vec<String>,
+    connections: Arc<Connections>,
     /// A request of it ends the running commands.
     stop: Stop,
+}
+
+/// Keeps one connection to each host open, because firewalls limit the rate of logins.
+struct Connections {
+    words: Vec<String>,
+    sockets: Option<TempDir>,
+    /// The options that share the connection of each host.
+    options: Mutex<BTreeMap<String, Vec<String>>>,
+    logins: [Mutex<()>; LOGINS],
+}
+
+impl Connections {
+    fn command(&self, options: &[String], host: &str) -> Command {
+        let mut command = Command::new(&self.words[0]);
+        command.args(&self.words[1..]).args(options).args(OPTIONS).arg(host);
+        command
+    }
+
+    /// Returns no options for another program than OpenSSH, or if the user shares a connection already.
+    fn sharing(&self, host: &str, stop: &Stop) -> Option<Vec<String>> {
+        let settings =
+            child::run(self.command(&["-G".into()], host).arg("true"), b"", TIMEOUT, stop)
+                .ok()?
+                .stdout;
+        let has = |line: &str| settings.lines().any(|it| it.starts_with(line));
+        let socket = self.sockets.as_ref()?.path().join(node::machine::id(host).to_string());
+        let own = (!has("controlpath ")).then(|| format!("-oControlPath={}", socket.display()));
+        let own = own.filter(|_| has("controlmaster "))?;
+        Some(vec![own, "-oControlMaster=auto".into(), "-oControlPersist=600".into()])
+    }
+}
+
+impl Drop for Connections {
+    fn drop(&mut self) {
+        let all = std::mem::take(self.options.get_mut().unwrap_or_else(PoisonError::into_inner));
+        for_all(&Vec::from_iter(all.iter().filter(|it| !it.1.is_empty())), |(host, options)| {
+            let mut command = self.command(&[options[0].clone(), "-Oexit".into()], host);
+            child::run(&mut command, b"", Duration::from_secs(5), &Stop::new()).is_ok()
+        });
+    }
 }
 
 impl Ssh {
     pub(super) fn of(record: &Record, stop: Stop) -> Ssh {
         let words = record.ssh.as_deref().and_then(shlex::split).filter(|it| !it.is_empty());
-        Ssh { words: words.unwrap_or_else(|| vec!["ssh".into()]), stop }
+        // The path of a socket must be short.
+        let sockets = tempfile::Builder::new()
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir_in("/tmp")
+            .ok();
+        let (words, (options, logins)) =
+            (words.unwrap_or_else(|| vec!["ssh".into()]), Default::default());
+        Ssh { connections: Arc::new(Connections { words, sockets, options, logins }), stop }
     }
 
     /// Returns one whose commands go on after Ctrl-C.
     pub(super) fn steady(&self) -> Ssh {
-        Ssh { words: self.words.clone(), stop: Stop::new() }
+        Ssh { connections: self.connections.clone(), stop: Stop::new() }
     }
 
     /// Runs a script with `sh`, and returns the first word and the rest of each marked line.
@@ -107,10 +161,22 @@ impl Ssh {
         input: File,
         timeout: Duration,
     ) -> Result<String, String> {
-        let mut command = Command::new(&self.words[0]);
-        command.args(&self.words[1..]).args(OPTIONS).args([host, remote]);
-        let ended = child::run_on(&mut command, input, timeout, &self.stop);
-        let ended = ended.map_err(|error| format!("{}: {error}", self.words[0]))?;
+        let Connections { words, options, logins, .. } = &*self.connections;
+        let options = || options.lock().unwrap_or_else(PoisonError::into_inner);
+        let (known, mut _login) = (options().get(host).cloned(), None);
+        let sharing =
+            known.unwrap_or_else(|| self.connections.sharing(host, &self.stop).unwrap_or_default());
+        if options().insert(host.into(), sharing.clone()).is_none() {
+            let turn = options().len() % LOGINS;
+            _login = Some(logins[turn].lock());
+        }
+        let ended = child::run_on(
+            self.connections.command(&sharing, host).arg(remote),
+            input,
+            timeout,
+            &self.stop,
+        );
+        let ended = ended.map_err(|error| format!("{}: {error}", words[0]))?;
         if ended.code == Some(0) {
             return Ok(ended.stdout);
         }

@@ -38,6 +38,8 @@ pub(super) struct Surveyed {
     pub(super) has_program: bool,
     pub(super) has_python: bool,
     pub(super) state: Reply,
+    /// False for an adopted host, unless the user says that its disk is lost.
+    pub(super) may_replace_nodes: bool,
     identity: String,
 }
 
@@ -175,10 +177,12 @@ impl<'a> Survey<'a> {
                     tiers: BTreeSet::new(),
                     mounts,
                     keys: BTreeMap::new(),
+                    is_adopted: false,
                 }
             }
         };
         Ok(Surveyed {
+            may_replace_nodes: !host.is_adopted || lost_disks.contains(&host.name),
             host,
             is_new: known.is_none(),
             has_program: fact("digest") == self.digest,
@@ -214,6 +218,7 @@ impl<'a> Survey<'a> {
                 "{folder} has the data of a host that was removed, or has another name: use that \
                  name, or move the folder away"
             ),
+_ if facts.contains_key("logout") => "it ends your processes at each logout (KillUserProcesses): run `loginctl enable-linger` there".into(),
             _ if !facts.contains_key("writable") => format!("cannot create {folder}: {elsewhere}"),
             _ if is_new && free_kib < FREE_KIB => format!(
                 "the disk of {folder} has only {} MiB free, and needs 1 GiB: free space, or {elsewhere}",
@@ -236,7 +241,7 @@ impl<'a> Survey<'a> {
             ssh.copy_program(host)?;
         }
         let check = Request::Check { digest: self.digest.clone(), place: host.place };
-        ssh.ask(host, &check).map_err(|error| match error {
+        let state = ssh.ask(host, &check).map_err(|error| match error {
             _ if error.contains("GLIBC") || error.contains("shared libraries") => {
                 format!("{error}; use the program of the wheel, which needs only glibc 2.28")
             }
@@ -244,7 +249,16 @@ impl<'a> Survey<'a> {
                 format!("{error}; if that disk is mounted with noexec, choose another with --data")
             }
             _ => error,
-        })
+        })?;
+        match host.tiers.iter().find(|tier| !it.may_replace_nodes && !state.keys.contains_key(tier))
+        {
+            Some(tier) => Err(format!(
+                "its {tier} has no key: if it should have one, add --lost-disk {}",
+                host.name
+            )),
+            // A restart shows whether a node's fault has been repaired.
+            None => Ok(Reply { is_changed: state.is_changed || !state.errors.is_empty(), ..state }),
+        }
     }
 }
 

@@ -9,12 +9,12 @@ use proto::access::with_key;
 use proto::status::Role;
 use proto::time::Duration;
 
-use super::down;
 use super::record::{Files, Host, Record, assign_tiers};
 use super::requests::{Entrance, Reply, Request};
-use super::settling::Admin;
+use super::settling::{Admin, errors_of};
 use super::ssh::{Ssh, for_all};
 use super::survey::{Python, Survey, Surveyed, named};
+use super::{adoption, down};
 use crate::commands::doctor;
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Doctor, OutputArgs, Up};
@@ -32,19 +32,18 @@ struct Run {
     hosts: Vec<Surveyed>,
     /// The errors of the other hosts.
     errors: Vec<String>,
-    /// The started hosts that stay down after a reboot.
-    fleeting: Vec<String>,
 }
 
 /// Runs `remuda up`.
 pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
     let (named, python) = (named(flags)?, Python::find());
-    let mut run = Run::open(flags)?;
+    let mut run = Run::open(flags, &named)?;
     let names = run.names(named, flags.remove.as_deref())?;
     let is_founding = run.record.hosts.is_empty();
     let result = run.check(&names, flags, &python).and_then(|()| run.start(flags, is_founding));
     let result = result.map_err(|failure| match run.stop.is_requested() {
         true => Failure::interrupted(&run.stop),
+        false if failure.is_unreachable() => run.explain(failure),
         false => failure,
     });
     if result.is_err() {
@@ -60,23 +59,12 @@ pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
 }
 
 impl Run {
-    fn open(flags: &Up) -> Result<Run, Failure> {
+    fn open(flags: &Up, named: &[String]) -> Result<Run, Failure> {
         let files = Files::open(flags.cluster.as_deref())?;
-        let mut record = match files.read()? {
-            Some(record) => record,
-            None if files.key.exists() => {
-                return Err(Failure::usage(format!(
-                    "{} is of a cluster that `remuda up` has not made from here",
-                    files.key.display()
-                ))
-                .hint("give the new cluster another name: --cluster NAME"));
-            }
-            None => Record::new()?,
-        };
+        let mut record = files.read()?.map_or_else(Record::new, Ok)?;
         if flags.cluster.is_none() && flags.remove.is_some() {
             files.refuse_other_variable(&record)?;
         }
-        flags.lost_disk.iter().try_for_each(|it| record.host(it).map(drop))?;
         if flags.ssh.as_ref().is_some_and(|it| shlex::split(it).is_none()) {
             return Err(Failure::usage("--ssh has a quote that is not closed"));
         }
@@ -86,15 +74,10 @@ impl Run {
         record.port = flags.port.or(record.port);
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
         let ssh = Ssh::of(&record, stop.clone());
-        Ok(Run {
-            files,
-            record,
-            ssh,
-            stop,
-            hosts: Vec::new(),
-            errors: Vec::new(),
-            fleeting: Vec::new(),
-        })
+        adoption::adopt(&files, &mut record, &ssh, named)?;
+        flags.lost_disk.iter().try_for_each(|it| record.host(it).map(drop))?;
+
+        Ok(Run { files, record, ssh, stop, hosts: Vec::new(), errors: Vec::new() })
     }
 
     /// Returns all hosts that shall run, the known ones first.
@@ -103,6 +86,7 @@ impl Run {
         let new = named.into_iter().filter(|it| self.record.host(it).is_err());
         let names: Vec<String> = known.chain(new).filter(|it| Some(&**it) != removed).collect();
         if let Some(host) = removed.map(|it| self.record.host(it)).transpose()? {
+            self.record.refuse_partial()?;
             if host.tiers.contains(&Role::Master) && self.record.master_count() == 1 {
                 return Err(Failure::usage(format!("{} has the only master", host.name))
                     .hint("first add hosts, until there are three"));
@@ -162,11 +146,22 @@ impl Run {
         self.hosts.retain(|it| !failed.contains(&it.host.name));
         let staying =
             self.record.hosts.iter_mut().filter(|it| Some(&it.name) != flags.remove.as_ref());
-        assign_tiers(&mut staying.collect::<Vec<_>>());
+        assign_tiers(&mut staying.collect::<Vec<_>>(), self.record.is_partial);
         for it in &mut self.hosts {
             it.host = self.record.host(&it.host.name)?.clone();
         }
         self.files.write(&self.record)
+    }
+
+    /// Finds out why no master answers, before the logs of a new cluster are purged.
+    fn explain(&self, failure: Failure) -> Failure {
+        match for_all(&self.hosts, |it| errors_of(&self.ssh, &it.host)).concat() {
+_ if self.hosts.is_empty() => failure,
+errors if errors.is_empty() => failure.hint("most masters must run, and this machine must reach the ports of the hosts without ssh; \
+                 check the firewall, choose other addresses with --network, or run `remuda up` on one \
+                 of the hosts"),
+errors => Failure::unreachable(errors.join("\n")),
+}
     }
 
     /// Updates the record's entry of each host that has passed the checks.
@@ -200,13 +195,7 @@ impl Run {
         // Stopped hosts come first, because the masters may need them for a majority.
         let mut started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
         let admin = Admin::connect(&self.files.key, &self.stop)?;
-        self.prepare(&admin).map_err(|failure| match failure.is_unreachable() {
-            true => failure.hint(
-                "most masters must run, and this machine must reach the ports of the hosts \
-                 without ssh; check the firewall, or choose other addresses with --network",
-            ),
-            false => failure,
-        })?;
+        self.prepare(&admin)?;
         started.extend(
             self.start_all(|it| !it.state.is_running || is_founding && it.state.is_changed)?,
         );
@@ -214,7 +203,7 @@ impl Run {
         for it in
             self.hosts.iter().filter(|it| started.contains(&it.host.name) && !it.state.is_changed)
         {
-            admin.await_host(&it.host, &it.state)?;
+            admin.await_host(&self.ssh, &it.host, &it.state)?;
         }
         let is_stale = |it: &&Surveyed| !it.has_program || it.state.is_changed;
         for it in self.hosts.iter().filter(is_stale).cloned().collect::<Vec<_>>() {
@@ -222,7 +211,10 @@ impl Run {
             restarted.and(admin.resume())?;
         }
         admin.resume()?;
-        self.hosts.iter().try_for_each(|it| admin.retire(&it.host, &it.state))?;
+        self.hosts
+            .iter()
+            .filter(|it| it.may_replace_nodes)
+            .try_for_each(|it| admin.retire(&it.host, &it.state))?;
         self.remember(|host, it| host.keys.clone_from(&it.state.keys));
         self.files.write(&self.record)?;
         if let Some(name) = &flags.remove {
@@ -246,12 +238,14 @@ impl Run {
         let storage = admin.storage_of(host, &state)?;
         if let Some(node) = storage {
             let started = if state.is_running { Ok(()) } else { ask(Request::Start).map(drop) };
-            started.and_then(|()| admin.hand_over(host, &state, node)).map_err(|it| {
-                it.hint(format!(
+            started.and_then(|()| admin.hand_over(&self.ssh, host, &state, node)).map_err(
+                |it| {
+                    it.hint(format!(
                     "repair that and run this again; to give up the files that only {name} has, \
                      run `remuda down {name}` and rename {folder} there first"
                 ))
-            })?;
+                },
+            )?;
             ask(Request::Stop { purge: false })?;
         }
         admin.retire(host, &Reply::default())?;
@@ -318,7 +312,6 @@ impl Run {
         let names = self.ask_all(&requests)?;
         for it in self.hosts.iter_mut().filter(|it| names.contains(&it.host.name)) {
             it.has_program = true;
-            self.fleeting.extend((!it.state.starts_at_boot).then(|| it.host.name.clone()));
         }
         Ok(names)
     }
@@ -347,7 +340,7 @@ impl Run {
     fn restart(&mut self, admin: &Admin, it: &Surveyed) -> Result<(), Failure> {
         admin.drain(&it.host, &it.state)?;
         self.start_all(|other| other.host.name == it.host.name)?;
-        admin.await_host(&it.host, &it.state)?;
+        admin.await_host(&self.ssh, &it.host, &it.state)?;
         admin.resume()?;
         output::note(&format!("{}: it runs this program now", it.host.name));
         // A cluster with another fault never gets healthy, and its upgrade may be the repair.
@@ -363,6 +356,11 @@ impl Run {
         });
         let first = self.record.hosts.first().map_or("", |it| &it.name);
         output::notes(match self.record.hosts.len() {
+            _ if self.record.is_partial => None,
+            1 if self.record.hosts[0].place.ip.is_loopback() => Some(format!(
+                "the cluster does not survive the loss of {first}, and no host can join it at a loopback \
+                 address: to grow, make one with --network"
+            )),
             1 => Some(format!(
                 "with one host, the cluster does not survive the loss of {first}: add two"
             )),
@@ -371,11 +369,14 @@ impl Run {
             )),
             _ => None,
         });
-        if !self.fleeting.is_empty() {
+        let fleeting = Vec::from_iter(
+            self.hosts.iter().filter(|it| !it.state.starts_at_boot).map(|it| it.host.name.clone()),
+        );
+        if !fleeting.is_empty() {
             output::note(&format!(
                 "after a reboot of {}, run `remuda up` again; to avoid that, run `loginctl \
-                 enable-linger` there before the next start",
-                node::text::first_few(self.fleeting)
+                 enable-linger` there, and then `remuda up`",
+                node::text::first_few(fleeting)
             ));
         }
         let lacking: Vec<String> =

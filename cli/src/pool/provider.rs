@@ -60,13 +60,19 @@ impl Provider {
     pub(super) fn list(&self, stop: &Stop) -> Result<BTreeMap<String, Listed>, String> {
         let text = self.call("list", &[], "", stop)?;
         let read = |line: &str| {
+            let counted =
+                line.rsplit_once(" cpus=").and_then(|it| Some((it.0, it.1.trim().parse().ok()?)));
+            let (line, cpu_count) = counted.unwrap_or((line, 0));
             let mut words = line.split_whitespace();
             let token =
                 words.next()?.rsplit('-').next().filter(|it| it.starts_with(&self.prefix))?;
             let id = words.next().unwrap_or(token).to_owned();
             let is_pending = words.next().is_some_and(|it| it.eq_ignore_ascii_case("pending"));
             let reason = child::last_lines(&words.collect::<Vec<_>>().join(" "));
-            Some((token.to_owned(), Listed { id, pending: is_pending.then_some(reason) }))
+            Some((
+                token.to_owned(),
+                Listed { id, pending: is_pending.then_some(reason), cpu_count },
+            ))
         };
         Ok(text.lines().filter_map(read).collect())
     }

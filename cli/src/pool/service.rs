@@ -124,7 +124,7 @@ impl Service {
             |error| Failure::failed(error).hint("correct the size, or the arguments after --"),
         )?;
         let (max, backlog, join_timeout) = (state.max, flags.backlog.into(), flags.join_timeout);
-        let limits = Limits { size, max, backlog, join_timeout };
+        let limits = Limits { size, max, backlog, join_timeout, idle_timeout: flags.idle_timeout };
         let (reported_at, clock) = (Instant(0), Clock::start());
         Ok(Service { client, provider, template, limits, key, state, reported_at, clock, stop })
     }

@@ -38,6 +38,11 @@ impl Client {
         Ok(self.notices_of_workers(whole)?.into_iter().chain(self.mixture(whole)?).collect())
     }
 
+    /// Returns the last reason that a worker has given for losing an attempt of a job.
+    pub fn trouble(&self, job: proto::ids::JobId) -> Result<Option<String>, ClientError> {
+        Ok(Some(plain(&self.details(job)?.trouble)).filter(|it| !it.is_empty()))
+    }
+
     /// Works like [`Client::notices`], but says nothing of repairs.
     pub fn notices_of_workers(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
         let (tally, trouble) = self.tally(whole)?;

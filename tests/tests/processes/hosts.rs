@@ -88,3 +88,37 @@ for name, text in json.load(sys.stdin)["stringData"].items():
         grep -c 'founds the cluster' log0"#;
     prints(script, "0\nkept\n1\n");
 }
+
+#[test]
+fn a_second_admin_runs_up_and_down_and_sees_the_error_of_a_node() {
+    let script = r#"
+        up() { remuda up --ssh "sh $PWD/ssh" --data /run/disk/data "$@" >said 2>&1; }
+        up --cluster lab only || cat said
+        remuda invite --cluster lab second --admin >invitation 2>said
+        export HOME=$PWD/second; mkdir second; sh invitation >said 2>&1
+        up || grep -o 'name its hosts' said
+        up only || cat said
+        grep -o 'after a reboot' said
+        remuda down
+        echo 'slots = 1' >>data/cluster-lab/worker.toml
+        up || grep 'its worker cannot start' said | grep -c slots
+        sed -i '$d' data/cluster-lab/worker.toml
+        up || cat said
+        remuda down >said; rm -r data/cluster-lab/balancer
+        up || grep -o 'its balancer has no key' said
+        mv ssh away; remuda down --purge 2>&1 | grep -o default.hosts
+        mv away ssh; remuda down --purge >said; ls data"#;
+    let wanted = "name its hosts\nafter a reboot\n1 of 1 hosts are stopped\n1\n\
+                  its balancer has no key\ndefault.hosts\n";
+    prints(&format!("{HOST}{script}"), wanted);
+}
+
+#[test]
+fn a_task_that_outlasts_its_worker_is_explained() {
+    let script = r#"
+        remuda dev --detach --workers 0 --masters 1 --storage 1 --dir it >said 2>&1; export REMUDA_CLUSTER=$PWD/it
+        remuda submit --wait -- sleep 1000 >said 2>&1 &
+        remuda serve worker --cluster it --until 12s 2>log
+        await 'grep -q "longer --time" said'; echo named"#;
+    prints(script, "named\n");
+}

@@ -259,6 +259,10 @@ pub struct Worker {
 }
 
 impl Worker {
+    pub(crate) fn master_addresses(&self) -> &[String] {
+        self.masters.addresses()
+    }
+
     /// Creates an unconnected worker. `random` adds jitter to its retries.
     #[must_use]
     pub fn new(setting: WorkerParams, random: Rng) -> Worker {

@@ -50,8 +50,13 @@ pub(super) fn execute(
 ) -> TaskEnd {
     let mut run = Run::new(context, slot, epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
-        let environment =
-            Environment::of(task, calls, context.admit(task.spec, cancel)?, Wish::of(task.spec)?);
+        let environment = Environment::of(
+            task,
+            calls,
+            context.admit(task.spec, cancel)?,
+            Wish::of(task.spec)?,
+            context.cluster(),
+        );
         if let Start::InPlace(path) = &task.spec.options.start {
             // The job's own code enters the folder.
             folder_in_place(path, context.spawner.user())?;

@@ -48,7 +48,7 @@ pub struct RuntimeContext {
     /// The provider of the tasks' inputs.
     pub inputs: Inputs,
     /// The comma-separated addresses of the masters, for tasks that act as clients.
-    pub cluster: String,
+    cluster: Arc<Mutex<String>>,
     /// The worker's UUID and incarnation; zero if no requests are made in its name.
     pub worker: (NodeId, Incarnation),
     /// True if tasks run as the system users of their owners.
@@ -76,7 +76,7 @@ impl RuntimeContext {
         inputs: Inputs,
         masters: &[String],
     ) -> RuntimeContext {
-        let (running, cluster) = (Running::default(), masters.join(","));
+        let (running, cluster) = (Running::default(), Arc::new(Mutex::new(masters.join(","))));
         let worker = (NodeId(0), Incarnation(0));
         let program = std::env::current_exe().ok();
         let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
@@ -99,6 +99,29 @@ impl RuntimeContext {
             inputs,
             cluster,
             worker,
+        }
+    }
+
+    pub(super) fn cluster(&self) -> String {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Gives later tasks these masters. Another order of the same ones changes nothing.
+    pub(crate) fn learn_masters(&self, masters: &[String]) {
+        let mut known = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        if !masters.iter().all(|new| known.split(',').any(|it| it == new)) {
+            *known = masters.join(",");
+        }
+    }
+
+    /// Tells the users of the tasks that have had most of the worker's time, which now ends.
+    pub(crate) fn tell_of_long_tasks(&self, worker_time: Duration) {
+        for task in self.running.list() {
+            let ran = Duration(node::clock::time_of_day().0.saturating_sub(task.start_unix_us));
+            if ran.times(2) > worker_time {
+                self.tell_trouble(task.job, &format!("a task had run for {} when its worker's time ran out; it starts anew, and may need a \
+                         longer --time of the pool", node::display::span(ran)));
+            }
         }
     }
 
@@ -138,7 +161,7 @@ impl RuntimeContext {
         last: &mut Arc<Startup>,
         cancel: &Cancel,
     ) -> Result<Software, RunError> {
-        wish.provide(&self.inputs, &self.spawner, &self.cluster, last, cancel)
+        wish.provide(&self.inputs, &self.spawner, &self.cluster(), last, cancel)
     }
 
     /// Logs why a task cannot start here, unless the last such task was of the same job.

@@ -199,7 +199,7 @@ pub(super) fn shared_environment(
         (OUTPUTS_VARIABLE, folder.outputs().into()),
         ("REMUDA_PROGRESS", progress(folder).into()),
     ];
-    let cluster = Some(&context.cluster).filter(|it| !it.is_empty());
+    let cluster = Some(context.cluster()).filter(|it| !it.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
     let named = |(name, value): (&str, OsString)| (name.into(), value);
     let mut all =

@@ -23,6 +23,8 @@ pub(super) struct Entrance {
     pub(super) temporary: Option<TemporaryData>,
     /// The key of the person who starts a personal worker.
     pub(super) person: Option<Credentials>,
+    /// The masters from whose route the node has chosen its address, if it has.
+    pub(super) routed_to: Vec<String>,
 }
 
 impl Entrance {
@@ -158,7 +160,7 @@ pub(super) fn own_address(
 
 /// Returns the local address from which this machine reaches a master. Connecting a UDP socket
 /// sends no packets.
-fn route_to(master: &str) -> Option<IpAddr> {
+pub(super) fn route_to(master: &str) -> Option<IpAddr> {
     let remote = node::network::resolve(master).ok()?.ip();
     let family = if remote.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let probe = socket(family, SocketType::DGRAM, None).ok()?;

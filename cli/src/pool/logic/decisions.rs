@@ -1,7 +1,7 @@
 //! Compares the demand with the provider's list, and chooses the pool's next step.
 //!
 //! The list is the truth, so a new process adopts all allocations. An allocation of unknown fate
-//! counts as alive. A worker that has joined is left alone, because only it knows that it is idle.
+//! counts as alive. A worker in the roster is left alone, because only it knows that it is idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +35,7 @@ pub(crate) struct Limits {
     pub(crate) max: u64,
     pub(crate) backlog: u64,
     pub(crate) join_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
 }
 
 /// One line of the provider's list.
@@ -43,6 +44,8 @@ pub(crate) struct Listed {
     pub(crate) id: String,
     /// The reason why it still queues, or `None` in every other state.
     pub(crate) pending: Option<String>,
+    /// The CPUs that it holds, or 0 if the provider does not say.
+    pub(crate) cpu_count: u32,
 }
 
 /// A call of the provider. The caller reports its result before it asks for the next.
@@ -84,6 +87,8 @@ pub(super) struct Allocation {
     stage: Stage,
     joined_at: Option<Instant>,
     is_in_roster: bool,
+    /// The time since which the roster has lacked a worker that had joined.
+    left_at: Option<Instant>,
     /// True if tasks made progress after it had joined, or none waited.
     is_proven: bool,
     cancelled_at: Option<Instant>,
@@ -107,7 +112,10 @@ pub(crate) struct Pool {
     pause: Option<Duration>,
     starts_from: Instant,
     surplus_since: Option<Instant>,
-    unread: Option<Step>,
+    /// The steps that follow a failure, the last first.
+    following: Vec<Step>,
+    /// The most CPUs of an allocation in the last list.
+    held_cpu_count: u32,
     leaving: Option<(Leaving, Instant)>,
 }
 
@@ -125,7 +133,8 @@ impl Pool {
             pause: None,
             starts_from: Instant(0),
             surplus_since: None,
-            unread: None,
+            following: Vec::new(),
+            held_cpu_count: 0,
             leaving: None,
         }
     }
@@ -135,10 +144,16 @@ impl Pool {
         self.trend.observe(now, &self.limits.size, demand);
         (self.roster, self.is_list_fresh) = (roster, false);
         self.match_roster(now);
+        // Only a started allocation shows the CPUs that it has got.
+        self.listed_at.take_if(|_| self.allocations.values().any(|it| it.joined_at == Some(now)));
         let is_proof = self.trend.has_progress || self.trend.usable_count() == 0;
         for it in self.allocations.values_mut().filter(|it| it.is_in_roster && !it.is_proven) {
-            it.is_proven = is_proof;
-            if is_proof {
+            // An idle worker would have left by now.
+            it.is_proven = is_proof
+                || it
+                    .joined_at
+                    .is_some_and(|at| now > at + self.limits.idle_timeout + LIST_INTERVAL);
+            if it.is_proven {
                 (self.failure, self.pause, self.starts_from) = (None, None, now);
             }
         }
@@ -149,12 +164,12 @@ impl Pool {
     /// Begins the last round.
     pub(crate) fn leave(&mut self, now: Instant, leaving: Leaving) {
         (self.leaving, self.is_list_fresh) = (Some((leaving, now)), false);
-        (self.listed_at, self.unread) = (None, None);
+        self.listed_at = None;
     }
 
     /// Returns the next step of this round, if there is one.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Step> {
-        if let Some(step) = self.unread.take() {
+        if let Some(step) = self.following.pop() {
             return Some(step);
         }
         let needless = self.needless(now);
@@ -170,13 +185,14 @@ impl Pool {
         }
         let Some(token) = needless else { return has_change.then_some(Step::Start) };
         let it = self.allocations.get_mut(&token)?;
-        let (id, is_pending) = (it.id.clone(), matches!(it.stage, Stage::Pending(_)));
+        let (id, is_pending) = (it.id.clone(), !matches!(it.stage, Stage::Running { .. }));
         let is_first = it.cancelled_at.replace(now).is_none();
         let is_final = self.leaving.is_some_and(|it| it.0 == Leaving::CancelAll);
-        if !is_pending && !is_final && is_first {
+        if !is_pending && !is_final && is_first && !it.is_proven {
+            let what = if it.joined_at.is_some() { "run a task" } else { "join" };
             let waited = span(self.limits.join_timeout);
-            self.fail(now, format!("the worker of allocation {id} did not join within {waited}"));
-            self.unread = Some(Step::ReadLog { token: token.clone(), id: id.clone() });
+            self.fail(now, format!("the worker of allocation {id} did not {what} within {waited}"));
+            self.following.push(Step::ReadLog { token: token.clone(), id: id.clone() });
         }
         Some(Step::Cancel { token, id, is_pending: is_pending && !is_final })
     }
@@ -190,8 +206,14 @@ impl Pool {
         for (token, allocation) in missing.collect::<Vec<_>>() {
             self.take_missing(now, token, allocation);
         }
-        for (token, Listed { id, pending }) in list {
-            let it = self.allocations.entry(token).or_insert(Allocation::new(now, String::new()));
+        self.held_cpu_count = list.values().map(|it| it.cpu_count).max().unwrap_or(0);
+        for (token, Listed { id, pending, .. }) in list {
+            // An earlier process has seen the start of a worker that is adopted.
+            let adopted = Allocation {
+                is_proven: self.roster.contains(&token),
+                ..Allocation::new(now, String::new())
+            };
+            let it = self.allocations.entry(token).or_insert(adopted);
             it.id = id;
             it.stage = match (pending, &it.stage) {
                 (Some(reason), _) => Stage::Pending(reason),
@@ -219,6 +241,8 @@ impl Pool {
         for (token, it) in &mut self.allocations {
             it.is_in_roster = self.roster.contains(token);
             it.joined_at = it.joined_at.or(it.is_in_roster.then_some(now));
+            it.left_at =
+                it.joined_at.filter(|_| !it.is_in_roster).map(|_| it.left_at.unwrap_or(now));
         }
     }
 
@@ -236,6 +260,13 @@ impl Pool {
             if is_young || it.is_in_roster {
                 self.allocations.insert(token, it);
                 return;
+            } else if !id.is_empty() && it.joined_at.is_none() {
+                // It may queue where the list does not look.
+                self.following.push(Step::Cancel {
+                    token: token.clone(),
+                    id: id.clone(),
+                    is_pending: true,
+                });
             }
         }
         if it.is_proven {
@@ -247,7 +278,7 @@ impl Pool {
                 None => "before its worker joined",
             };
             self.fail(now, format!("allocation {id} ended {how}"));
-            self.unread = Some(Step::ReadLog { token, id });
+            self.following.push(Step::ReadLog { token, id });
         }
     }
 
@@ -264,6 +295,10 @@ impl Pool {
         self.allocations.values().filter(|it| it.joined_at.is_none() && it.cancelled_at.is_none())
     }
 
+    fn unproven(&self) -> impl Iterator<Item = &Allocation> {
+        self.allocations.values().filter(|it| !it.is_proven && it.cancelled_at.is_none())
+    }
+
     fn should_start(&self, now: Instant) -> bool {
         let unjoined_count = self.unjoined().count() as u64;
         let is_filling = |it: &&Allocation| it.joined_at.is_some_and(|at| now < at + FILLING);
@@ -272,7 +307,7 @@ impl Pool {
         self.leaving.is_none()
             && now >= self.starts_from
             && (self.allocations.len() as u64) < self.limits.max
-            && unjoined_count < backlog
+            && (self.unproven().count() as u64) < backlog
             && unjoined_count + filling_count < self.trend.wanted_count(now)
     }
 
@@ -283,8 +318,12 @@ impl Pool {
         let is_needless = |it: &Allocation| match (self.leaving, &it.stage) {
             (Some((_, at)), _) if it.cancelled_at >= Some(at) || it.id.is_empty() => false,
             (Some((Leaving::CancelAll, _)), _) => true,
-            _ if it.joined_at.is_some() => false,
-            (Some(_), stage) => matches!(stage, Stage::Pending(_)),
+            _ if it.joined_at.is_some()
+                && it.left_at.is_none_or(|at| now < at + self.limits.join_timeout) =>
+            {
+                false
+            }
+            (Some(_), stage) => !matches!(stage, Stage::Running { .. }),
             _ if it.cancelled_at.is_some_and(|at| now < at + LIST_INTERVAL) => false,
             (_, Stage::Pending(_)) => has_surplus || it.cancelled_at.is_some(),
             (_, Stage::Running { since }) => now >= *since + self.limits.join_timeout,
@@ -312,7 +351,7 @@ impl Pool {
             _ => None,
         });
         let (starting_count, max) = (self.counts().1, self.limits.max);
-        let text = match (queued, self.pause) {
+        let mut text = match (queued, self.pause) {
             _ if self.list_error.is_some() => "it changes nothing until its list works".into(),
             (Some(""), _) => format!("{starting_count} requested, and not granted yet"),
             (Some(reason), _) => {
@@ -320,10 +359,21 @@ impl Pool {
             }
             _ if starting_count > 0 => format!("{starting_count} started, and not joined yet"),
             _ if self.trend.usable_count() == 0 => "no waiting task needs another worker".into(),
+            (_, Some(_)) if self.unproven().next().is_some() => {
+                "its workers have run no task, so it tries one at a time; \
+                 with --mem and --time it knows which tasks fit"
+                    .into()
+            }
             (_, Some(pause)) => format!("it has failed, and tries again after {}", span(pause)),
             _ if self.allocations.len() as u64 >= max => format!("it has all {max} of --max"),
             _ => "it is checking whether the waiting tasks need another worker".into(),
         };
+        let (held, used) = (self.held_cpu_count, self.limits.size.cpu_count);
+        if held > used {
+            text += &format!(
+                "; an allocation holds {held} CPUs, and its worker uses {used}: ask for one node, and give its CPUs as --cpus"
+            );
+        }
         match &self.trend.unmet {
             Some(need) => {
                 format!(
@@ -340,6 +390,6 @@ impl Allocation {
     fn new(now: Instant, id: String) -> Allocation {
         let stage = Stage::Unlisted { since: now, list_count: 0 };
         let (joined_at, cancelled_at, is_in_roster, is_proven) = (None, None, false, false);
-        Allocation { id, stage, joined_at, is_in_roster, is_proven, cancelled_at }
+        Allocation { id, stage, joined_at, is_in_roster, left_at: None, is_proven, cancelled_at }
     }
 }

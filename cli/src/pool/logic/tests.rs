@@ -32,6 +32,8 @@ struct World {
     queue_s: u64,
     task_s: u64,
     is_refusing: bool,
+    /// The tasks that a worker really takes.
+    lanes: u64,
     /// The planted mistake: the pool forgets a start whose answer was lost.
     forgets_failed_starts: bool,
     waiting_count: u64,
@@ -43,7 +45,13 @@ struct World {
 
 fn pool() -> Pool {
     let size = WorkerSize { cpu_count: CPUS as u32, ..WorkerSize::default() };
-    Pool::new(Limits { size, max: MAX, backlog: 3, join_timeout: Duration::from_secs(120) })
+    Pool::new(Limits {
+        size,
+        max: MAX,
+        backlog: 3,
+        join_timeout: Duration::from_secs(120),
+        idle_timeout: Duration::from_secs(IDLE_S),
+    })
 }
 
 impl World {
@@ -55,6 +63,7 @@ impl World {
             queue_s: 20,
             task_s: 100,
             is_refusing: false,
+            lanes: CPUS,
             forgets_failed_starts: false,
             waiting_count,
             jobs: BTreeMap::new(),
@@ -79,7 +88,7 @@ impl World {
             let now = self.second;
             for job in self.jobs.values_mut().filter(|it| now >= it.joins_at) {
                 job.tasks.retain(|end| *end > now);
-                while self.waiting_count > 0 && (job.tasks.len() as u64) < CPUS {
+                while self.waiting_count > 0 && (job.tasks.len() as u64) < self.lanes {
                     self.waiting_count -= 1;
                     job.tasks.push(now + self.task_s);
                 }
@@ -114,7 +123,10 @@ impl World {
                     let listed = self.jobs.iter().filter(|(_, it)| second >= it.listed_from);
                     let line = |(token, it): (&String, &Job)| {
                         let pending = (second < it.runs_from).then(|| "Priority".to_owned());
-                        (token.clone(), Listed { id: token.clone(), pending })
+                        (
+                            token.clone(),
+                            Listed { id: token.clone(), pending, cpu_count: CPUS as u32 },
+                        )
                     };
                     let list =
                         if fails { Err("timeout".into()) } else { Ok(listed.map(line).collect()) };
@@ -270,4 +282,55 @@ fn a_task_fits_by_cpus_memory_resources_and_time() {
     assert_eq!(lanes(&|it| it.resources = [("gpu".into(), 2), ("a100".into(), 1)].into()), Ok(2));
     assert_eq!(lanes(&|it| it.resources = [("fpga".into(), 1)].into()), Err("fpga=1".into()));
     assert!(lanes(&|it| it.time = Duration::from_secs(3_600)).is_err());
+}
+
+#[test]
+fn workers_that_run_no_task_are_tried_one_at_a_time() {
+    let mut world = World { lanes: 0, ..World::new(1, 0, 100) };
+    world.run(200);
+    assert_eq!(std::mem::take(&mut world.peak), 3);
+    let mut said = String::new();
+    for _ in 0..300 {
+        world.run(10);
+        said += &world.pool.sentence();
+    }
+    assert!(world.peak == 1 && said.contains("one at a time"), "{}", world.peak);
+    world.lanes = CPUS;
+    world.run(900);
+    assert_eq!(world.peak, MAX);
+}
+
+/// Runs a round without tasks, in which the allocation `a` is listed or not. Returns true if it cancels.
+fn cancels(pool: &mut Pool, second: u64, is_listed: bool, is_in_roster: bool) -> bool {
+    let (now, mut cancels) = (Instant(second * 1_000_000), false);
+    pool.observe(now, &[], is_in_roster.then(|| "a".into()).into_iter().collect());
+    while let Some(step) = pool.next(now) {
+        let line =
+            is_listed.then(|| ("a".into(), Listed { id: "1".into(), pending: None, cpu_count: 8 }));
+        if step == Step::List {
+            pool.listed(now, Ok(line.into_iter().collect()));
+        }
+        cancels |= matches!(step, Step::Cancel { .. });
+    }
+    cancels
+}
+
+#[test]
+fn an_allocation_that_outlives_its_worker_is_cancelled_and_unused_cpus_are_named() {
+    let mut pool = pool();
+    let rounds = [(1, true), (500, true), (510, false), (620, false), (640, false)];
+    assert_eq!(
+        rounds.map(|it| cancels(&mut pool, it.0, true, it.1)),
+        [false, false, false, false, true]
+    );
+    assert!(
+        pool.error().is_none() && pool.sentence().contains("holds 8 CPUs, and its worker uses 2")
+    );
+}
+
+#[test]
+fn an_allocation_that_no_list_shows_is_cancelled_before_it_is_forgotten() {
+    let mut pool = pool();
+    pool.started(Instant(0), "a".into(), Ok("1".into()));
+    assert_eq!([1, 20, 40].map(|it| cancels(&mut pool, it, false, false)), [false, true, false]);
 }

@@ -38,6 +38,8 @@ pub(super) struct Environment {
     variables: Vec<(String, String)>,
     pub(super) secrets: Secrets,
     pub(super) software: Option<Wish>,
+    /// An interpreter must not outlive all masters that it knows.
+    cluster: String,
     devices: DeviceVariables,
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
@@ -49,6 +51,7 @@ impl Environment {
         calls: &Calls,
         secrets: Secrets,
         software: Option<Wish>,
+        cluster: String,
     ) -> Environment {
         let description = &task.spec.description;
         Environment {
@@ -61,6 +64,7 @@ impl Environment {
             variables: description.environment.clone(),
             secrets,
             software,
+            cluster,
             devices: task.devices.to_vec(),
             cpu_milli: description.cpu_milli,
             memory_bytes: description.memory_bytes,
