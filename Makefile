@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-semver test-rust test-closed test-python test-pythons test-web test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-semver test-rust test-closed test-python test-pythons test-web test-libraries test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -80,7 +80,7 @@ test: setup ## run setup, all checks and all tests, then list the skipped tests
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-semver test-closed test-web test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
+FURTHER := test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -111,6 +111,13 @@ test-web: setup-tests ## check the dashboard and the metrics with schemathesis, 
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout 600 .venv/bin/pip install --quiet --disable-pip-version-check 'schemathesis>=4,<5' axe-playwright-python
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 1200 tests/web_checks.py $(TESTS)
+
+test-libraries: setup-tests ## run the tests of joblib, fsspec and CPython, and real uses of Dask, PyTorch and others; needs root
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@[ -d target/libraries ] || .venv/bin/python -m venv target/libraries
+	@timeout 3600 target/libraries/bin/pip install --quiet --disable-pip-version-check -r python/requirements-libraries.txt
+	@VENV=$(CURDIR)/target/libraries timeout $(TEST_TIMEOUT) scripts/test-python --slow --timeout 600 -rsf \
+	  tests/{library,joblib}_checks.py tests/test_{executor,fsspec}.py $(TESTS)
 
 test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, rclone, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

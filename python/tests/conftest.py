@@ -1,3 +1,4 @@
+import contextlib
 import os
 import subprocess
 import sys
@@ -5,6 +6,7 @@ import textwrap
 import time
 
 import pytest
+from outside import Site, without_routes
 
 import remuda
 
@@ -85,6 +87,11 @@ class Scripts:
         assert process.returncode == returncode, self.stderr
         return (self.stderr if returncode else stdout).strip()
 
+    def close(self):
+        for process in self.started:
+            process.kill()
+            process.communicate(timeout=30)
+
     def write(self, files):
         """Writes files beside the script. The keys are their paths."""
         for name, text in files.items():
@@ -94,11 +101,32 @@ class Scripts:
 
 @pytest.fixture
 def scripts(cluster, tmp_path):
-    scripts = Scripts(tmp_path, cluster.address)
-    yield scripts
-    for process in scripts.started:
-        process.kill()
-        process.communicate(timeout=30)
+    with contextlib.closing(Scripts(tmp_path, cluster.address)) as scripts:
+        yield scripts
+
+
+@pytest.fixture(scope="module")
+def apart(own_surroundings):
+    """Runs scripts on two workers that see neither the script's folders nor each other's."""
+    address = "tcp://127.0.0.1:7000"
+    with (
+        without_routes(),
+        Site() as site,
+        contextlib.closing(Scripts(site.folder, address)) as scripts,
+    ):
+        site.start_cluster("--workers 0 --tcp 7000")
+        for name in ("one", "two"):
+            worker = site.start(f"""exec unshare --mount --uts sh -ec 'hostname {name}
+                mount -t tmpfs none $HOME; mount -t tmpfs none /dev/shm; cd /
+                export TMPDIR=$HOME REMUDA_WORKER_SLOTS=2 REMUDA_WORKER_USER=root REMUDA_NODE_MACHINE={name}
+                exec remuda serve worker --cluster {address}' 2>{name}.log""")
+            site.callback(worker.wait, 30)
+            site.callback(worker.terminate)
+        site.run(
+            "until [ $(remuda nodes | grep -c ^worker) = 2 ]; do [ $SECONDS -lt 60 ]; sleep 0.1; done"
+        )
+        scripts.env["TMPDIR"] = str(site.folder)
+        yield scripts
 
 
 @pytest.fixture

@@ -65,7 +65,7 @@ class Site(contextlib.ExitStack):
     def certify(self, name):
         self.run(
             "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=test "
-            "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE "
+            "-addext subjectAltName=IP:127.0.0.1 "
             f"-keyout {name}.key -out {name}"
         )
 
@@ -124,7 +124,9 @@ class Site(contextlib.ExitStack):
 
     def serve(self, answer, certificate="certificate.pem"):
         """Starts a server, and returns its URL. `answer` takes a `Request`."""
-        handler = type("Handler", (Request,), dict.fromkeys(("do_GET", "do_HEAD"), answer))
+        handler = type(
+            "Handler", (Request,), dict.fromkeys(("do_GET", "do_HEAD", "do_PUT"), answer)
+        )
         server = self.enter_context(Server(("127.0.0.1", 0), handler))
         if certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

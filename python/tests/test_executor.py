@@ -12,6 +12,7 @@ CPython's classes that are not run here, and why:
 import gc
 import importlib
 import os
+import re
 import sys
 import time
 
@@ -90,12 +91,25 @@ class TestAsCompleted(Case, cpython("AsCompletedTests")):
 
 
 class TestShutdown(Case, cpython("ExecutorShutdownTest")):
-    # These two import the executor from concurrent.futures in a new process; see the test of exit below.
-    test_interpreter_shutdown = test_hang_gh83386 = None
     # An atexit handler may still submit calls here.
     test_submit_after_interpreter_shutdown = None
-    # It passes max_workers as the first argument.
-    test_hang_gh94440 = None
+
+    @pytest.fixture(autouse=True)
+    def with_our_executor(self, monkeypatch, scripts):
+        """Some tests import the executor from concurrent.futures, in a new process."""
+
+        def run(_, text):
+            text = text.replace("concurrent.futures import", "remuda import")
+            text = re.sub(
+                "from test.* import sleep_and_print",
+                "sleep_and_print = lambda s, it: time.sleep(s) or print(it)",
+                text,
+            )
+            return 0, scripts.run(text).encode(), scripts.stderr.encode()
+
+        monkeypatch.setattr(
+            sys.modules[cpython("ExecutorShutdownTest").__module__], "assert_python_ok", run
+        )
 
 
 del Case

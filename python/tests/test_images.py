@@ -212,7 +212,7 @@ def test_bad_archives_are_refused(site):
 
 
 def test_a_registry_with_tokens_and_redirects_serves_each_layer_once(site):
-    blobs, pulled = {}, []
+    blobs, pulled, methods = {}, [], []
 
     def add(content, **fields):
         content = content if isinstance(content, bytes) else json.dumps(content).encode()
@@ -240,7 +240,10 @@ def test_a_registry_with_tokens_and_redirects_serves_each_layer_once(site):
             return request.reply(401, WWW_Authenticate=f'Bearer realm="{url}/token",service="s"')
         if "/blobs/" in request.path:
             return request.reply(307, Location=f"{elsewhere}/{name}")
-        return request.reply(200, blobs[name]) if name in blobs else request.reply(404)
+        if name not in blobs:
+            return request.reply(404)
+        methods.append(request.command)
+        return request.reply(200, blobs[name], Docker_Content_Digest=digest(blobs[name]))
 
     url, elsewhere, content = site.serve(registry), site.serve(store), layer({"a": b"pulled"})
     frames = [
@@ -254,9 +257,43 @@ def test_a_registry_with_tokens_and_redirects_serves_each_layer_once(site):
     for name in ("a:1", "b:2", f"a:other@{digest(blobs['1'])}"):
         assert site.run(f"remuda cat $(remuda put --image {host}/{name})/a") == "pulled"
     assert [it for it in pulled if not it.startswith(b"{")] == [packed]
+    methods.clear()
+    site.run(f"remuda put --image {host}/a:1")
+    assert methods == ["HEAD"]
     site.refuses(f"--image {host}/a:absent", "no such image or tag")
     push("3", b"3", b"right")
     blobs[digest(b"right")] = b"wrong"
     site.refuses(f"--image {host}/a:3", "wrong digest")
     push("4", b"4", b"4", kind="application/vnd.cncf.helm.chart.provenance.v1.prov")
     site.refuses(f"--image {host}/a:4", "unknown media type")
+
+
+def test_scripts_come_first_then_the_job_then_the_driver(site):
+    script = b"source /more; export SAW=$SEED SEED=1 LD_LIBRARY_PATH=${LD_LIBRARY_PATH:-/own}"
+    site.save(
+        "sif.tar",
+        programs(),
+        layer({".singularity.d/env/90-environment.sh": script, "more": b"export M=m"}),
+    )
+    look = "-- sh -c 'echo $SEED $SAW $M ${LD_LIBRARY_PATH%:*}; cat ${LD_LIBRARY_PATH#*:}/libcuda*'"
+    assert site.task(f"--image sif.tar --env SEED=42 {look}") == "42 42 m /own\ndriver"
+    assert site.task(f"--image name:tools --env LD_LIBRARY_PATH=/job {look}") == "/job\ndriver"
+
+
+def test_the_home_of_an_image_is_writable_and_new_for_each_task(site):
+    files = layer({"home/lab/.rc": b"kept", "home/lab/large": bytes(100_000)})
+    site.save("home.tar", programs(), files, variables=["HOME=/home/lab"])
+    printed = site.task(
+        "--image home.tar --array 1-6 -- sh -ec 'cd; echo + >>.rc; cat .rc; wc -c <large'"
+    )
+    assert printed.split() == ["kept+", "100000"] * 6
+
+
+def test_a_stored_image_needs_no_free_slot(site, until):
+    site.run("remuda submit --name busy --priority 5 --array 1-9 -- sleep 1000")
+    try:
+        until(lambda: json.loads(site.run("remuda status busy --json"))["running"] == 2)
+        job = site.run("timeout 60 remuda submit --image tools.tar -- id")
+    finally:
+        site.run("remuda cancel busy")
+    site.run(f"remuda wait {job}")

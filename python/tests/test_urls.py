@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import time
 import urllib.parse
 from xml.sax.saxutils import escape
 
@@ -109,7 +110,15 @@ def test_bad_servers_give_clear_errors(site):
         (site.serve(lambda it: it.reply(302, Location="/")), "more than 10 times"),
         (site.serve(lambda it: it.reply(302, Location=good)), "not encrypted"),
         (site.serve(lambda it: it.send_file(os.urandom(9))), "changed during"),
-        (site.serve(lambda it: it.reply(200, b"123", most=1)), "tried 6 times"),
+        (
+            site.serve(lambda it: it.reply(429, b"quota", Retry_After=9999)),
+            "quota (it asks to try again",
+        ),
+        (
+            site.serve(lambda it: it.reply(403, b"<Code>Old</Code><Message>sign anew<")),
+            "Old: sign anew",
+        ),
+        ("http://127.0.0.1:1/", "refused"),
         (site.serve(lambda it: it.send_file(b"1"), "other.pem"), "TLS failed"),
         (f"{good}/#sha256={'0' * 64}", "wrong digest"),
         (f"{good}/#md5=0", "only sha256="),
@@ -118,19 +127,33 @@ def test_bad_servers_give_clear_errors(site):
         site.refuses(url, words)
 
 
-def bucket(site, objects, read=lambda request, content: request.send_file(content)):
+def bucket(
+    site,
+    objects,
+    read=lambda request, content: request.send_file(content),
+    refuses=lambda _: False,
+    has_tokens=True,
+):
     """Serves objects as s3://mock, in a region that the secret does not name."""
 
     def answer(request):
         url = urllib.parse.urlsplit(request.path)
         query, key = dict(urllib.parse.parse_qsl(url.query)), urllib.parse.unquote(url.path)[6:]
+        body = request.rfile.read(int(request.headers.get("Content-Length", 0)))
         if "/far-1/" not in request.headers["Authorization"]:
             return request.reply(301, x_amz_bucket_region="far-1")
+        if code := refuses(request):
+            return request.reply(400, f"<Error><Code>{code}</Code></Error>".encode())
+        if request.command == "PUT":
+            objects[key] = body
+            return request.reply(200, ETag=f'"{digest(body)}"')
         if key:
             return read(request, objects[key]) if key in objects else request.reply(404)
         keys = sorted(it for it in objects if it.startswith(query.get("prefix", "")))
+        keys = [it for it in keys if it > query.get("start-after", "")]
         end = int(query.get("continuation-token", 0)) + 1000
-        page = f"<NextContinuationToken>{end}</NextContinuationToken>" * (end < len(keys))
+        page = f"<NextContinuationToken>{end}</NextContinuationToken>" * has_tokens
+        page = f"{page}<IsTruncated>true</IsTruncated>" * (end < len(keys))
         for it in keys[end - 1000 : end]:
             page += f"<Contents><Key>{escape(it)}</Key><ETag>{digest(objects[it])}</ETag><Size>"
             page += f"{len(objects[it])}</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
@@ -219,3 +242,87 @@ def test_a_failed_import_keeps_its_finished_tasks(until):
         asked, is_broken = [], False
         assert site.run("remuda get $(remuda put s3://mock/m/) m; cat m/999 m/z") == "999z"
         assert (asked, len(os.listdir(site.folder / "m"))) == ([b"z"], 1001)
+
+
+def test_a_download_goes_on_while_it_makes_progress_and_obeys_retry_after(site):
+    times, content = [], LARGE[:20_000]
+
+    def answer(request):
+        times.append(time.monotonic())
+        return (
+            request.reply(429, Retry_After=3)
+            if len(times) == 4
+            else request.send_file(content, 1000)
+        )
+
+    assert imported(site, site.serve(answer)) == digest(content)
+    assert (len(times), times[4] - times[3] >= 3) == (22, True)
+
+
+def test_a_digest_decides_among_mirrors_and_without_a_server(site):
+    url = site.serve(lambda it: it.reply(200, b"same", ETag=f'"{time.time()}"'))
+    for it in (url, "http://127.0.0.1:1"):
+        assert imported(site, f"{it}/#sha256={digest(b'same')[7:]}") == digest(b"same")
+
+
+def test_a_login_page_behind_a_cookie_is_named(site):
+    def answer(request):
+        if request.headers["Cookie"] != "a=1":
+            return request.reply(302, Location="/login", Set_Cookie="a=1; Path=/")
+        return request.reply(200, b"<html>", Content_Type="text/html")
+
+    site.run(f"remuda put {site.serve(answer)}/samples.csv")
+    assert "sends a web page" in site.stderr
+
+
+def test_an_export_outlasts_errors_and_goes_on_with_new_keys(site):
+    objects, sent, errors = {}, [], ["SlowDown", "RequestTimeout"] * 4
+
+    def refuses(request):
+        if request.command != "PUT":
+            return None
+        if "Content-MD5" not in request.headers:
+            return "InvalidRequest"
+        if request.path.endswith("/z") and is_expired:
+            return (
+                "ExpiredToken"
+                if json.loads(site.run("remuda status last --json"))["done"]
+                else "SlowDown"
+            )
+        return errors.pop() if request.path.endswith("/1") and errors else sent.append(request.path)
+
+    bucket(site, objects, refuses=refuses, has_tokens=False)
+    site.run("mkdir many; for it in {1..1000} z; do echo $it >many/$it; done; remuda put many many")
+    for is_expired in (True, False):
+        site.run("remuda get name:many s3://mock/many/", fails=is_expired)
+        assert ("ExpiredToken" in site.stderr) == is_expired
+    assert (len(sent), len(objects), errors) == (1001, 1001, [])
+
+
+def test_a_profile_from_windows_gives_keys_and_endpoint(site):
+    url = site.serve(
+        lambda it: it.reply(400, f"it has {'from-file' in it.headers['Authorization']}".encode())
+    )
+    lines = [
+        "\ufeff[profile lab]",
+        "output = json",
+        "aws_access_key_id = from-file",
+        "aws_secret_access_key = planted",
+    ]
+    (site.folder / "aws").write_text("\r\n".join([*lines, f"endpoint_url = {url}"]))
+    line = "AWS_CONFIG_FILE=aws remuda secret set s3://profile --from-environment"
+    site.run(f"AWS_PROFILE=absent {line}", fails=True)
+    site.run(f"AWS_PROFILE=lab {line}")
+    site.refuses("s3://profile/a", "it has True")
+
+
+def test_proxies_count_as_for_curl_and_a_long_outage_ends_a_transfer():
+    with without_routes(), Site() as site:
+        proxy = site.serve(lambda it: it.send_file(it.path.encode()), certificate=None)
+        site.start_closed(
+            f"env http_proxy={proxy} no_proxy='a.test, 127.0.0.0/8'", transfer_timeout_s=1
+        )
+        assert imported(site, "http://data.test/a") == digest(b"http://data.test/a")
+        assert imported(site, f"{proxy}/a") == digest(b"/a")
+        site.refuses(site.serve(lambda it: it.reply(200, b"123", most=1)), "no progress for 20s")
+        assert "waiting up to 20s" in site.stderr
