@@ -42,7 +42,11 @@ class Uses:
     def in_formulas(self) -> list[str]:
         """The functions and modules that texts such as "y ~ np.log(x)" name."""
         needs_no_tilde = not self.names.isdisjoint(("dmatrix", "model_matrix"))
-        formulas = (it for it in self.texts if needs_no_tilde or re.search(r"~(?!\w*/)", it))
+        texts = (
+            re.sub("'.*?'|\".*?\"", "", it) for it in self.texts if needs_no_tilde or "~" in it
+        )
+        # Two words in a row are prose.
+        formulas = (it for it in texts if not re.search(r"\w\s+\w|~\w*/", it))
         return sorted(
             {name for it in formulas for name in re.findall(r"(?<![\w.])(\w+)[\w.]*\(", it)}
         )

@@ -61,6 +61,8 @@ class Call:
         # True if `cancel` spares it once it runs, as in a pool.
         self.runs_to_its_end = False
         self.has_started = False
+        # True if it may start, or have run, before a cancellation reaches its worker.
+        self.is_near_start = False
         self._once = threading.Lock()
         self._is_running = False
         self.future.add_done_callback(functools.partial(_notify_waiters, self._once))
@@ -102,7 +104,7 @@ class Call:
         return self.has_started
 
     def cancel(self) -> bool:
-        if self.runs_to_its_end and not self._is_running and self.runs():
+        if self.runs_to_its_end and not self._is_running and (self.runs() or self.is_near_start):
             self.begin()
         if is_cancelled := futures.Future.cancel(self.future):
             self._drop()

@@ -1,13 +1,17 @@
-"""Keeps the steps of Dask's shuffles through a disk in the script's process.
+"""Keeps the steps of Dask that share a disk or memory in the script's process.
 
-Dask takes every executor for local, and lets these steps meet in a temporary folder, through the package
+Dask takes every executor for local, and lets shuffles meet in a temporary folder, through the package
 `partd`. It may choose that before an executor exists, so a setting of Remuda's would come too late.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
+import types
 from typing import Any, Callable, TypeVar
+
+import cloudpickle
 
 from ._future import Future
 from ._notebook import Daemon
@@ -17,14 +21,31 @@ T = TypeVar("T")
 # The key of the step that makes the folder.
 _FOLDER_KEY = re.compile(r"\W*z?partd-")
 
+_STORE_KEY = re.compile(r"\bstore-map-")
 
-def uses_local_disk(function: object, args: tuple[Any, ...]) -> bool:
-    """True for a batch of Dask's steps of which one makes the folder, or takes it as an argument."""
+
+def is_local(function: object, args: tuple[Any, ...]) -> bool:
+    """True for a batch of Dask's steps of which one makes the folder, takes it, or fills an array."""
     name = getattr(function, "__module__", ""), getattr(function, "__name__", "")
     return name == ("dask.local", "batch_execute_tasks") and any(
-        _FOLDER_KEY.match(str(key)) or any(map(_is_folder, loads(step)[1].values()))
+        _FOLDER_KEY.match(str(key))
+        or (_STORE_KEY.search(str(key)) and not _has_zarr(loads(step)))
+        or any(map(_is_folder, loads(step)[1].values()))
         for key, step, _, loads, *_ in args[0]
     )
+
+
+def _has_zarr(step: object) -> bool:
+    """The copy of any other target would swallow what a worker writes to it."""
+    modules = set()
+
+    class Walk(cloudpickle.Pickler):  # type: ignore[misc]
+        def persistent_id(self, part: object) -> None:
+            modules.add(type(part).__module__.partition(".")[0])
+
+    with contextlib.suppress(Exception):
+        Walk(types.SimpleNamespace(write=id)).dump(step)
+    return "zarr" in modules
 
 
 def _is_folder(value: object) -> bool:

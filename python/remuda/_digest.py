@@ -55,9 +55,9 @@ class Digester:
         self.size = 0
         # The classes whose objects will have other digests in another process.
         self.unstable: list[str] = []
-        # True if a library's object has circles or parts without a value, as a registry or a logger has.
+        # True if a library's object has parts without a value, as a registry or a logger has.
         self.has_machinery = False
-        self._oddities = 0
+        self._lock_count = 0
         self._tried: set[int] = set()
         self._open: set[int] = set()
         self._known: dict[int, tuple[object, object]] = {}
@@ -89,7 +89,6 @@ class Digester:
         if key in self._known:
             return self._known[key][1]
         if key in self._open:
-            self._oddities += 1
             return {"circle": kind.__name__}
         self._open.add(key)
         try:
@@ -157,14 +156,14 @@ class Digester:
         if (essence := _essence.of(value)) is not NotImplemented:
             return self.form((kind, essence))
         # The first object of each class is tried twice.
-        is_first, oddities, unstable = (
+        is_first, lock_count, unstable = (
             id(kind) not in self._tried,
-            self._oddities,
+            self._lock_count,
             len(self.unstable),
         )
         self._tried.add(id(kind))
         size, form = self.size, self._reduced(value, is_first)
-        if self._oddities > oddities:
+        if self._lock_count > lock_count:
             self.has_machinery |= _essence.is_of_library(kind)
         elif is_first and len(self.unstable) == unstable and self.size - size < _TRIED_BYTES:
             size, again = self.size, self._reduced(value, False)
@@ -179,7 +178,7 @@ class Digester:
             reduction: Any = reducer(value) if reducer else NotImplemented
             reduction = value.__reduce_ex__(5) if reduction is NotImplemented else reduction
         except Exception:
-            self._oddities += 1
+            self._lock_count += 1
             # A lock or an open file has no value. An object may refuse because it holds one.
             return self.form((kind, getattr(value, "__dict__", None) if _is_plain(kind) else None))
         if isinstance(reduction, str):

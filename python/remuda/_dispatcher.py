@@ -99,6 +99,8 @@ class Dispatcher:
         self._threads: object = None
         self._is_sending = False
         self._look_due = 0.0
+        # The times and sizes of the latest batches of results.
+        self._arrivals: collections.deque[tuple[float, int]] = collections.deque(maxlen=1000)
         _dispatchers.add(self)
 
     @classmethod
@@ -286,7 +288,19 @@ class Dispatcher:
             for job, task in running:
                 if (sent := self._sent.get(job)) and (call := sent.calls.get(task)):
                     call.has_started = True
+        self._mark_near_start()
         self._look_due = time.monotonic() + max(_LOOK_PAUSE, time.monotonic() - began)
+
+    def _mark_near_start(self) -> None:
+        """Marks the calls around the running ones: one for each of those, and a second's worth."""
+        with self._changed:
+            calls = [call for sent in self._sent.values() for call in sent.calls.values()]
+        started, since = [at for at, it in enumerate(calls) if it.has_started], time.monotonic() - 1
+        reach = len(started) + 1 + sum(count for at, count in list(self._arrivals) if at > since)
+        end = 0
+        for at in (0, *started):
+            for call in calls[max(end, at - reach) : (end := at + reach + 1)]:
+                call.is_near_start = True
 
     def _block(self, owner: str) -> _Block:
         last = self._blocks[-1] if self._blocks else None
@@ -340,6 +354,7 @@ class Dispatcher:
             sent = self._sent.get(job)
         if sent is None:
             return
+        self._arrivals.append((time.monotonic(), len(entries)))
         with self._taking(job, sent, range(first, first + len(entries))) as calls:
             for task, (call, entry) in enumerate(zip(calls, entries), first):
                 if call is None:

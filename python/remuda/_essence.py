@@ -42,6 +42,15 @@ def _of_open_file(manager: Any) -> object:
     return manager._opener, manager._args, manager._kwargs, [stamp(it) for it in manager._args]
 
 
+def _of_search(search: Any) -> object:
+    scores = {
+        name: it
+        for name, it in search.cv_results_.items()
+        if not name.endswith(("fit_time", "score_time"))
+    }
+    return {**vars(search), "refit_time_": None, "cv_results_": scores}
+
+
 # By the package and the name of a class. The pickles of these differ from process to process.
 _RULES: dict[tuple[str, str], Callable[[Any], object]] = {
     ("dask", "DelayedLeaf"): lambda it: (it._obj, it._nout),
@@ -49,6 +58,7 @@ _RULES: dict[tuple[str, str], Callable[[Any], object]] = {
     ("numba", "ReduceMixin"): _of_numba,
     ("numba", "Type"): str,
     ("scipy", "cKDTree"): lambda it: (it.data, it.indices, it.leafsize, it.boxsize),
+    ("sklearn", "BaseSearchCV"): _of_search,
     ("torch", "TypedStorage"): vars,
     ("torch", "UntypedStorage"): _of_storage,
     ("xarray", "CachingFileManager"): _of_open_file,

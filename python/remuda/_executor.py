@@ -79,7 +79,7 @@ class Executor(futures.Executor):
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         self._check_open()
-        if _dask.uses_local_disk(fn, args):
+        if _dask.is_local(fn, args):
             return _dask.run_here(fn, args)
         call = Call(self._client._connection(), self._client._options, (fn, args, kwargs))
         call.runs_to_its_end = True

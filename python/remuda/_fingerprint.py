@@ -20,7 +20,7 @@ import types
 from concurrent import futures
 from typing import Any
 
-from . import _bytecode, _essence, _layout, _local_state, _modules, _scope, _source
+from . import _accessors, _bytecode, _essence, _layout, _local_state, _modules, _scope, _source
 from ._code import Code
 from ._constant import ATOMS
 from ._digest import Digester, code_form, encoded
@@ -39,7 +39,7 @@ _METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.c
 _VERSION = "the version of "
 _INPUT = "the input "
 
-# The most texts and paths that are looked up as files.
+# The most texts and paths to look up as files.
 _INPUTS = 100_000
 
 
@@ -184,6 +184,8 @@ class _Walk(Digester):
         for name, value in _bytecode.formula_globals(function).items():
             if not isinstance(value, types.ModuleType):
                 self._name(namespace, name, value)
+        for owner, name, accessor in _accessors.named(set(uses.names)):
+            self._name(vars(_accessors), f"{owner.__name__}.{name}", vars(accessor)["_accessor"])
         if uses.reads_argv and namespace.get("__name__") in _scope.SCRIPT:
             self._name(vars(sys), "argv", sys.argv[1:])
         if "globals" in uses.names:

@@ -44,6 +44,9 @@ class LocalCluster:
     `masters=3, storage=3, workers=2` survives the loss of any one process.
     """
 
+    folder: str
+    _is_temporary: bool
+
     def __new__(cls, *_: object, folder: StrPath | None = None, **__: object) -> LocalCluster:
         # A notebook's cell may run again.
         running = None if folder is None else _by_folder.get(os.path.realpath(folder))

@@ -162,7 +162,8 @@ def survey(name: str, sent: set[str], pack: Callable[[object], bytes]) -> Module
             continue
         digester = Digester()
         digest = digest_of(value, digester)
-        if key not in certain and (not digest or digester.unstable or digester.has_machinery):
+        is_machinery = digester.has_machinery and type(value) not in (dict, list)
+        if key not in certain and (not digest or digester.unstable or is_machinery):
             # It would differ on a worker also if the script has not touched it.
             continue
         state.digests[key] = digest

@@ -86,8 +86,11 @@ class Pickler(pickle.Pickler):
             return (_rebuild.global_generator, (module,)) if module else self._generator(value)
         if reducer := _reducers.BY_TYPE.get(kind) or _TABLE.get(kind):
             return reducer(value)
-        if kind.__name__ == "memmap" and kind.__module__ == "numpy":
-            self._memmap(value)
+        if kind.__name__ in ("ndarray", "memmap") and kind.__module__ == "numpy":
+            while type(value).__name__ == "ndarray":
+                value = value.base
+            if type(value).__name__ == "memmap":
+                self._memmap(value)
             return NotImplemented
         self._ordinary.add(kind)
         return NotImplemented

@@ -17,7 +17,7 @@ from ._bytecode import Uses
 from ._connection import local_clusters
 from ._errors import NotPicklable, warn
 from ._options import Initializer, Options
-from ._pickler import CallPickler, DefinitionsPickler, Needs, ResultPickler
+from ._pickler import CallPickler, DefinitionsPickler, Needs
 from ._script import Setup
 from ._stored import LARGE_BYTES, Packer, Ref, Stored, cached
 
@@ -52,6 +52,8 @@ def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[
         inner, call = _initializer(packer, options.initializer)
         own, initializer = own + inner.functions, (inner.parcel, call)
     uses = [_bytecode.uses(it.__code__) for it in own]
+    if accessors := _packed_accessors(packer, uses):
+        definitions = _definitions(packer, packer.needs, role, _DEFINITIONS_BYTES)
     wanted = {
         name for it, used in zip(own, uses) if used.imports for name in _bytecode.imported(it)
     }
@@ -69,7 +71,7 @@ def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[
         _variables(uses, code, options, packer.connection.address),
         _paths(own),
         _is_seeded(uses, code),
-        _packed_accessors(packer, uses),
+        accessors,
     )
     return pickle.dumps(tuple(setup), 5), code
 
@@ -77,7 +79,7 @@ def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[
 def _packed_accessors(packer: Packer, uses: list[Uses]) -> list[bytes]:
     parcels = []
     for it in _accessors.named({name for used in uses for name in used.names}):
-        role, pickler = f"the accessor {it[1]}", ResultPickler(LARGE_BYTES)
+        role, pickler = f"the accessor {it[1]}", CallPickler(LARGE_BYTES, packer.needs)
         try:
             parcels.append(packer.pack(it, role, pickler, inline=_SMALL_BYTES))
         except NotPicklable as error:

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import copy
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable
 
@@ -51,19 +52,25 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> None:
         super().__init__(nesting_level=nesting_level)
         self._client = (client or Client()).options(**options)
-        self._options = self._client._options
         self._futures: set[futures.Future[Any]] = set()
         # The open calls of one `Parallel` share their large arrays.
         self._arrays = KnownArrays()
 
     def configure(  # type: ignore[override]
-        self, n_jobs: int | None = 1, parallel: object = None, **given: Any
+        self, n_jobs: int | None = 1, parallel: Any = None, **given: Any
     ) -> int:
         """Takes the keywords of one `Parallel`."""
         if "maxtasksperchild" in given:
             given["max_calls"] = given.pop("maxtasksperchild")
         own = {name: given.pop(name) for name in OptionArguments.__annotations__ if name in given}
-        self.parallel, self._options = parallel, self._client.options(**own)._options
+        if parallel is not None:
+            # Several `Parallel` may be open in one `parallel_config`, each with its options and calls.
+            parallel._backend = backend = copy.copy(self)
+            backend.parallel, backend._client, backend._futures = (
+                parallel,
+                self._client.options(**own),
+                set(),
+            )
         for name, value in given.items():
             if name not in _OF_JOBLIB and value not in (None, *_HARMLESS.get(name, ())):
                 warn(f"{name}={value!r} has no effect with the backend remuda")
@@ -89,7 +96,9 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> Future[Any]:
         connection = self._client._connection()
         try:
-            call = Call(connection, self._options, (_run, (func,), {}), self._arrays, "joblib")
+            call = Call(
+                connection, self._client._options, (_run, (func,), {}), self._arrays, "joblib"
+            )
         except Exception as error:
             # joblib also submits from callbacks, where an exception would be lost.
             future: Future[Any] = Future()

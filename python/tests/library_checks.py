@@ -20,6 +20,11 @@ USES = {
         from sklearn.feature_extraction.text import TfidfVectorizer
         model = TfidfVectorizer(stop_words=["the"]).fit(["the red fox"] + ["red hen"] * {n})
         work = lambda x: model.transform(["red" + " fox" * x]).sum()""",
+    "search": """
+        from sklearn import linear_model, model_selection
+        model = model_selection.GridSearchCV(linear_model.Ridge(), dict(alpha=[1, 2]), cv=2)
+        model.fit([[1], [2], [3], [4]], [1, 2, 4, {n}])
+        work = lambda x: model.predict([[x]])[0]""",
     "scipy": """
         import scipy.spatial
         model = scipy.spatial.cKDTree([(it, {n}) for it in range(200)])
@@ -66,9 +71,14 @@ def test_dask_gives_the_local_results_and_uses_all_slots(apart):
         groups = dask.bag.range(500, 5).groupby(lambda n: n % 7).map(lambda it: sum(it[1]))
         for it in (table.merge(table, on="key"), table.set_index("key"), table.groupby("group").median(),
                    table.drop_duplicates("key"), array @ array.T.rechunk(20), groups):
-            ours, local = (sorted(numpy.array(it.compute(scheduler=by)).tolist()) for by in (executor, "sync"))
-            assert ours == local
-        starts = dask.compute(*(dask.delayed(lambda: (time.time(), time.sleep(4))[0])() for _ in range(4)), scheduler=executor)
+            ours, local = (numpy.array(it.compute(scheduler=by)).tolist() for by in (executor, "sync"))
+            assert sorted(ours) == sorted(local)
+        import xarray
+        array.store(out := numpy.zeros((60, 60)), scheduler=executor)
+        xarray.DataArray(array * 1.0, name="a").to_netcdf("a.nc", compute=False).compute(scheduler=executor)
+        assert out.sum() == xarray.open_dataarray("a.nc").sum() == sum(range(3600))
+        start = dask.delayed(lambda: (time.time(), time.sleep(4))[0])
+        starts = dask.compute(*(start() for _ in range(4)), scheduler=executor)
         assert max(starts) - min(starts) < 4
     """)
     assert "RemudaWarning" not in apart.stderr
@@ -90,10 +100,11 @@ def test_an_untouched_local_module_gives_no_warning(apart):
     assert apart.stderr == ""
 
 
-def test_a_subprocess_has_the_packages_and_their_commands(apart):
-    printed = apart.run("""
-        import subprocess
-        line = f"echo one | tabulate -f plain; {sys.executable} -c 'import tabulate'"
-        print(client.options(packages=["tabulate"]).submit(subprocess.getoutput, line).result())
-    """)
-    assert printed == "one"
+def test_a_changed_graph_of_a_local_module_gives_a_warning(apart):
+    apart.write(
+        {
+            "net.py": "import networkx\ng = networkx.path_graph(3)\ng.edges\ndef size(): return len(g)"
+        }
+    )
+    apart.run("import net; net.g.add_edge(7, 8); client.submit(net.size).result()")
+    assert "net.g" in apart.stderr

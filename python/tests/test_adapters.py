@@ -1,5 +1,7 @@
 """The adapters do what they replace, or say that they cannot, on workers without a shared folder."""
 
+import zipfile
+
 import pytest
 
 CASES = {
@@ -28,6 +30,20 @@ CASES = {
         run = joblib.Parallel(2, "remuda", initializer=lambda: os.environ.update(A="1"))
         assert run(joblib.delayed(os.getenv)("A") for _ in range(4)) == ["1"] * 4
     """, ""),
+    "two open runs of joblib stay apart": ("""
+        import joblib, remuda.joblib
+        def run(word):
+            begin = lambda: os.environ.update(A=word)
+            calls = [joblib.delayed(os.getenv)("A")] * 20
+            return joblib.Parallel(2, return_as="generator", initializer=begin)(calls)
+        with joblib.parallel_config("remuda"):
+            assert list(map(set, [run("a"), run("b")])) == [{"a"}, {"b"}]
+    """, ""),
+    "prose is not a formula": ("""
+        import threading
+        lock = threading.Lock()
+        client.submit(lambda: "takes ~5 s, so call lock.acquire() first").result()
+    """, ""),
     "joblib names an ignored argument": ("""
         import joblib, remuda.joblib
         assert joblib.Parallel(2, "remuda", temp_folder="/a")([joblib.delayed(abs)(-1)]) == [1]
@@ -37,9 +53,14 @@ CASES = {
         fsspec.filesystem("remuda", clutser="lab").pipe("apart", b"1")
         assert client.submit(lambda: fsspec.filesystem("remuda").cat("apart")).result() == b"1"
     """, "clutser"),
+    "a shuffle of Dask keeps all rows": ("""
+        import dask.bag
+        groups = dask.bag.range(400, 8).groupby(lambda n: n % 7).map(lambda it: len(it[1]))
+        assert groups.sum().compute(scheduler=remuda.Executor()) == 400
+    """, ""),
     "a memmap is a copy": ("""
         import numpy
-        client.submit(len, numpy.memmap("map", mode="w+", shape=4)).result()
+        client.submit(len, numpy.asarray(numpy.memmap("map", mode="w+", shape=4))).result()
     """, "copy of the memmap"),
     "a long chain fails whole": ("""
         chain = [client.submit(lambda: time.sleep(1) or 1 / 0)]
@@ -74,8 +95,17 @@ CASES = {
     """, ""),
     "an accessor travels": ("""
         import pandas
-        pandas.api.extensions.register_series_accessor("twice")(lambda it: it * 2)
-        assert client.submit(lambda it: it.twice[0], pandas.Series([4])).result() == 8
+        @pandas.api.extensions.register_series_accessor("more")
+        class More:
+            def __init__(self, series):
+                self.first = series[0] * N
+        work, items = lambda it: it.more.first, [pandas.Series([4])]
+        for N in (2, 3):
+            assert list(client.map(work, items, name="more", resume="auto")) == [4 * N]
+        def begin():
+            global N
+            N = 7
+        assert list(client.options(initializer=begin).map(work, items)) == [28]
     """, ""),
     "a seed gives no false warning": ("""
         import random
@@ -130,3 +160,20 @@ def test_a_script_gets_its_result_and_only_true_warnings(apart, case):
 def test_a_dead_proxy_in_a_local_module_stops_nothing(apart):
     apart.write({"kit.py": "import weakref\ngone = [weakref.proxy(set())]\ndef one(_): return 1"})
     assert apart.run("import kit; print(*client.map(kit.one, [0]))") == "1"
+
+
+def test_a_subprocess_has_the_packages_and_their_commands(apart):
+    with zipfile.ZipFile(apart.folder / "greet-1-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("greet.py", "def main(): print('hello')")
+        for name, text in {
+            "METADATA": "Metadata-Version: 2.1\nName: greet\nVersion: 1\n",
+            "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+            "entry_points.txt": "[console_scripts]\ngreet = greet:main\n",
+            "RECORD": "",
+        }.items():
+            wheel.writestr(f"greet-1.dist-info/{name}", text)
+    printed = apart.run(f"""
+        import subprocess
+        print(client.options(packages=[{wheel.filename!r}]).submit(subprocess.getoutput, "greet").result())
+    """)
+    assert printed == "hello"

@@ -105,7 +105,9 @@ class TestShutdown(Case, cpython("ExecutorShutdownTest")):
                 "sleep_and_print = lambda s, it: time.sleep(s) or print(it)",
                 text,
             )
-            return 0, scripts.run(text).encode(), scripts.stderr.encode()
+            assert scripts.run(text) == ""
+            # The script shows what calls print on its standard error.
+            return 0, scripts.stderr.removeprefix("[<lambda>, task 0] ").encode(), b""
 
         monkeypatch.setattr(
             sys.modules[cpython("ExecutorShutdownTest").__module__], "assert_python_ok", run

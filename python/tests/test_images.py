@@ -284,7 +284,7 @@ def test_the_home_of_an_image_is_writable_and_new_for_each_task(site):
     files = layer({"home/lab/.rc": b"kept", "home/lab/large": bytes(100_000)})
     site.save("home.tar", programs(), files, variables=["HOME=/home/lab"])
     printed = site.task(
-        "--image home.tar --array 1-6 -- sh -ec 'cd; echo + >>.rc; cat .rc; wc -c <large'"
+        "--image home.tar --array 1-6 -- sh -ec 'cd; echo + >>.rc; cat .rc; [ ! -L large ]; wc -c <large'"
     )
     assert printed.split() == ["kept+", "100000"] * 6
 

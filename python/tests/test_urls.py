@@ -326,3 +326,13 @@ def test_proxies_count_as_for_curl_and_a_long_outage_ends_a_transfer():
         assert imported(site, f"{proxy}/a") == digest(b"/a")
         site.refuses(site.serve(lambda it: it.reply(200, b"123", most=1)), "no progress for 20s")
         assert "waiting up to 20s" in site.stderr
+
+
+def test_an_export_that_goes_on_spares_the_object_of_a_colleague(site):
+    objects, errors = {}, ["Denied"]
+    bucket(site, objects, refuses=lambda it: it.command == "PUT" and errors and errors.pop())
+    site.run("echo mine >x; remuda put x x; remuda get name:x s3://mock/x", fails=True)
+    for content in (b"hers\n", b"mine\n"):
+        objects["x"] = content
+        site.run("remuda get name:x s3://mock/x", fails=content != b"mine\n")
+        assert objects == {"x": content}

@@ -1,7 +1,7 @@
 //! Writes stored files to S3: begins the multipart uploads, sends all parts, completes the uploads,
 //! and compares the bucket's listing with what was sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Client, CutStreams, Resolved, StoredFile};
 use proto::ids::JobId;
@@ -10,6 +10,7 @@ use proto::name::Pointer;
 use proto::tree::{Folder, Node};
 use remuda::Source;
 use remuda::blocking::Job;
+use remuda::view::JobState;
 
 use crate::error::{Error, Result, fail};
 use crate::jobs::{Remote, Step, Transfers, Work};
@@ -21,8 +22,8 @@ use crate::s3::quoted;
 /// The most parts that S3 takes for one object.
 const PARTS: u64 = 10_000;
 
-/// The codes by which S3 says that it no longer has the parts of an upload.
-const STALE: [&str; 2] = ["NoSuchUpload", "InvalidPart"];
+/// The starts of the codes by which servers say that they no longer have an upload.
+const STALE: [&str; 4] = ["NoSuch", "NotFound", "InvalidPart", "InvalidArgument"];
 
 struct Export<'a> {
     remote: &'a Remote,
@@ -51,13 +52,17 @@ impl Transfers<'_> {
             can_resume: false,
             can_verify: true,
         };
-        let result = export.begin(self, overwrites).and_then(|()| export.send(self));
+        let result = export
+            .begin(self, overwrites)
+            .and_then(|is_resumed| export.send(self, is_resumed && !overwrites));
         let Export { to, uploads, jobs, can_resume, .. } = export;
         if matches!(&result, Err(Error::Cluster(it)) if it.kind() == remuda::ErrorKind::Unreachable)
         {
             return result;
         }
+        let is_cancelled = |job: &Job| job.status().is_ok_and(|it| it.state == JobState::Cancelled);
         if can_resume
+            && !jobs.last().is_some_and(is_cancelled)
             && result
                 .as_ref()
                 .is_err_and(|it| !STALE.iter().any(|code| it.to_string().contains(code)))
@@ -188,7 +193,8 @@ impl Export<'_> {
         Ok(texts)
     }
 
-    fn begin(&mut self, transfers: &mut Transfers<'_>, overwrites: bool) -> Result<()> {
+    /// Returns true if an earlier command has begun this export.
+    fn begin(&mut self, transfers: &mut Transfers<'_>, overwrites: bool) -> Result<bool> {
         let large = self.files.iter().filter(|(_, (_, length))| *length > PIECE_BYTES);
         let uploads: Vec<_> = large
             .map(|(key, (file, _))| Upload {
@@ -200,13 +206,14 @@ impl Export<'_> {
         let key = Some(postcard::to_stdvec(&(&self.to, &self.files))?);
         let order = Order::Begin { to: self.to.clone(), overwrites, uploads: uploads.clone() };
         let step = Step { key, ..Step::single(self.remote, "prepare") };
+        let is_resumed = transfers.stored(Step { key: step.key.clone(), ..step })?.is_some();
         let begun = uploads.into_iter().zip(self.run(transfers, step, &[(order, Vec::new())])?);
         self.uploads = begun.map(|(it, id)| (it.key.clone(), Upload { id, ..it })).collect();
-        (self.can_resume, transfers.is_server_known) = (true, true);
-        Ok(())
+        (self.can_resume, transfers.is_server_known) = (self.can_verify, true);
+        Ok(is_resumed)
     }
 
-    fn send(&mut self, transfers: &mut Transfers<'_>) -> Result<()> {
+    fn send(&mut self, transfers: &mut Transfers<'_>, checks_again: bool) -> Result<()> {
         let mut parts = Vec::new();
         for (key, &(file, length)) in &self.files {
             let block_count = length.div_ceil(PARTS).max(PIECE_BYTES).div_ceil(BLOCK_BYTES as u64);
@@ -221,13 +228,24 @@ impl Export<'_> {
             let (parts, files) = batch.iter().cloned().unzip();
             (Order::Send(self.to.clone(), parts), files)
         };
-        let work: Vec<Work> = batches(&parts, |it| it.1.1).into_iter().map(work_of).collect();
+        let tasks = batches(&parts, |it| it.1.1);
+        let work: Vec<Work> = tasks.iter().copied().map(work_of).collect();
         let step = Step {
-            key: self.jobs.last().map(|begun| begun.id().as_bytes().to_vec()),
+            // Only a listing shows that the objects of an earlier command are still there.
+            key: self
+                .jobs
+                .last()
+                .filter(|_| self.can_verify)
+                .map(|begun| begun.id().as_bytes().to_vec()),
             task_count: work.len(),
             total_bytes: self.files.values().map(|it| it.1).sum(),
             ..Step::single(self.remote, "export")
         };
+        if checks_again {
+            let undone = transfers.undone(Step { key: step.key.clone(), ..step })?;
+            let keys = undone.iter().flat_map(|at| tasks[*at]).map(|it| &it.0.key);
+            self.refuse_others(transfers, &keys.chain(self.uploads.keys()).collect())?;
+        }
         let mut tags = BTreeMap::new();
         for ((part, _), tag) in parts.into_iter().zip(self.run(transfers, step, &work)?) {
             match self.uploads.get_mut(&part.key) {
@@ -242,6 +260,30 @@ impl Export<'_> {
             );
         }
         if self.can_verify { self.verify(transfers, &tags) } else { Ok(()) }
+    }
+
+    /// Fails if one of the keys has an object with other content. A failed task leaves equal ones.
+    fn refuse_others(&self, transfers: &mut Transfers<'_>, keys: &BTreeSet<&String>) -> Result<()> {
+        let place = Location::S3(self.to.clone());
+        let mut listing: Listing = transfers.ask(self.remote, &Order::List(place.clone()))?;
+        listing.objects.retain(|it| {
+            keys.contains(&it.key) && (it.length, self.files[&it.key].1) != (Some(0), 0)
+        });
+        let found = transfers.fetch(self.remote, &place, &listing);
+        let found = found.map_err(|it| {
+            it.at("cannot compare the existing objects, which --overwrite would replace")
+        })?;
+        match listing
+            .objects
+            .iter()
+            .zip(found)
+            .find(|(it, file)| file.as_ref() != self.files.get(&it.key))
+        {
+            Some((it, _)) => {
+                fail!("{} exists already: choose another place, or add --overwrite", it.key)
+            }
+            None => Ok(()),
+        }
     }
 
     /// Finds objects that were removed or replaced while the export was interrupted.

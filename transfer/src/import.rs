@@ -85,7 +85,7 @@ impl Transfers<'_> {
     }
 
     /// Returns the file of each object, or `None` for the marker of an empty folder.
-    fn fetch(
+    pub(crate) fn fetch(
         &mut self,
         remote: &Remote,
         from: &Location,

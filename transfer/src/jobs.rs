@@ -183,6 +183,13 @@ impl<'a> Transfers<'a> {
         Ok(self.take_up(step, None)?.results.into_iter().collect())
     }
 
+    /// Returns the tasks that [`Transfers::start`] would submit.
+    pub(crate) fn undone(&mut self, step: Step<'_>) -> Result<Vec<usize>> {
+        let started = self.take_up(step, None)?;
+        let last = started.jobs.last().map(Job::status).transpose()?;
+        Ok(if last.is_none_or(|it| it.state.is_final()) { started.missing() } else { Vec::new() })
+    }
+
     fn take_up<'b>(
         &mut self,
         step: Step<'b>,
@@ -220,7 +227,11 @@ impl<'a> Transfers<'a> {
             if self.owner.as_ref().is_some_and(|owner| *owner != known.owner) {
                 continue;
             }
-            if !is_new && self.client.has_lost_results(id)? {
+            // An import of the same digest may wait for a mirror that is down.
+            let is_of_mirror = started.step.verb == "import"
+                && !known.state.is_final()
+                && known.name != started.step.name();
+            if !is_new && (is_of_mirror || self.client.has_lost_results(id)?) {
                 continue;
             }
             started.jobs.push(job);

@@ -18,7 +18,7 @@ pub(crate) static TIMEOUT: LazyLock<Duration> = LazyLock::new(|| {
     Duration::from_secs(seconds.filter(|it| *it > 0).unwrap_or(30))
 });
 
-/// The length of an outage that is waited out, in timeouts.
+/// The length of an outage that a transfer outlasts, in timeouts.
 const OUTAGE: u64 = 20;
 
 /// The tries for a server that has never answered. Its address is probably wrong.

@@ -6,6 +6,7 @@
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
+use client::logic::answers::NodeSummary;
 use node::keys::{Credentials, NODE_FILE};
 use node::stop::Stop;
 use proto::access::key_of;
@@ -83,16 +84,24 @@ pub(super) fn adopt(
     if record.hosts.is_empty() {
         return Err(Failure::usage("these hosts have been removed from the cluster"));
     }
-    if let Some(mut others) = nodes {
-        others.retain(|node| !record.hosts.iter().any(|it| is_at(node, it)));
-        record.is_partial &= others.iter().any(|it| it.role == Role::Master);
-        let places =
-            others.iter().filter(|it| it.role == Role::Storage).map(|it| it.plain_address());
-        output::notes(
-            places.map(|it| format!("the host of {it} is left as it is, until you name it")),
-        );
+    if let Some(nodes) = nodes {
+        record.is_partial &=
+            nodes.iter().any(|it| it.role == Role::Master && !is_known(record, it));
+        note_others(record, &nodes);
     }
     files.write(record)
+}
+
+/// Names the hosts that the cluster has and the record lacks.
+pub(super) fn note_others(record: &Record, nodes: &[NodeSummary]) {
+    let others = nodes.iter().filter(|it| it.role == Role::Storage && !is_known(record, it));
+    output::notes(others.map(|it| {
+        format!("the host of {} is left as it is, until you name it", it.plain_address())
+    }));
+}
+
+fn is_known(record: &Record, node: &NodeSummary) -> bool {
+    record.hosts.iter().any(|it| is_at(node, it))
 }
 
 fn described(name: &str, facts: &BTreeMap<String, String>) -> Option<(ClusterId, Host)> {

@@ -5,6 +5,7 @@ use node::stop::Stop;
 use super::adoption;
 use super::record::{EXTENSION, Files, Host, Record};
 use super::requests::Request;
+use super::settling::Admin;
 use super::ssh::{Ssh, for_all};
 use crate::failure::{Context, Failure};
 use crate::flags::Down;
@@ -42,6 +43,8 @@ pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
     adoption::adopt(&files, &mut record, &ssh, &flags.hosts)?;
     if flags.hosts.is_empty() {
         record.refuse_partial()?;
+        let nodes = Admin::connect(&files.key, &Stop::new()).map(|it| it.nodes_if_running());
+        adoption::note_others(&record, &nodes.unwrap_or_default());
     }
     let named = flags.hosts.iter().map(|name| record.host(name).cloned());
     let named: Vec<Host> = named.collect::<Result<_, _>>()?;

@@ -78,6 +78,13 @@ impl Admin {
         Ok(nodes)
     }
 
+    /// Returns the roster's nodes, or none if the masters do not answer soon.
+    pub(super) fn nodes_if_running(&self) -> Vec<NodeSummary> {
+        let mut client = self.cluster.client().with_replicas(0);
+        client.set_timeout(ASKING);
+        client.nodes().unwrap_or_default()
+    }
+
     /// Waits until all nodes of a host have joined and answer.
     pub(super) fn await_host(&self, ssh: &Ssh, host: &Host, state: &Reply) -> Result<(), Failure> {
         let (mut missing, mut errors, mut clock) = (Vec::new(), Vec::new(), Clock::start());

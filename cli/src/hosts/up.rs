@@ -11,7 +11,7 @@ use proto::time::Duration;
 
 use super::record::{Files, Host, Record, assign_tiers};
 use super::requests::{Entrance, Reply, Request};
-use super::settling::{Admin, errors_of};
+use super::settling::{Admin, errors_of, is_at};
 use super::ssh::{Ssh, for_all};
 use super::survey::{Python, Survey, Surveyed, named};
 use super::{adoption, down};
@@ -195,6 +195,7 @@ errors => Failure::unreachable(errors.join("\n")),
         // Stopped hosts come first, because the masters may need them for a majority.
         let mut started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
         let admin = Admin::connect(&self.files.key, &self.stop)?;
+        self.skip_removed(&admin, &flags.lost_disk)?;
         self.prepare(&admin)?;
         started.extend(
             self.start_all(|it| !it.state.is_running || is_founding && it.state.is_changed)?,
@@ -225,6 +226,22 @@ errors => Failure::unreachable(errors.join("\n")),
         }
         if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
             self.errors.push("the cluster is not healthy: see `remuda health`".into());
+        }
+        Ok(())
+    }
+
+    /// Leaves out the hosts that another admin has removed. They look like hosts with a new disk.
+    fn skip_removed(&mut self, admin: &Admin, lost_disks: &[String]) -> Result<(), Failure> {
+        let nodes = admin.nodes()?;
+        let is_removed = |Surveyed { host, state, .. }: &mut Surveyed| {
+            !host.keys.is_empty()
+                && state.keys.is_empty()
+                && !lost_disks.contains(&host.name)
+                && !nodes.iter().any(|it| is_at(it, host))
+        };
+        for name in self.hosts.extract_if(.., is_removed).map(|it| it.host.name) {
+            self.errors.push(format!("{name}: it was removed from the cluster: confirm that with --remove {name}, or bring it \
+                 back with --lost-disk {name}"));
         }
         Ok(())
     }

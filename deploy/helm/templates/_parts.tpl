@@ -21,7 +21,8 @@ root, the tier's values, the key and the defaults. */}}
 
 {{/* Takes the root, the tier's values, its fixed labels, and its fixed annotations. */}}
 {{- define "remuda.metadata" -}}
-{{- $labels := include "remuda.merged" (list (first .) (index . 1) "podLabels" dict) | fromJson -}}
+{{- $labels := include "remuda.merged" (list (first .) (index . 1) "podLabels" dict) | fromJson }}
+{{- range $name, $value := $labels }}{{ $_ := set $labels $name (include "remuda.text" $value) }}{{ end -}}
 {labels: {{ merge (index . 2 | fromYaml) $labels | toJson }}, annotations: {{ include "remuda.merged" (list (first .) (index . 1) "podAnnotations" (index . 3)) }}}
 {{- end }}
 
@@ -41,13 +42,11 @@ root, the tier's values, the key and the defaults. */}}
 {{- define "remuda.container" -}}
 {{- $root := index . 0 }}{{ $own := index . 1 }}
 {{- $security := fromYaml "{runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}" }}
-{{- if not $root.Values.anyUser }}
-{{- $ofPod := include "remuda.merged" (list $root $own "podSecurityContext" (dict "runAsUser" 10001 "runAsGroup" 10001)) | fromJson }}
-{{- $_ := merge $security (pick $ofPod "runAsUser" "runAsGroup") }}
-{{- end }}
-{{- if index . 3 }}{{ $security = dict "privileged" true "runAsUser" 0 }}{{ end -}}
+{{- $user := $root.Values.anyUser | default false | ternary dict (dict "runAsUser" 10001 "runAsGroup" 10001) }}
+{{- $ofPod := include "remuda.merged" (list $root $own "podSecurityContext" $user) | fromJson }}
+{{- range $name, $value := pick $ofPod "runAsUser" "runAsGroup" "runAsNonRoot" "seccompProfile" }}{{ $_ := set $security $name $value }}{{ end -}}
 imagePullPolicy: {{ $root.Values.imagePullPolicy }}
-securityContext: {{ include "remuda.merged" (list $root $own "securityContext" $security) }}
+securityContext: {{ if index . 3 }}{privileged: true, runAsUser: 0, runAsNonRoot: false}{{ else }}{{ include "remuda.merged" (list $root $own "securityContext" $security) }}{{ end }}
 {{- with concat (index . 2) ($own.extraVolumeMounts | default list) }}
 volumeMounts: {{ toJson . }}
 {{- end }}

@@ -189,7 +189,9 @@ fn exports(command: &mut Command, variables: &Variables) -> String {
 fn home_of_sif(image: &Path) -> io::Result<Option<PathBuf>> {
     let script = read_in(image, &format!("{SIF_SCRIPTS}/90-environment.sh"))?;
     let script = String::from_utf8_lossy(&script).replace(['"', '\'', ';'], "");
-    let home = script.split_whitespace().rev().find_map(|it| it.strip_prefix("HOME="));
+    let words =
+        script.lines().filter_map(|it| it.split('#').next()).flat_map(str::split_whitespace);
+    let home = words.rev().find_map(|it| it.strip_prefix("HOME="));
     Ok(home.filter(|it| it.starts_with('/') && !it.contains('$')).map(PathBuf::from))
 }
 

@@ -1,6 +1,6 @@
 //! Makes a writable home folder that has the files of the image's own.
 //!
-//! A home may hold gibibytes. So only its small upper entries are copied, and the others are links.
+//! A home may hold gibibytes. So only its small upper entries are copied, and the others are mounted.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, Permissions};
@@ -9,35 +9,51 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The path at which tasks see the image's own home, read-only.
-pub(super) const ORIGINAL: &str = "/remuda/home";
-
 /// The number of entries from which no further folder is copied, and the size of a copied file.
 const ENTRIES: usize = 200;
 const FILE_BYTES: u64 = 64 << 10;
 
-/// Fills an empty folder. The paths of `mounts` lead through real folders.
-pub(super) fn fill(copy: &Path, original: Option<&Path>, mounts: &[&Path]) -> io::Result<()> {
-    let (mut open, mut folders, mut count) =
-        (VecDeque::from([PathBuf::new()]), vec![copy.to_owned()], 0);
+/// Fills an empty folder, and returns the entries that must be mounted. Leaves room for `mounts`.
+pub(super) fn fill(
+    copy: &Path,
+    original: Option<&Path>,
+    mounts: &[&Path],
+) -> io::Result<Vec<PathBuf>> {
+    let (mut open, mut folders, mut rest, mut count) =
+        (VecDeque::from([PathBuf::new()]), vec![copy.to_owned()], Vec::new(), 0);
     while let Some((path, original)) = open.pop_front().zip(original) {
         let (from, to) = (original.join(&path), copy.join(&path));
-        let (found, is_needed) =
-            (from.symlink_metadata()?, count == 0 || mounts.iter().any(|it| it.starts_with(&path)));
-        count += 1;
-        if found.is_dir() && (is_needed || count + open.len() < ENTRIES) {
+        let found = from.symlink_metadata()?;
+        if mounts.contains(&&*path) {
+            continue;
+        } else if found.is_symlink() {
+            symlink(fs::read_link(from)?, to)?;
+        } else if found.is_dir() {
             fs::create_dir_all(&to)?;
             folders.push(to);
-            open.extend(fs::read_dir(from)?.flatten().map(|it| path.join(it.file_name())));
-        } else if found.is_file() && found.len() <= FILE_BYTES && count < ENTRIES {
-            fs::copy(from, &to)?;
-            fs::set_permissions(&to, Permissions::from_mode(found.mode() & 0o777 | 0o600))?;
-            File::open(to)?.set_modified(found.modified()?)?;
+            let inner = fs::read_dir(from)?.map(|it| Ok(path.join(it?.file_name())));
+            let inner: Vec<_> = inner.collect::<io::Result<_>>()?;
+            if count == 0
+                || inner.len() <= ENTRIES.saturating_sub(count)
+                || mounts.iter().any(|it| it.starts_with(&path))
+            {
+                count += inner.len();
+                open.extend(inner);
+            } else {
+                rest.push(path);
+            }
         } else {
-            symlink(fs::read_link(from).unwrap_or_else(|_| Path::new(ORIGINAL).join(path)), to)?;
+            let mut file = File::create_new(to)?;
+            if found.len() <= FILE_BYTES {
+                io::copy(&mut File::open(from)?, &mut file)?;
+            } else {
+                rest.push(path);
+            }
+            file.set_permissions(Permissions::from_mode(found.mode() & 0o777 | 0o600))?;
+            file.set_modified(found.modified()?)?;
         }
     }
-    folders.iter().try_for_each(|it| File::open(it)?.set_modified(UNIX_EPOCH))
+    folders.iter().try_for_each(|it| File::open(it)?.set_modified(UNIX_EPOCH)).map(|()| rest)
 }
 
 /// Returns true if nothing at or below a path has been written since a time, in Unix seconds.

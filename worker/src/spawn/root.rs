@@ -144,8 +144,10 @@ impl Entrance {
         }
         let mounts = Vec::from_iter(added.keys().filter_map(|it| it.strip_prefix(&path).ok()));
         let original = Some(image.join(&path)).filter(|it| it.is_dir());
-        home::fill(copy, original.as_deref(), &mounts)?;
-        added.extend(original.map(|it| (home::ORIGINAL[1..].into(), Content::Bound(it))));
+        let rest = home::fill(copy, original.as_deref(), &mounts)?;
+        added.extend(
+            rest.iter().map(|it| (path.join(it), Content::Bound(image.join(&path).join(it)))),
+        );
         added.insert(path, Content::Bound(copy.clone()));
         Ok(())
     }

@@ -29,9 +29,7 @@ struct Row {
 pub(super) struct Trend {
     /// The tasks that fit, oldest observation first.
     history: VecDeque<(Instant, BTreeMap<TaskSize, Row>)>,
-    /// The running tasks that would fit.
-    running_count: u64,
-    /// True if the last observation shows that a fitting task has started or ended.
+    /// True if the last observation shows that a task of a size that waited has started or ended.
     pub(super) has_progress: bool,
     /// The need of a waiting task that does not fit.
     pub(super) unmet: Option<String>,
@@ -54,13 +52,14 @@ impl Trend {
                 Err(_) => {}
             }
         }
-        let running_count = rows.values().map(|it| it.running_count).sum();
-        let has_fewer = |(size, old): (&TaskSize, &Row)| {
-            rows.get(size).map_or(0, |it| it.unfinished_count) < old.unfinished_count
+        let has_moved = |(size, old): (&TaskSize, &Row)| {
+            let new = rows.get(size).copied().unwrap_or_default();
+            old.waiting_count > 0
+                && (new.running_count > old.running_count
+                    || new.unfinished_count < old.unfinished_count)
         };
-        self.has_progress = running_count > self.running_count
-            || self.history.back().is_some_and(|(_, before)| before.iter().any(has_fewer));
-        self.running_count = running_count;
+        self.has_progress =
+            self.history.back().is_some_and(|(_, before)| before.iter().any(has_moved));
         self.history.push_back((now, rows));
         self.history.retain(|(at, _)| now.since(*at) <= WINDOW);
     }
