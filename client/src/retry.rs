@@ -29,8 +29,8 @@ const RUNS: usize = 400_000;
 const _: () = assert!(10 * RUNS < limits::DESCRIPTION_FILE_BYTES);
 
 /// The warning for `--in-place --only-changed`.
-pub(crate) const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of an \
-    earlier attempt, unless the task writes them again";
+pub(crate) const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of \
+                                        an earlier attempt, unless the task writes them again";
 
 /// A job that retries tasks of another job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,11 +170,14 @@ impl Client {
     /// Names the inputs whose jobs have lost their names to newer ones.
     fn moved_inputs(&self, options: &Options) -> Vec<String> {
         let notes = options.results.iter().filter_map(|input| {
-let read = self.lineage(input.job).ok()?.summary();
-let (now, _) = self.find_job(&read.name).ok().filter(|it| it.1 && it.0 != read.job)?;
-Some(format!(
-"the input {:?} is still job {}, although {:?} now means job {now}; submit again to read that", input.name, read.job, read.name))
-});
+            let read = self.lineage(input.job).ok()?.summary();
+            let (now, _) = self.find_job(&read.name).ok().filter(|it| it.1 && it.0 != read.job)?;
+            Some(format!(
+                "the input {:?} is still job {}, although {:?} now means job {now}; submit again \
+                 to read that",
+                input.name, read.job, read.name
+            ))
+        });
         notes.collect()
     }
 

@@ -59,6 +59,7 @@ _RULES: dict[tuple[str, str], Callable[[Any], object]] = {
     ("numba", "Type"): str,
     ("scipy", "cKDTree"): lambda it: (it.data, it.indices, it.leafsize, it.boxsize),
     ("sklearn", "BaseSearchCV"): _of_search,
+    ("statsmodels", "GLM"): lambda it: {**vars(it), "_tmp_like_exog": None},
     ("torch", "TypedStorage"): vars,
     ("torch", "UntypedStorage"): _of_storage,
     ("xarray", "CachingFileManager"): _of_open_file,

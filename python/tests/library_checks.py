@@ -40,6 +40,10 @@ USES = {
         from statsmodels.formula.api import ols
         model = pandas.DataFrame(dict(a=[1, 2, 3, 4], y=[2, 3, 5, {n}]))
         work = lambda x: round(ols("y ~ np.log(a)", model * x).fit().params.iloc[1], 9)""",
+    "glm": """
+        import statsmodels.api as sm
+        model = sm.GLM([2, 3, 5, {n}], [[1, 1], [1, 2], [1, 3], [1, 4]]).fit()
+        work = lambda x: model.predict([1, x])[0]""",
     "dask": """
         import dask.array
         model = dask.array.arange(100, chunks=10) * {n}

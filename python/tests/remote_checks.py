@@ -273,7 +273,7 @@ def test_a_sif_has_its_variables(site):
 
 
 def test_a_silent_server_and_too_many_entries_are_refused(site):
-    site.refuses(site.serve(lambda it: it.rfile.read(1)), "silent for 2 s")
+    site.refuses(site.serve(lambda it: it.rfile.read(1)), "silent for 2s")
     folder = tarfile.TarInfo("a")
     folder.type = tarfile.DIRTYPE
     site.save("many.tar", gzip.compress(folder.tobuf() * 1001) * 1000)

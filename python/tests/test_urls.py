@@ -324,8 +324,8 @@ def test_proxies_count_as_for_curl_and_a_long_outage_ends_a_transfer():
         )
         assert imported(site, "http://data.test/a") == digest(b"http://data.test/a")
         assert imported(site, f"{proxy}/a") == digest(b"/a")
-        site.refuses(site.serve(lambda it: it.reply(200, b"123", most=1)), "no progress for 20s")
-        assert "waiting up to 20s" in site.stderr
+        site.run("remuda put " + site.serve(lambda it: it.reply(200, b"123", most=1)), fails=True)
+        assert "waiting up to 20s" in site.stderr and "no progress for 20s" in site.stderr
 
 
 def test_an_export_that_goes_on_spares_the_object_of_a_colleague(site):

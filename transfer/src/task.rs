@@ -164,7 +164,8 @@ impl Task {
                 return in_parallel(uploads, |_, it| bucket.begin(it));
             }
             Err(error) if bucket.may_not_list() => fail!(
-                "{error}; the check for existing objects needs the right s3:ListBucket, and --overwrite does without"
+                "{error}; the check for existing objects needs the right s3:ListBucket, and \
+                 --overwrite does without"
             ),
             found => found?,
         };

@@ -63,8 +63,14 @@ pub(super) fn adopt(
         found.extend(facts.ok().and_then(|it| described(name, &it)));
     }
     if found.is_empty() && is_first {
-        return Err(Failure::usage(format!("{} is of a cluster that `remuda up` has not made from here", files.key.display()))
-            .hint("name its hosts, with their --data if they have one; or give a new cluster another name: --cluster NAME"));
+        return Err(Failure::usage(format!(
+            "{} is of a cluster that `remuda up` has not made from here",
+            files.key.display()
+        ))
+        .hint(
+            "name its hosts, with their --data if they have one; or give a new cluster another \
+             name: --cluster NAME",
+        ));
     } else if found.is_empty() && !record.is_partial {
         return Ok(());
     }

@@ -83,8 +83,8 @@ fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
         let connection = std::env::var("SSH_CONNECTION").unwrap_or_default();
         let new = connection.split(' ').nth(2).unwrap_or("ADDRESS");
         return Err(Failure::failed(format!(
-            "it has lost the address {}: give that back; or, among three or more hosts, run `remuda \
-             down HOST`, rename {} there, and run `remuda up {new} --remove HOST`",
+            "it has lost the address {}: give that back; or, among three or more hosts, run \
+             `remuda down HOST`, rename {} there, and run `remuda up {new} --remove HOST`",
             place.ip,
             folder.display()
         )));

@@ -32,8 +32,10 @@ pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
     let files = Files::open(flags.cluster.as_deref())?;
     let may_adopt = files.key.exists() && !flags.hosts.is_empty();
     let mut record = files.read()?.or(may_adopt.then(Record::default)).ok_or_else(|| {
-        Failure::usage(format!("`remuda up` has made no cluster {} from here", files.name))
-            .hint("name it with --cluster, or name the hosts of another admin; a local cluster stops with: remuda dev stop")
+        Failure::usage(format!("`remuda up` has made no cluster {} from here", files.name)).hint(
+            "name it with --cluster, or name the hosts of another admin; a local cluster stops \
+             with: remuda dev stop",
+        )
     })?;
     if flags.cluster.is_none() {
         files.refuse_other_variable(&record)?;

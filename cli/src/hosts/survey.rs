@@ -218,10 +218,14 @@ impl<'a> Survey<'a> {
                 "{folder} has the data of a host that was removed, or has another name: use that \
                  name, or move the folder away"
             ),
-_ if facts.contains_key("logout") => "it ends your processes at each logout (KillUserProcesses): run `loginctl enable-linger` there".into(),
+            _ if facts.contains_key("logout") => "it ends your processes at each logout \
+                                                  (KillUserProcesses): run `loginctl \
+                                                  enable-linger` there"
+                .into(),
             _ if !facts.contains_key("writable") => format!("cannot create {folder}: {elsewhere}"),
             _ if is_new && free_kib < FREE_KIB => format!(
-                "the disk of {folder} has only {} MiB free, and needs 1 GiB: free space, or {elsewhere}",
+                "the disk of {folder} has only {} MiB free, and needs 1 GiB: free space, or \
+                 {elsewhere}",
                 free_kib >> 10
             ),
             _ => return Ok(()),
@@ -271,6 +275,7 @@ fn refuse_unmounted(host: &Host, facts: &BTreeMap<String, String>) -> Result<(),
     let Host { name, folder, mounts, .. } = host;
     let disk = if mounts.is_empty() { "its disk" } else { mounts };
     Err(format!(
-        "the data in {folder} is missing: mount {disk}; if the disk is lost, add --lost-disk {name}"
+        "the data in {folder} is missing: mount {disk}; if the disk is lost, add --lost-disk \
+         {name}"
     ))
 }

@@ -156,12 +156,14 @@ impl Run {
     /// Finds out why no master answers, before the logs of a new cluster are purged.
     fn explain(&self, failure: Failure) -> Failure {
         match for_all(&self.hosts, |it| errors_of(&self.ssh, &it.host)).concat() {
-_ if self.hosts.is_empty() => failure,
-errors if errors.is_empty() => failure.hint("most masters must run, and this machine must reach the ports of the hosts without ssh; \
-                 check the firewall, choose other addresses with --network, or run `remuda up` on one \
-                 of the hosts"),
-errors => Failure::unreachable(errors.join("\n")),
-}
+            _ if self.hosts.is_empty() => failure,
+            errors if errors.is_empty() => failure.hint(
+                "most masters must run, and this machine must reach the ports of the hosts \
+                 without ssh; check the firewall, choose other addresses with --network, or run \
+                 `remuda up` on one of the hosts",
+            ),
+            errors => Failure::unreachable(errors.join("\n")),
+        }
     }
 
     /// Updates the record's entry of each host that has passed the checks.
@@ -240,8 +242,10 @@ errors => Failure::unreachable(errors.join("\n")),
                 && !nodes.iter().any(|it| is_at(it, host))
         };
         for name in self.hosts.extract_if(.., is_removed).map(|it| it.host.name) {
-            self.errors.push(format!("{name}: it was removed from the cluster: confirm that with --remove {name}, or bring it \
-                 back with --lost-disk {name}"));
+            self.errors.push(format!(
+                "{name}: it was removed from the cluster: confirm that with --remove {name}, or \
+                 bring it back with --lost-disk {name}"
+            ));
         }
         Ok(())
     }
@@ -258,9 +262,9 @@ errors => Failure::unreachable(errors.join("\n")),
             started.and_then(|()| admin.hand_over(&self.ssh, host, &state, node)).map_err(
                 |it| {
                     it.hint(format!(
-                    "repair that and run this again; to give up the files that only {name} has, \
-                     run `remuda down {name}` and rename {folder} there first"
-                ))
+                        "repair that and run this again; to give up the files that only {name} \
+                         has, run `remuda down {name}` and rename {folder} there first"
+                    ))
                 },
             )?;
             ask(Request::Stop { purge: false })?;
@@ -375,14 +379,15 @@ errors => Failure::unreachable(errors.join("\n")),
         output::notes(match self.record.hosts.len() {
             _ if self.record.is_partial => None,
             1 if self.record.hosts[0].place.ip.is_loopback() => Some(format!(
-                "the cluster does not survive the loss of {first}, and no host can join it at a loopback \
-                 address: to grow, make one with --network"
+                "the cluster does not survive the loss of {first}, and no host can join it at a \
+                 loopback address: to grow, make one with --network"
             )),
             1 => Some(format!(
                 "with one host, the cluster does not survive the loss of {first}: add two"
             )),
             2 => Some(format!(
-                "with two hosts, the cluster does not survive the loss of {first}, which has its only master: add a third"
+                "with two hosts, the cluster does not survive the loss of {first}, which has its \
+                 only master: add a third"
             )),
             _ => None,
         });

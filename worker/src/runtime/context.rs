@@ -119,8 +119,14 @@ impl RuntimeContext {
         for task in self.running.list() {
             let ran = Duration(node::clock::time_of_day().0.saturating_sub(task.start_unix_us));
             if ran.times(2) > worker_time {
-                self.tell_trouble(task.job, &format!("a task had run for {} when its worker's time ran out; it starts anew, and may need a \
-                         longer --time of the pool", node::display::span(ran)));
+                self.tell_trouble(
+                    task.job,
+                    &format!(
+                        "a task had run for {} when its worker's time ran out; it starts anew, \
+                         and may need a longer --time of the pool",
+                        node::display::span(ran)
+                    ),
+                );
             }
         }
     }

@@ -18,7 +18,10 @@ impl ProgramWatch {
     pub(super) fn differs(&mut self, spec: &JobSpec, path: &[u8]) -> bool {
         let wanted = spec.description.environment.iter().find(|it| it.0 == PROGRAM_VARIABLE);
         // A program outside the shared folder may differ from machine to machine.
-        let is_shared = matches!(&spec.description.runtime, Runtime::Command { program: Program::Path(it), .. } if it.starts_with(IN_START_FOLDER));
+        let is_shared = matches!(
+            &spec.description.runtime,
+            Runtime::Command { program: Program::Path(it), .. } if it.starts_with(IN_START_FOLDER)
+        );
         let Some((_, wanted)) = wanted.filter(|_| is_shared) else { return false };
         let now = rustix::fs::stat(path).ok().map(|it| (spec.job, Stamp::of(&it)));
         if now.is_none() || now != self.looked_at {

@@ -276,12 +276,15 @@ fn set_software(
         command.conda(match is_source(file.as_os_str()) {
             true => Source::parse(file)?,
             false if file.is_file() => {
-                let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some() || std::path::Path::new("/proc/driver/nvidia").exists();
-if !sees_cuda && flags.limits.resources.iter().any(|it| it.0 == "gpu") {
-crate::output::note("this machine has no NVIDIA driver, so conda may choose builds without CUDA; set \
-                 CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6");
-}
-finder.import_later(Import::Conda(file.clone()), flags)
+                let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some()
+                    || std::path::Path::new("/proc/driver/nvidia").exists();
+                if !sees_cuda && flags.limits.resources.iter().any(|it| it.0 == "gpu") {
+                    crate::output::note(
+                        "this machine has no NVIDIA driver, so conda may choose builds without \
+                         CUDA; set CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6",
+                    );
+                }
+                finder.import_later(Import::Conda(file.clone()), flags)
             }
             false => {
                 return Err(Failure::usage(format!("--conda {} is not a file", file.display()))

@@ -360,8 +360,8 @@ impl Pool {
             _ if starting_count > 0 => format!("{starting_count} started, and not joined yet"),
             _ if self.trend.usable_count() == 0 => "no waiting task needs another worker".into(),
             (_, Some(_)) if self.unproven().next().is_some() => {
-                "its workers have run no task, so it tries one at a time; \
-                 with --mem and --time it knows which tasks fit"
+                "its workers have run no task, so it tries one at a time; with --mem and --time it \
+                 knows which tasks fit"
                     .into()
             }
             (_, Some(pause)) => format!("it has failed, and tries again after {}", span(pause)),
@@ -371,7 +371,8 @@ impl Pool {
         let (held, used) = (self.held_cpu_count, self.limits.size.cpu_count);
         if held > used {
             text += &format!(
-                "; an allocation holds {held} CPUs, and its worker uses {used}: ask for one node, and give its CPUs as --cpus"
+                "; an allocation holds {held} CPUs, and its worker uses {used}: ask for one node, \
+                 and give its CPUs as --cpus"
             );
         }
         match &self.trend.unmet {
