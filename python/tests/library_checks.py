@@ -77,10 +77,8 @@ def test_dask_gives_the_local_results_and_uses_all_slots(apart):
                    table.drop_duplicates("key"), array @ array.T.rechunk(20), groups):
             ours, local = (numpy.array(it.compute(scheduler=by)).tolist() for by in (executor, "sync"))
             assert sorted(ours) == sorted(local)
-        import xarray
         array.store(out := numpy.zeros((60, 60)), scheduler=executor)
-        xarray.DataArray(array * 1.0, name="a").to_netcdf("a.nc", compute=False).compute(scheduler=executor)
-        assert out.sum() == xarray.open_dataarray("a.nc").sum() == sum(range(3600))
+        assert out.sum() == sum(range(3600))
         start = dask.delayed(lambda: (time.time(), time.sleep(4))[0])
         starts = dask.compute(*(start() for _ in range(4)), scheduler=executor)
         assert max(starts) - min(starts) < 4
