@@ -35,17 +35,19 @@ def is_local(function: object, args: tuple[Any, ...]) -> bool:
     )
 
 
+class _ZarrSearch(cloudpickle.Pickler):  # type: ignore[misc]
+    has_found = False
+
+    def persistent_id(self, part: object) -> None:
+        self.has_found |= type(part).__module__.partition(".")[0] == "zarr"
+
+
 def _has_zarr(step: object) -> bool:
     """The copy of any other target would swallow what a worker writes to it."""
-    modules = set()
-
-    class Walk(cloudpickle.Pickler):  # type: ignore[misc]
-        def persistent_id(self, part: object) -> None:
-            modules.add(type(part).__module__.partition(".")[0])
-
+    search = _ZarrSearch(types.SimpleNamespace(write=id))
     with contextlib.suppress(Exception):
-        Walk(types.SimpleNamespace(write=id)).dump(step)
-    return "zarr" in modules
+        search.dump(step)
+    return search.has_found
 
 
 def _is_folder(value: object) -> bool:

@@ -144,7 +144,7 @@ def test_auto_takes_up_or_starts_anew_and_says_which(client, capsys):
     assert run(3)[::2] == (
         [3, 6],
         "remuda: 'auto' starts anew, because this has changed: the function <lambda>\n"
-        f'remuda: client.job({first!r}) has the old results; resume="anyway" would have kept them\n',
+        f'remuda: client.job({str(first)!r}) has the old results; resume="anyway" would have kept them\n',
     )
     results, _, said = run(3, [5])
     assert results == [15] and "has other items" in said
