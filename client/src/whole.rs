@@ -128,6 +128,7 @@ impl Client {
         let (first, task_count) = (first.id(), first.summary.task_count);
         let kept = || self.wholes.lock().unwrap_or_else(PoisonError::into_inner);
         let before = kept().iter().find(|it| it.id() == first).cloned();
+        let open_count = parts.iter().filter(|it| it.summary.finished.is_none()).count();
         for (at, part) in parts.iter_mut().enumerate() {
             let is_same =
                 |it: &&Part| (it.id(), it.summary.submitted) == (part.id(), part.summary.submitted);
@@ -138,11 +139,18 @@ impl Client {
                 None => self.numbering_of(part.id(), first, task_count)?.into(),
             };
             let finished = part.summary.finished;
-            part.outcomes =
-                match known.filter(|it| finished.is_some() && it.summary.finished == finished) {
-                    Some(known) => Arc::clone(&known.outcomes),
-                    None => self.outcomes_of_part(part)?.into(),
-                };
+            if let Some(known) =
+                known.filter(|it| finished.is_some() && it.summary.finished == finished)
+            {
+                (part.outcomes, part.overtaken) = (known.outcomes.clone(), known.overtaken.clone());
+                continue;
+            }
+            part.outcomes = self.outcomes_of_part(part)?.into();
+            // Of two open parts, one may have overtaken the other since they were listed.
+            if part.entry.overtaken_count > 0 || finished.is_none() && open_count > 1 {
+                let tasks = self.overtaken_tasks(part.id())?.into_iter();
+                part.overtaken = tasks.flat_map(|run| part.numbering.numbers(run)).collect();
+            }
         }
         let whole = match before {
             Some(before) => before.renewed(parts),

@@ -187,6 +187,7 @@ struct part_entry {
     uint64_t noticed_count;
     uint64_t index;
     uint64_t shrunk_index;
+    uint64_t overtaken_count;
     uint8_t lacks_tasks;
 };
 
@@ -2389,6 +2390,7 @@ struct detail_query {
     uint64_t job_uuid_upper;
     uint64_t job_uuid_lower;
     uint64_t seen_index;
+    uint64_t first_overtaken;
 };
 
 /* Answers `detail_query`. */
@@ -2400,6 +2402,7 @@ struct job_details {
     uint64_t trouble_length;
     uint64_t noticed_count;
     uint64_t retried_count;
+    uint64_t overtaken_count;
 };
 
 /* Sets the labels of a job: names for people, which do not change what it computes. */
@@ -3100,7 +3103,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 41, "packed");
+static_assert(sizeof(struct part_entry) == 49, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
@@ -3302,8 +3305,8 @@ static_assert(sizeof(struct loss_query) == 65, "packed");
 static_assert(sizeof(struct loss_state) == 136, "packed");
 static_assert(sizeof(struct part_query) == 73, "packed");
 static_assert(sizeof(struct part_list) == 81, "packed");
-static_assert(sizeof(struct detail_query) == 81, "packed");
-static_assert(sizeof(struct job_details) == 97, "packed");
+static_assert(sizeof(struct detail_query) == 89, "packed");
+static_assert(sizeof(struct job_details) == 105, "packed");
 static_assert(sizeof(struct job_label) == 89, "packed");
 static_assert(sizeof(struct job_reuse) == 90, "packed");
 static_assert(sizeof(struct retry_tasks) == 89, "packed");

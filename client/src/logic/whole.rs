@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use node::logic::numbering::Numbering;
-use node::logic::ranges::{add, joined, push};
+use node::logic::ranges::{add, gaps, joined, push, within};
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::part::PartEntry;
 use proto::status::{JobState, TaskState};
@@ -35,6 +35,8 @@ pub struct Part {
     pub(crate) numbering: Arc<Numbering>,
     /// Its outcomes under those numbers, if the whole has several parts.
     pub(crate) outcomes: Arc<[OutcomeRun]>,
+    /// The numbers of its done tasks that another open part had done before.
+    pub(crate) overtaken: Arc<[Range<u64>]>,
 }
 
 /// Consecutive tasks of a whole for which one part counts.
@@ -49,6 +51,16 @@ pub struct Portion {
     pub tasks: Range<u64>,
 }
 
+/// The kinds of outcomes among which a whole chooses.
+#[derive(Clone, Copy)]
+enum Rank {
+    Done,
+    /// Done, but another open part was first.
+    Overtaken,
+    Open,
+    Unsuccessful,
+}
+
 impl Part {
     pub(crate) fn new(summary: JobSummary, entry: PartEntry) -> Part {
         Part {
@@ -56,6 +68,7 @@ impl Part {
             entry,
             numbering: Numbering::or_same(None).into(),
             outcomes: Arc::default(),
+            overtaken: Arc::default(),
         }
     }
 
@@ -69,6 +82,24 @@ impl Part {
     #[must_use]
     pub fn number(&self, task: u64) -> u64 {
         self.numbering.number(task).unwrap_or(task)
+    }
+
+    /// Returns its outcomes of one rank.
+    fn ranked(&self, rank: Rank) -> Vec<OutcomeRun> {
+        let pieces = |run: &OutcomeRun| {
+            let overtaken = within(&self.overtaken, run.tasks.clone());
+            match (rank, run.state) {
+                (Rank::Done, TaskState::Done) => gaps(run.tasks.clone(), overtaken),
+                (Rank::Overtaken, TaskState::Done) => overtaken.collect(),
+                (Rank::Open, TaskState::Queued) => vec![run.tasks.clone()],
+                (Rank::Unsuccessful, TaskState::Done | TaskState::Queued) => Vec::new(),
+                (Rank::Unsuccessful, _) => vec![run.tasks.clone()],
+                _ => Vec::new(),
+            }
+        };
+        let runs = self.outcomes.iter();
+        runs.flat_map(|run| pieces(run).into_iter().map(|tasks| OutcomeRun { tasks, ..*run }))
+            .collect()
     }
 
     /// Returns the log time from which its tasks could start, or `None` if they never could.
@@ -86,16 +117,25 @@ impl Lineage {
     pub(crate) fn of(parts: Vec<Part>) -> Lineage {
         let mut by_end: Vec<usize> = (0..parts.len()).collect();
         by_end.sort_by_key(|at| parts[*at].summary.finished.map_or(u64::MAX, |it| it.0));
-        let newest_first = || (0..parts.len()).rev();
-        let done = by_end.into_iter().map(|at| (at, Some(TaskState::Done)));
-        let open = newest_first().map(|at| (at, Some(TaskState::Queued)));
+        let newest_first: Vec<usize> = (0..parts.len()).rev().collect();
+        let mut ranks = [
+            (Rank::Done, &by_end),
+            // The part that was first may have been read a moment earlier, and still look open.
+            (Rank::Open, &newest_first),
+            (Rank::Overtaken, &by_end),
+            (Rank::Unsuccessful, &newest_first),
+        ];
+        if parts[0].entry.shrunk_index > 0 {
+            // That part may be forgotten instead.
+            ranks.swap(1, 2);
+        }
         let (mut taken, mut runs) = (BTreeMap::new(), Vec::new());
-        for (at, state) in done.chain(open).chain(newest_first().map(|at| (at, None))) {
-            for run in
-                parts[at].outcomes.iter().filter(|run| state.is_none_or(|it| it == run.state))
-            {
-                let free = add(&mut taken, run.tasks.clone());
-                runs.extend(free.into_iter().map(|tasks| (OutcomeRun { tasks, ..*run }, at)));
+        for (rank, order) in ranks {
+            for &at in order {
+                for run in parts[at].ranked(rank) {
+                    let free = add(&mut taken, run.tasks.clone());
+                    runs.extend(free.into_iter().map(|tasks| (OutcomeRun { tasks, ..run }, at)));
+                }
             }
         }
         runs.sort_by_key(|(run, _)| run.tasks.start);
@@ -224,8 +264,8 @@ impl Lineage {
     }
 
     /// Returns which of a part's `tasks` may run again, and true if another part has done some of
-    /// them or still may. A task that an unfinished part has done stays out: the part that ends first
-    /// counts, so its result could change.
+    /// them or still may. A task that an unfinished part has done stays out: with masters before
+    /// 0.4.0, the part that ends first counts, so its result could change.
     pub(crate) fn repeatable(&self, job: JobId, tasks: Vec<Range<u64>>) -> (Vec<Range<u64>>, bool) {
         let own = self.parts.iter().find(|it| it.id() == job && self.has_retries());
         let Some(own) = own else { return (tasks, false) };

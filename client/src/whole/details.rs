@@ -17,17 +17,37 @@ pub(super) struct Details {
     pub(super) trouble: Vec<u8>,
     pub(super) noticed: Vec<Range<u64>>,
     pub(super) retried: Vec<Range<u64>>,
+    overtaken: Vec<Range<u64>>,
 }
 
 impl Client {
     pub(super) fn details(&self, job: JobId) -> Result<Details, ClientError> {
-        let query = DetailQuery { job_uuid: job.to_wire(), ..DetailQuery::default() };
+        self.details_from(job, 0)
+    }
+
+    fn details_from(&self, job: JobId, first_overtaken: u64) -> Result<Details, ClientError> {
+        let job_uuid = job.to_wire();
+        let query = DetailQuery { job_uuid, first_overtaken, ..DetailQuery::default() };
         let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Details::default()) };
-        let (_, [labels, trouble, noticed, retried]) =
+        let (_, [labels, trouble, noticed, retried, overtaken]) =
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
-        let [noticed, retried] = [noticed, retried]
+        let [noticed, retried, overtaken] = [noticed, retried, overtaken]
             .map(|it| items_of(it).unwrap_or_default().iter().map(TaskRange::tasks).collect());
-        Ok(Details { labels: Labels::decode(labels), trouble: trouble.to_vec(), noticed, retried })
+        let (labels, trouble) = (Labels::decode(labels), trouble.to_vec());
+        Ok(Details { labels, trouble, noticed, retried, overtaken })
+    }
+
+    /// Returns the done tasks of a part that another open part had done before.
+    pub(super) fn overtaken_tasks(&self, job: JobId) -> Result<Vec<Range<u64>>, ClientError> {
+        let mut all: Vec<Range<u64>> = Vec::new();
+        loop {
+            let page = self.details_from(job, all.last().map_or(0, |run| run.end))?.overtaken;
+            let is_last = page.len() < TaskRange::PER_REQUEST;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
     }
 
     /// Returns the labels of a job.

@@ -60,6 +60,8 @@ item! {
         index: u64,
         /// Log index at which a retry of it with done tasks was last forgotten, or 0.
         shrunk_index: u64,
+        /// Done tasks that another part had done before; see `job_details`.
+        overtaken_count: u64,
         /// 1 if the job is a retry whose tasks the masters do not know; see `retry_tasks`.
         lacks_tasks: u8,
     }
@@ -90,6 +92,8 @@ message! {
         job_uuid: WireUuid,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
+        /// The task with which `overtaken` begins.
+        first_overtaken: u64,
     }
 }
 
@@ -106,6 +110,8 @@ message! {
         noticed_count: u64,
         /// Number of `retried`.
         retried_count: u64,
+        /// Number of `overtaken`.
+        overtaken_count: u64,
     }
     parts {
         /// The labels of the last `job_label`.
@@ -116,6 +122,8 @@ message! {
         noticed: [TaskRange; "task_range"] by noticed_count,
         /// The ranges of all `retry_tasks`, if they are complete and at most 100,000.
         retried: [TaskRange; "task_range"] by retried_count,
+        /// Up to 4,000 ranges of done tasks that another open part had done before.
+        overtaken: [TaskRange; "task_range"] by overtaken_count,
     }
 }
 

@@ -198,6 +198,20 @@ fn a_second_retry_of_the_same_tasks_changes_no_done_result() {
 }
 
 #[test]
+fn of_two_open_retries_the_first_done_outcome_counts_for_good() {
+    failed_flow().prints(
+        r#"retry() { remuda retry $(cat first) --failed -- sh -c "until test -e $PWD/$1-{sample}; do sleep 0.05; done; echo $1"; }
+           has_done() { until remuda status $1 | grep -q "done *$2"; do sleep 0.05; done; }
+           one=$(retry one); two=$(retry two)
+           touch two-b; has_done $two 1; touch one-d; has_done $one 1
+           remuda wait merge; remuda logs merge --stdout | xargs
+           touch one-b; remuda wait $one; remuda logs fit --stdout | xargs
+           touch two-d; remuda wait $two; remuda logs fit --stdout | xargs"#,
+        &"old a two old c one\n".repeat(3),
+    );
+}
+
+#[test]
 fn a_cancelled_retry_hides_no_failure_and_its_output_keeps_its_place() {
     let cluster = failed_flow();
     cluster.says(

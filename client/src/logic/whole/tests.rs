@@ -48,3 +48,22 @@ fn each_task_has_its_first_done_outcome_or_else_an_open_or_the_newest_one() {
         assert_eq!(whole.summary().done_count, (0..12).filter(is_done).count() as u64);
     }
 }
+
+#[test]
+fn an_overtaken_task_counts_only_if_the_part_that_was_first_is_forgotten() {
+    use TaskState::{Done, Failed, Queued};
+    let counted = |states: [TaskState; 2], shrunk_index| {
+        let mut parts = [Failed, Done, states[0], states[1]]
+            .into_iter()
+            .enumerate()
+            .map(|(at, state)| part(at, &[(0, state)].into()))
+            .collect::<Vec<_>>();
+        parts[0].entry.shrunk_index = shrunk_index;
+        parts[1].overtaken = std::iter::once(0..1).collect();
+        Lineage::of(parts).part_of(0)
+    };
+    assert_eq!(counted([Done, Queued], 0), 2);
+    assert_eq!(counted([Queued, Failed], 0), 2);
+    assert_eq!(counted([Queued, Failed], 7), 1);
+    assert_eq!(counted([Failed, Failed], 7), 1);
+}

@@ -12,7 +12,7 @@ mod grants;
 mod merges;
 mod wholes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -586,7 +586,7 @@ impl Cluster {
         index: LogIndex,
         log_time_us: u64,
     ) -> (Vec<AnsweredRun>, Vec<AnsweredRun>) {
-        let (mut again, mut refused) = (Vec::new(), Vec::new());
+        let (mut again, mut refused, mut retries) = (Vec::new(), Vec::new(), BTreeSet::new());
         for run in runs {
             let as_lost = self.lost_if_expired(run);
             let run = as_lost.as_ref().unwrap_or(run);
@@ -601,14 +601,16 @@ impl Cluster {
                 let (lost_before, recorded) = (job.lost_attempts, job.record(run));
                 (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
-            if self.format >= 4
-                && run.state == TaskState::Done
-                && run.cause != Cause::None
-                && let Some(job) = self.jobs.get_mut(&run.job)
-            {
-                let noticed = &mut Arc::make_mut(job).added.noticed;
+            if self.format >= 4 && run.state == TaskState::Done {
                 let accepted = without(run.tasks.clone(), &recorded.refused);
-                accepted.into_iter().for_each(|tasks| noticed.insert(tasks));
+                self.note_overtaken(run.job, &accepted, log_time_us);
+                if self.first_of(run.job) != run.job {
+                    retries.insert(run.job);
+                }
+                if run.cause != Cause::None {
+                    let noticed = &mut Arc::make_mut(&mut self.jobs[&run.job]).added.noticed;
+                    accepted.into_iter().for_each(|tasks| noticed.insert(tasks));
+                }
             }
             if self.history.has_begun() && !self.is_internal(run.job) {
                 let failure = (run.state != TaskState::Done).then_some(run.cause);
@@ -636,6 +638,7 @@ impl Cluster {
             again.extend(recorded.again.into_iter().map(answer));
             self.grant_more(run.job, index);
         }
+        self.review_open_retries(retries, index, log_time_us);
         (again, refused)
     }
 

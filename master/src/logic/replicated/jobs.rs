@@ -130,6 +130,8 @@ pub struct Added {
     pub(crate) noticed: TaskSet,
     /// For a retry with a stored description: its tasks, as far as its client has named them.
     pub(crate) retried: TaskSet,
+    /// The done tasks that another open part of the whole job had done before.
+    pub(crate) overtaken: TaskSet,
     /// The log time from which tasks could start. It is 0 unless the job needs others or began held.
     pub(crate) ready_us: u64,
     /// The log index at which a retry with done tasks was last forgotten.

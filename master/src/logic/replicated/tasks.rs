@@ -59,6 +59,20 @@ impl TaskSet {
         (0..count).filter_map(move |at| self.members.select(index(at * all / count))).map(u64::from)
     }
 
+    /// Iterates over the runs of the members at these positions. The least member has position 0.
+    pub(crate) fn at(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let member = |position: u64| {
+            let found = u32::try_from(position).ok().and_then(|it| self.members.select(it));
+            found.map_or(proto::limits::TASKS_PER_JOB, u64::from)
+        };
+        self.runs(member(positions.start)..member(positions.end))
+    }
+
+    /// Returns the positions of the members in `range`.
+    pub(crate) fn positions(&self, range: Range<u64>) -> Range<u64> {
+        self.count(&(0..range.start))..self.count(&(0..range.end))
+    }
+
     /// Adds all indices in `range`.
     pub fn insert(&mut self, range: Range<u64>) {
         if let Some(bounds) = bounds(&range) {
@@ -107,6 +121,14 @@ impl TaskSet {
     #[must_use]
     pub fn contains_all(&self, range: Range<u64>) -> bool {
         bounds(&range).is_none_or(|bounds| self.members.contains_range(bounds))
+    }
+}
+
+impl FromIterator<Range<u64>> for TaskSet {
+    fn from_iter<I: IntoIterator<Item = Range<u64>>>(runs: I) -> TaskSet {
+        let mut set = TaskSet::default();
+        runs.into_iter().for_each(|run| set.insert(run));
+        set
     }
 }
 

@@ -178,7 +178,7 @@ impl Cluster {
             assert!(!job.is_waiting || job.grants.is_empty(), "a waiting job is granted");
             for after in awaited {
                 assert!(self.jobs.contains_key(&after.job), "an awaited job was forgotten");
-                // Only the end of a part starts other jobs.
+                // An upgrade or a forgotten job may meet a condition before an open part reports.
                 let is_open = self.parts(self.first_of(after.job)).any(|it| !it.1.state.is_final());
                 assert!(is_open || !self.is_met(*after), "job {id} waits for nothing");
             }

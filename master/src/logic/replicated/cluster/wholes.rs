@@ -1,11 +1,14 @@
 //! Treats a job and its retries as one whole: for the jobs that wait for it, and for retention.
 //!
-//! The masters only need to know if each task is done in some part. Which part's outcome a reader
-//! gets is decided in `client/src/logic/whole.rs`.
+//! The masters only need to know if each task is done in some part, and which of two open parts was
+//! first. Which part's outcome a reader gets is decided in `client/src/logic/whole.rs`.
 
-use node::logic::numbering::Numbering;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
 use proto::description::Runtime;
-use proto::ids::JobId;
+use proto::ids::{JobId, LogIndex};
 use proto::status::JobState;
 
 use super::Cluster;
@@ -50,12 +53,47 @@ impl Cluster {
         }
         let mut done = TaskSet::default();
         for (_, part) in self.parts(first) {
-            let numbering = part.numbering().unwrap_or_default();
-            let runs = part.done.runs(0..part.task_count).flat_map(|run| numbering.numbers(run));
+            let numbers = part.numbers().unwrap_or_default();
+            let runs = part.done.runs(0..part.task_count).flat_map(|run| numbers.at(run));
             runs.for_each(|run| done.insert(run));
         }
-        job.numbering()
-            .is_some_and(|it| it.numbers(0..job.task_count).all(|run| done.contains_all(run)))
+        job.numbers().is_some_and(|it| it.at(0..job.task_count).all(|run| done.contains_all(run)))
+    }
+
+    /// Records which of the tasks that job `id` has just done another open part had done before.
+    /// Readers order the parts that have ended by the time of that.
+    pub(super) fn note_overtaken(&mut self, id: JobId, done: &[Range<u64>], log_time_us: u64) {
+        let is_open = |part: &Job| !part.state.is_final() || part.finished_us >= log_time_us;
+        let others = self.parts(self.first_of(id));
+        let others =
+            others.filter(|(other, part)| *other != id && is_open(part) && !part.done.is_empty());
+        let others: Vec<_> = others.filter_map(|(_, it)| Some((it.numbers()?, &it.done))).collect();
+        let Some(own) = others.first().and_then(|_| self.jobs.get(&id)?.numbers()) else { return };
+        let mut overtaken = Vec::new();
+        for (numbers, done_before) in &others {
+            for run in done.iter().flat_map(|run| own.at(run.clone())) {
+                let both = done_before.runs(numbers.positions(run)).flat_map(|it| numbers.at(it));
+                overtaken.extend(both.map(|it| own.positions(it)));
+            }
+        }
+        for run in overtaken {
+            Arc::make_mut(&mut self.jobs[&id]).added.overtaken.insert(run);
+        }
+    }
+
+    /// Starts the jobs that wait for a whole whose tasks are all done, although one of its `retries`
+    /// is still open. That one repeats tasks of another.
+    pub(super) fn review_open_retries(
+        &mut self,
+        retries: BTreeSet<JobId>,
+        index: LogIndex,
+        log_time_us: u64,
+    ) {
+        for id in retries {
+            let is_waiting = |it: &JobId| self.jobs.get(it).is_some_and(|job| job.is_waiting);
+            let waiting: Vec<JobId> = self.dependents_of(id).filter(is_waiting).collect();
+            self.recheck(waiting, index, log_time_us);
+        }
     }
 
     /// Updates the time at which the whole of job `id` is forgotten, and those of the jobs that a
@@ -124,13 +162,12 @@ impl Job {
     }
 
     /// Returns the numbers that the job's tasks have in all parts of its whole.
-    fn numbering(&self) -> Option<Numbering> {
+    fn numbers(&self) -> Option<TaskSet> {
         match self.description().and_then(|it| it.description.retry) {
             Some(_) if self.lacks_tasks() => None,
-            Some(_) if self.is_stored() => {
-                Some(Numbering::of(self.added.retried.runs(0..proto::limits::TASKS_PER_JOB)))
-            }
-            retry => Some(Numbering::or_same(retry.map(|it| it.tasks))),
+            Some(_) if self.is_stored() => Some(self.added.retried.clone()),
+            Some(retry) => Some(retry.tasks.into_iter().collect()),
+            None => Some(std::iter::once(0..self.task_count).collect()),
         }
     }
 }

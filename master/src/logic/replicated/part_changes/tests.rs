@@ -122,6 +122,33 @@ fn retries_add_up_from_format_4_on_and_a_task_counts_once() {
 }
 
 #[test]
+fn of_two_open_retries_the_later_one_is_marked_and_together_they_start_a_waiting_job() {
+    let mut masters = Masters::new();
+    masters.submit(1, 9, |_, _| ());
+    masters.after(2, 1, "");
+    for (tasks, exit_code) in [(0..2, 0), (2..3, 1), (3..5, 0), (5..9, 1)] {
+        masters.end(1, tasks, exit_code);
+    }
+    for (id, task_count, tasks) in [(3, 4, vec![2..3, 5..8]), (4, 4, vec![2..3, 6..9])] {
+        masters.submit(id, task_count, |it, _| it.retry = Some(Retry { job: JobId(1), tasks }));
+    }
+    // The tasks 5 and 6, then 2, 6 and 8, then 2, and at last 7.
+    for (id, tasks) in [(3, 1..3), (4, 0..2), (4, 3..4), (3, 0..1)] {
+        masters.end(id, tasks, 0);
+    }
+    assert!(masters.waits(2));
+    let overtaken = |id| {
+        let set = &masters.cluster.jobs[&JobId(id)].added.overtaken;
+        Vec::from_iter(set.runs(0..9).flatten())
+    };
+    assert_eq!([3, 4].map(overtaken), [[0], [1]]);
+    masters.submit(5, 2, |it, _| it.retry = Some(Retry { job: JobId(1), tasks: vec![5..6, 7..8] }));
+    masters.end(5, 1..2, 0);
+    assert!(!masters.waits(2));
+    masters.pass(0);
+}
+
+#[test]
 fn a_named_job_keeps_what_it_consists_of_and_what_its_retry_needs() {
     let mut masters = Masters::new();
     for (id, exit_code) in [(1, 1), (3, 0), (4, 0), (6, 0), (7, 0)] {

@@ -33,6 +33,7 @@ pub(super) fn list(
             noticed_count: job.added.noticed.len(),
             index: job.index.0,
             shrunk_index: job.added.shrunk_index,
+            overtaken_count: job.added.overtaken.len(),
             lacks_tasks: job.lacks_tasks().into(),
         });
         let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);
@@ -53,9 +54,10 @@ pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>,
     }
     let noticed = added.noticed.spread(ANSWER_RECORDS as u64);
     let noticed: Vec<_> = noticed.map(|task| TaskRange::of(&(task..task + 1))).collect();
+    let overtaken = added.overtaken.runs(query.first_overtaken..job.task_count);
+    let overtaken: Vec<_> =
+        overtaken.take(TaskRange::PER_REQUEST).map(|run| TaskRange::of(&run)).collect();
+    let [noticed, retried, overtaken] = [&noticed, &retried, &overtaken].map(|it| bytes_of(it));
     let details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
-    Ok(encode(
-        &details,
-        &[&added.labels, added.trouble.as_bytes(), bytes_of(&noticed), bytes_of(&retried)],
-    ))
+    Ok(encode(&details, &[&added.labels, added.trouble.as_bytes(), noticed, retried, overtaken]))
 }
