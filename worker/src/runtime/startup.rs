@@ -64,7 +64,7 @@ impl Startup {
         }
 
         let has = |tree: &Path, path: &str| {
-            tree.join(resolve(tree, path.as_ref())).symlink_metadata().is_ok()
+            resolve(tree, path.as_ref()).is_some_and(|it| tree.join(it).symlink_metadata().is_ok())
         };
         let mut startup = Startup::default();
         if let Some(image) = &root.image {
@@ -203,10 +203,8 @@ fn pair((name, value): (&str, &str)) -> (OsString, OsString) {
 fn read_in(tree: &Path, path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // A link could lead to a file that only the worker may read.
-    let file = File::options()
-        .read(true)
-        .custom_flags(libc::O_NOFOLLOW)
-        .open(tree.join(resolve(tree, path.as_ref())));
+    let Some(path) = resolve(tree, path.as_ref()) else { return Ok(bytes) };
+    let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW).open(tree.join(path));
     match file.and_then(|it| it.take(VARIABLES_BYTES).read_to_end(&mut bytes)) {
         Err(error)
             if !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ELOOP | libc::EISDIR)) =>

@@ -109,8 +109,11 @@ impl Entrance {
         if self.root.image.is_some() {
             added.extend(self.additions(base, host));
         }
-        let mut added: BTreeMap<_, _> =
-            added.into_iter().map(|(path, it)| (resolve(base, &path), it)).collect();
+        let resolved = |(path, content): (PathBuf, Content)| match resolve(base, &path) {
+            Some(path) => Ok((path, content)),
+            None => Err(io::Error::other(format!("{}: too many links", path.display()))),
+        };
+        let mut added = added.into_iter().map(resolved).collect::<io::Result<BTreeMap<_, _>>>()?;
         self.add_home(base, &mut added)?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("remuda", &self.site, "tmpfs", flags, c"mode=755")?;
@@ -138,7 +141,7 @@ impl Entrance {
 
     fn add_home(&self, image: &Path, added: &mut BTreeMap<PathBuf, Content>) -> io::Result<()> {
         let (Some(path), Some(copy)) = (&self.root.home, &self.home) else { return Ok(()) };
-        let path = resolve(image, path);
+        let Some(path) = resolve(image, path) else { return Ok(()) };
         if path.parent().is_none() || added.keys().any(|it| path.starts_with(it)) {
             return Ok(());
         }
@@ -169,8 +172,8 @@ impl Entrance {
             ("/etc/passwd", uid, format!("{gid}::/tmp:/bin/sh")),
             ("/etc/group", gid, String::new()),
         ] {
-            let known =
-                node::text::read(&image.join(resolve(image, Path::new(path)))).unwrap_or_default();
+            let file = resolve(image, Path::new(path)).map(|it| image.join(it));
+            let known = file.and_then(|it| node::text::read(&it).ok()).unwrap_or_default();
             if !known.lines().any(|it| it.split(':').nth(2) == Some(&id.to_string())) {
                 all.push((
                     path.into(),
@@ -233,25 +236,43 @@ fn bind(from: &Path, to: &Path) -> io::Result<()> {
     bound.map_err(|error| io::Error::other(format!("{}: {error}", from.display())))
 }
 
-/// Follows the links of a path as a process with `root` would. The result is relative to `root`.
-pub(crate) fn resolve(root: &Path, path: &Path) -> PathBuf {
-    fn walk(root: &Path, found: &mut PathBuf, path: &Path, link_count: &mut u32) {
+/// Follows the links of a path as a process with `root` would. The result is relative to `root`, and
+/// has no link in it. Returns `None` for too many links, because the rest could lead out of `root`.
+pub(crate) fn resolve(root: &Path, path: &Path) -> Option<PathBuf> {
+    fn walk(root: &Path, found: &mut PathBuf, path: &Path, links_left: &mut u32) -> Option<()> {
         for part in path.components() {
             match part {
                 Component::RootDir => found.clear(),
                 Component::ParentDir => _ = found.pop(),
                 Component::Normal(name) => match fs::read_link(root.join(&*found).join(name)) {
-                    Ok(target) if *link_count < LINKS => {
-                        *link_count += 1;
-                        walk(root, found, &target, link_count);
+                    Ok(target) => {
+                        *links_left = links_left.checked_sub(1)?;
+                        walk(root, found, &target, links_left)?;
                     }
-                    _ => found.push(name),
+                    Err(_) => found.push(name),
                 },
                 Component::CurDir | Component::Prefix(_) => {}
             }
         }
+        Some(())
     }
-    let mut found = PathBuf::new();
-    walk(root, &mut found, path, &mut 0);
-    found
+    let (mut found, mut links_left) = (PathBuf::new(), LINKS);
+    walk(root, &mut found, path, &mut links_left).map(|()| found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_chain_of_links_leads_out_of_the_root() {
+        let root = tempfile::tempdir().unwrap();
+        symlink("/etc", root.path().join("0")).unwrap();
+        for at in 1..=LINKS {
+            symlink((at - 1).to_string(), root.path().join(at.to_string())).unwrap();
+        }
+        let found = |at: u32| resolve(root.path(), format!("/../{at}/passwd").as_ref());
+        assert_eq!(found(LINKS - 1), Some("etc/passwd".into()));
+        assert_eq!(found(LINKS), None);
+    }
 }
