@@ -226,6 +226,7 @@ pub(super) fn command_in(
         umask: DEFAULT_UMASK,
         stdout: into_bytes(folder.stdout()),
         stderr: into_bytes(folder.stderr()),
+        print_mark: None,
         pid_file: into_bytes(folder.path().join(PID_FILE)),
     }
 }

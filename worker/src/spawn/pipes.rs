@@ -3,13 +3,15 @@
 //! If the process had the files themselves, `>/dev/stdout` would empty them.
 //!
 //! Bytes leave a pipe only when they are in the file. So an interpreter, which lives on after a call,
-//! can tell from its empty pipes that the files are complete.
+//! can tell from its empty pipes that the files are complete. A mark that it has mapped into its
+//! memory tells it without a system call whether they are empty.
 
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::ptr::null_mut;
 
 use rustix::fs::{OFlags, fcntl_setfl};
@@ -20,20 +22,21 @@ pub(super) struct StreamPipe {
     /// It stays open, so that the reader is only ready if there are bytes.
     writer: PipeWriter,
     file: File,
+    mark: Option<File>,
     /// The number of the first error by which bytes were lost.
     pub(super) error: Option<i32>,
 }
 
 impl StreamPipe {
-    pub(super) fn to(path: &[u8]) -> io::Result<StreamPipe> {
+    pub(super) fn to(path: &[u8], mark: Option<&[u8]>) -> io::Result<StreamPipe> {
         // `splice` refuses a file that is open for appending.
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(OsStr::from_bytes(path))?;
+        let open = |path| {
+            File::options().write(true).create(true).truncate(false).open(OsStr::from_bytes(path))
+        };
+        let (file, mark) = (open(path)?, mark.map(open).transpose()?);
+        mark.iter().try_for_each(|it| it.write_all_at(&[0], 0))?;
         let (reader, writer) = io::pipe()?;
-        Ok(StreamPipe { reader, writer, file, error: None })
+        Ok(StreamPipe { reader, writer, file, mark, error: None })
     }
 
     pub(super) fn reader(&self) -> BorrowedFd<'_> {
@@ -47,6 +50,10 @@ impl StreamPipe {
     /// Copies the bytes that are in the pipe now, but no later ones: a process may print without end.
     pub(super) fn drain(&mut self) -> io::Result<()> {
         let mut left = ioctl_fionread(&self.reader)? as usize;
+        if let Some(mark) = self.mark.as_ref().filter(|_| left > 0) {
+            // A disk that refuses this byte refuses the stream too, and that error counts.
+            let _ = mark.write_all_at(&[1], 0);
+        }
         while left > 0 {
             match self.pass_on(left) {
                 Ok(0) => break,

@@ -480,7 +480,8 @@ fn start(
 ) -> io::Result<Child> {
     let named = command.stdin.as_ref().map(|it| File::open(OsStr::from_bytes(it))).transpose()?;
     rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
-    let pipes = [StreamPipe::to(&command.stdout)?, StreamPipe::to(&command.stderr)?];
+    let mark = command.print_mark.as_deref();
+    let pipes = [StreamPipe::to(&command.stdout, mark)?, StreamPipe::to(&command.stderr, mark)?];
     let streams = [named.as_ref().unwrap_or(stdin).as_fd(), pipes[0].writer(), pipes[1].writer()];
     let first = processes::ticks();
     let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
@@ -542,6 +543,7 @@ mod tests {
             folder: place(""),
             stdout: place("stdout"),
             stderr: place("stderr"),
+            print_mark: None,
             pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();

@@ -74,6 +74,8 @@ pub(crate) struct Command {
     pub(crate) stdout: Vec<u8>,
     /// The file that standard error is appended to.
     pub(crate) stderr: Vec<u8>,
+    /// A file whose one byte becomes 1 before anything is appended to a stream.
+    pub(crate) print_mark: Option<Vec<u8>>,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
 }

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import contextlib
 import faulthandler
+import functools
+import mmap
 import os
 import resource
 import select
@@ -36,7 +38,7 @@ CLEAN = (1, 1)
 class Agent:
     """One interpreter's connection to its worker, and the facts of the current call."""
 
-    def __init__(self, memory_bytes: int) -> None:
+    def __init__(self, memory_bytes: int, flush_c: Callable[[], object]) -> None:
         self.job = ""
         self.index = 0
         self.attempt = 0
@@ -60,10 +62,13 @@ class Agent:
         os.close(nothing)
         # The streams are pipes. They are empty when all their bytes are in these two files.
         self._pipes = (os.dup(1), os.dup(2))
-        self._files = [
-            os.open(os.path.join(os.path.dirname(__file__), name), os.O_WRONLY)
-            for name in ("stdout", "stderr")
-        ]
+        *self._files, self._mark = (
+            os.open(os.path.join(os.path.dirname(__file__), name), os.O_RDWR)
+            for name in ("stdout", "stderr", "printed")
+        )
+        # This byte is set before anything leaves a pipe.
+        self._printed = mmap.mmap(self._mark, 1, prot=mmap.PROT_READ)
+        self._flush_c = flush_c
         self._unwritten = select.poll()
         for pipe in self._pipes:
             self._unwritten.register(os.open(f"/proc/self/fd/{pipe}", os.O_RDONLY), select.POLLIN)
@@ -188,8 +193,8 @@ class Agent:
         first, count, self.attempt, deadline = BATCH.unpack_from(body)
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
-        (stdout, stderr), unwritten = self._files, self._unwritten.poll
-        flush, lseek, write, lock = sys.stdout.flush, os.lseek, os.write, self._lock
+        unwritten, printed = self._unwritten.poll, self._printed
+        flush, flush_c, write, lock = sys.stdout.flush, self._flush_c, os.write, self._lock
         self._reset_peak()
         self._cpu = cpu_ns()
         began = monotonic_ns()
@@ -211,13 +216,14 @@ class Agent:
             self._calls_left -= 1
             if not self._calls_left:
                 is_spent = True
+            flush_c()
             try:
                 flush()
             except (OSError, ValueError):
                 # The call closed its standard output.
                 is_spent = True
             is_plain = type(result) is bytes and not (is_spent or self.has_outputs)
-            if is_plain and not (unwritten(0) or lseek(stdout, 0, 2) or lseek(stderr, 0, 2)):
+            if is_plain and not (unwritten(0) or printed[0]):
                 with lock:
                     self._serial += 1
                     self._loans = 0
@@ -298,6 +304,8 @@ class Agent:
     def _clean(self) -> None:
         """Empties the streams and the working folder."""
         self.has_outputs = False
+        if self._printed[0]:
+            os.pwrite(self._mark, b"\0", 0)
         for number, (pipe, file) in enumerate(zip(self._pipes, self._files), 1):
             os.ftruncate(file, 0)
             os.dup2(pipe, number)
@@ -329,8 +337,11 @@ def peak_bytes() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
-def print_lines_at_once() -> None:
-    """Makes Python and C write each line at once, so that a crash loses no output."""
+def print_lines_at_once() -> Callable[[], object]:
+    """Makes Python and C write each line at once, so that a crash loses no output.
+
+    Returns a function that writes the unfinished line of C, which would else go to a later call.
+    """
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(  # type: ignore[union-attr]
             encoding="utf-8", errors="backslashreplace", line_buffering=True
@@ -338,11 +349,13 @@ def print_lines_at_once() -> None:
     try:
         import ctypes
 
-        libc = ctypes.CDLL(None)
-        libc.setvbuf(ctypes.c_void_p.in_dll(libc, "stdout"), None, 1, ctypes.c_size_t(0))
+        libc = ctypes.PyDLL(None)
+        stdout = ctypes.c_void_p.in_dll(libc, "stdout")
+        libc.setvbuf(stdout, None, 1, ctypes.c_size_t(0))
+        return functools.partial(libc.fflush, stdout)
     except (ImportError, OSError, ValueError):
         # C code then writes when its buffer is full.
-        pass
+        return lambda: None
 
 
 def main() -> None:
@@ -353,7 +366,7 @@ def main() -> None:
         sys.exit(f"it is Python {found}")
     del sys.argv[1:]
     sys.path[:1] = code
-    print_lines_at_once()
+    flush_c = print_lines_at_once()
     faulthandler.enable()
     # The worker sends SIGTERM at the time limit; the stack then shows where the call was.
     faulthandler.register(signal.SIGTERM, chain=True)
@@ -361,7 +374,7 @@ def main() -> None:
     os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGTERM))
     from remuda._runner import Runner
 
-    Agent(int(memory_bytes)).serve(Runner)
+    Agent(int(memory_bytes), flush_c).serve(Runner)
 
 
 if __name__ == "__main__":
