@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use proto::ids::NodeId;
 
 use self::files::{clear, entry, kill_all, of_node, remove, set};
+pub use self::locate::make_room_for_cgroups;
 use self::locate::{Version, folder_of};
 pub use self::pids::ProcessLimit;
 pub(crate) use self::pids::{PidsCgroup, PidsCgroups};

@@ -55,6 +55,7 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
     let _lock = Lock::take(folder)?.ok_or_else(is_taken)?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     end_with_folder(folder, stop.clone());
+    worker::cgroup::make_room_for_cgroups();
     let names: Vec<String> = programs.iter().map(|it| it.name.clone()).collect();
     let report = move |position: usize, change: &Change| {
         if let Change::Ended { how, wanted: false } = change {

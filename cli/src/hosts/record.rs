@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::requests::Place;
 use crate::failure::{Context, Failure};
 
+/// The balancers of a cluster: one group.
+pub(super) const BALANCERS: usize = 2;
+
 pub(super) const EXTENSION: &str = "hosts";
 
 /// The hosts of a cluster, and the options of the last `remuda up`.
@@ -164,12 +167,12 @@ impl Record {
 }
 
 /// Gives the first hosts the masters and balancers that the cluster lacks.
-pub(super) fn assign_tiers(hosts: &mut [&mut Host], is_partial: bool) {
+pub(super) fn assign_tiers(hosts: &mut [&mut Host], balancer_count: usize, is_partial: bool) {
     let master_count = if hosts.len() >= 3 { 3 } else { 1 };
     let all = hosts.len();
     for (tier, wanted) in [
         (Role::Master, if is_partial { 0 } else { master_count }),
-        (Role::Balancer, if is_partial { 0 } else { 2 }),
+        (Role::Balancer, if is_partial { 0 } else { balancer_count }),
         (Role::Storage, all),
         (Role::Worker, all),
     ] {

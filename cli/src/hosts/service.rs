@@ -160,7 +160,8 @@ impl Unit {
             "[Unit]\nDescription=The nodes of Remuda in {folder}\nRequiresMountsFor=\"{folder}\"\n\n\
              [Service]\nType=exec\nExecStart=\"{folder}/remuda\" serve machine --config \"{folder}\"\n\
              Environment=\"PATH={path}\"\nStandardError=append:{folder}/machine.log\nRestart=always\n\
-             KillMode=mixed\nTimeoutStopSec={STOP_SECONDS}\nTasksMax=infinity\nOOMPolicy=continue\n\n\
+             KillMode=mixed\nTimeoutStopSec={STOP_SECONDS}\nTasksMax=infinity\nOOMPolicy=continue\n\
+             Delegate=yes\n\n\
              [Install]\nWantedBy={target}.target\n"
         );
         self.path.parent().is_some_and(|units| std::fs::create_dir_all(units).is_ok())

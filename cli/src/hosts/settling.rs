@@ -85,6 +85,13 @@ impl Admin {
         client.nodes().unwrap_or_default()
     }
 
+    /// Returns true if a node of this tier answers at the address of a host.
+    pub(super) fn answers(&self, host: &Host, tier: Role) -> Result<bool, Failure> {
+        let mut nodes = self.nodes()?;
+        nodes.retain(|it| it.role == tier && is_at(it, host));
+        Ok(self.cluster.client().answering(&nodes).or_fail()?.contains(&true))
+    }
+
     /// Waits until all nodes of a host have joined and answer.
     pub(super) fn await_host(&self, ssh: &Ssh, host: &Host, state: &Reply) -> Result<(), Failure> {
         let (mut missing, mut errors, mut clock) = (Vec::new(), Vec::new(), Clock::start());

@@ -9,7 +9,7 @@ use proto::access::with_key;
 use proto::status::Role;
 use proto::time::Duration;
 
-use super::record::{Files, Host, Record, assign_tiers};
+use super::record::{BALANCERS, Files, Host, Record, assign_tiers};
 use super::requests::{Entrance, Reply, Request};
 use super::settling::{Admin, errors_of, is_at};
 use super::ssh::{Ssh, for_all};
@@ -144,9 +144,21 @@ impl Run {
         refuse(&mut self.errors)?;
         self.take_back(|it| it.is_new && failed.contains(&it.host.name))?;
         self.hosts.retain(|it| !failed.contains(&it.host.name));
+        // A third balancer would begin a group of its own, and stay without an auxiliary.
+        let is_leaving = self.leaving(flags).is_some_and(|it| it.tiers.contains(&Role::Balancer));
+        self.assign_tiers(flags, BALANCERS - usize::from(is_leaving))
+    }
+
+    /// Returns the host of `--remove`, until it is removed.
+    fn leaving(&self, flags: &Up) -> Option<&Host> {
+        self.record.host(flags.remove.as_ref()?).ok()
+    }
+
+    /// Records the tiers of the hosts that stay.
+    fn assign_tiers(&mut self, flags: &Up, balancer_count: usize) -> Result<(), Failure> {
         let staying =
             self.record.hosts.iter_mut().filter(|it| Some(&it.name) != flags.remove.as_ref());
-        assign_tiers(&mut staying.collect::<Vec<_>>(), self.record.is_partial);
+        assign_tiers(&mut staying.collect::<Vec<_>>(), balancer_count, self.record.is_partial);
         for it in &mut self.hosts {
             it.host = self.record.host(&it.host.name)?.clone();
         }
@@ -195,10 +207,43 @@ impl Run {
             self.found()?;
         }
         // Stopped hosts come first, because the masters may need them for a majority.
-        let mut started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
+        let started = self.start_all(|it| !it.state.is_running && !it.state.keys.is_empty())?;
         let admin = Admin::connect(&self.files.key, &self.stop)?;
         self.skip_removed(&admin, &flags.lost_disk)?;
-        self.prepare(&admin)?;
+        if let Some(host) = self.leaving(flags)
+            && !admin.answers(host, Role::Balancer)?
+        {
+            self.assign_tiers(flags, BALANCERS)?;
+        }
+        self.run_tiers(&admin, started, is_founding)?;
+        self.hosts
+            .iter()
+            .filter(|it| it.may_replace_nodes)
+            .try_for_each(|it| admin.retire(&it.host, &it.state))?;
+        self.remember_keys()?;
+        if let Some(host) = self.leaving(flags).cloned() {
+            self.remove(&admin, &host)?;
+            self.assign_tiers(flags, BALANCERS)?;
+            self.run_tiers(&admin, Vec::new(), false)?;
+            self.remember_keys()?;
+        }
+        if self.errors.is_empty() && !admin.await_voters(self.record.master_count())? {
+            self.errors.push("not all masters vote: see `remuda cluster masters`".into());
+        }
+        if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
+            self.errors.push("the cluster is not healthy: see `remuda health`".into());
+        }
+        Ok(())
+    }
+
+    /// Makes each host run its tiers with this program. The hosts of `started` are on their way.
+    fn run_tiers(
+        &mut self,
+        admin: &Admin,
+        mut started: Vec<String>,
+        is_founding: bool,
+    ) -> Result<(), Failure> {
+        self.prepare(admin)?;
         started.extend(
             self.start_all(|it| !it.state.is_running || is_founding && it.state.is_changed)?,
         );
@@ -210,26 +255,15 @@ impl Run {
         }
         let is_stale = |it: &&Surveyed| !it.has_program || it.state.is_changed;
         for it in self.hosts.iter().filter(is_stale).cloned().collect::<Vec<_>>() {
-            let restarted = self.restart(&admin, &it);
+            let restarted = self.restart(admin, &it);
             restarted.and(admin.resume())?;
         }
-        admin.resume()?;
-        self.hosts
-            .iter()
-            .filter(|it| it.may_replace_nodes)
-            .try_for_each(|it| admin.retire(&it.host, &it.state))?;
+        admin.resume()
+    }
+
+    fn remember_keys(&mut self) -> Result<(), Failure> {
         self.remember(|host, it| host.keys.clone_from(&it.state.keys));
-        self.files.write(&self.record)?;
-        if let Some(name) = &flags.remove {
-            self.remove(&admin, &self.record.host(name)?.clone())?;
-        }
-        if self.errors.is_empty() && !admin.await_voters(self.record.master_count())? {
-            self.errors.push("not all masters vote: see `remuda cluster masters`".into());
-        }
-        if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
-            self.errors.push("the cluster is not healthy: see `remuda health`".into());
-        }
-        Ok(())
+        self.files.write(&self.record)
     }
 
     /// Leaves out the hosts that another admin has removed. They look like hosts with a new disk.

@@ -21,9 +21,7 @@ pub(super) enum Version {
 /// # Errors
 /// The error is a message for the log.
 pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> {
-    let read = |path: &str| fs::read_to_string(path).map_err(|it| format!("{path}: {it}"));
-    let (own, mounts) = (read("/proc/self/cgroup")?, read("/proc/self/mountinfo")?);
-    let (version, own) = locate(controller, &own, &mounts)?;
+    let (version, own) = own_cgroup(controller)?;
     let folder = match version {
         Version::V1 => own,
         Version::V2 => parent_with_controller(own, controller)
@@ -32,17 +30,37 @@ pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> 
     Ok((version, folder))
 }
 
+/// Lets a worker that this process starts later make cgroups, if systemd has delegated them. Call
+/// this while the process is alone in its service.
+pub fn make_room_for_cgroups() {
+    if let Ok((Version::V2, own)) = own_cgroup("memory") {
+        // The worker says in its log if it has no cgroups.
+        let _ = enter_leaf(&own);
+    }
+}
+
+fn own_cgroup(controller: &str) -> Result<(Version, PathBuf), String> {
+    let read = |path: &str| fs::read_to_string(path).map_err(|it| format!("{path}: {it}"));
+    locate(controller, &read("/proc/self/cgroup")?, &read("/proc/self/mountinfo")?)
+}
+
+/// Moves this process into a child of its cgroup, if that is delegated and has no other process.
+fn enter_leaf(own: &Path) -> io::Result<()> {
+    let pid = std::process::id().to_string();
+    if is_delegated(own) && fs::read_to_string(own.join("cgroup.procs"))?.trim() == pid {
+        fs::create_dir_all(own.join(LEAF))?;
+        set(&own.join(LEAF).join("cgroup.procs"), &pid)?;
+    }
+    Ok(())
+}
+
 /// Returns a version 2 cgroup whose children can use `controller`.
 ///
 /// This is the worker's own cgroup, or its parent if systemd delegated the parent. A cgroup that
 /// contains processes cannot enable controllers for its children, unless it is the root. A worker
 /// that is alone in a delegated cgroup therefore moves into a child first.
 fn parent_with_controller(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
-    let pid = std::process::id().to_string();
-    if is_delegated(&own) && fs::read_to_string(own.join("cgroup.procs"))?.trim() == pid {
-        fs::create_dir_all(own.join(LEAF))?;
-        set(&own.join(LEAF).join("cgroup.procs"), &pid)?;
-    }
+    enter_leaf(&own)?;
     match hand_on(&own, controller) {
         Ok(()) => Ok(own),
         Err(error) => match own.parent() {
