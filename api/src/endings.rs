@@ -61,7 +61,7 @@ impl Endings {
             let ended = match reader.next(client, CHECK_INTERVAL) {
                 Ok(arrival) => arrival.map(|it| it.job).into_iter().collect(),
                 Err((jobs, _)) => {
-                    std::thread::park_timeout(FAILURE_PAUSE.to_std());
+                    std::thread::sleep(FAILURE_PAUSE.to_std());
                     jobs
                 }
             };

@@ -70,7 +70,7 @@ pub(crate) fn run_on(
                 stderr: read(&stderr)?,
             });
         }
-        std::thread::park_timeout(CHECK_INTERVAL.to_std());
+        std::thread::sleep(CHECK_INTERVAL.to_std());
     }
     kill_process_group(Pid::from_child(&child), Signal::KILL)?;
     child.wait()?;

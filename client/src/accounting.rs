@@ -83,7 +83,7 @@ impl Accounting<'_> {
         let is_new = ended_ago.is_some_and(|span| span < LONG_AGO);
         let mut waited = Duration::ZERO;
         while is_new && waited < LATE && self.listed_count() < ended_count {
-            std::thread::park_timeout(PAUSE.to_std());
+            std::thread::sleep(PAUSE.to_std());
             let before = self.listed_count();
             self.look_again()?;
             waited = if self.listed_count() > before { Duration::ZERO } else { waited + PAUSE };

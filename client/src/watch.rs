@@ -174,7 +174,7 @@ impl Watch<'_> {
     pub fn next_news(&mut self, longest: Duration) -> Result<Vec<JobUpdate>, ClientError> {
         let pause = self.poll_due.since(self.clock.now());
         if self.is_over() || pause > Duration::ZERO {
-            std::thread::park_timeout(pause.min(longest).to_std());
+            std::thread::sleep(pause.min(longest).to_std());
             return Ok(Vec::new());
         }
         let asked = self.asked.get_or_insert_with(|| {

@@ -30,7 +30,7 @@ pub(crate) fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, String> 
     std::thread::spawn(move || {
         let mut last_error = None;
         loop {
-            std::thread::park_timeout(CHECK_INTERVAL);
+            std::thread::sleep(CHECK_INTERVAL);
             let (loaded, mut current) =
                 (load(&chain, &key), renewed.0.write().unwrap_or_else(PoisonError::into_inner));
             match &loaded {

@@ -119,6 +119,6 @@ fn refresh(
         drop(clients);
         // The first wait ends early for an unknown token. The second one never does.
         let _ = wishes.recv_timeout(REFRESH_INTERVAL - PAUSE);
-        std::thread::park_timeout(PAUSE);
+        std::thread::sleep(PAUSE);
     }
 }

@@ -83,7 +83,7 @@ impl ProcessHandle {
                     true
                 }
                 Proof::Start(_) => {
-                    std::thread::park_timeout(left.min(PAUSE).to_std());
+                    std::thread::sleep(left.min(PAUSE).to_std());
                     false
                 }
             };

@@ -29,7 +29,7 @@ impl Drop for Gate {
         IS_CLOSED.store(true, Ordering::SeqCst);
         let wait = || {
             for _ in (0..1_000).take_while(|_| RETURNING.load(Ordering::SeqCst) > 0) {
-                std::thread::park_timeout(std::time::Duration::from_millis(1));
+                std::thread::sleep(std::time::Duration::from_millis(1));
             }
         };
         Python::attach(|py| py.detach(wait));

@@ -24,7 +24,7 @@ pub fn until<T>(what: &str, longest: Duration, mut look: impl FnMut() -> Option<
         }
         assert!(clock.now().0 < longest.0, "{longest} passed without: {what}");
         let pause = Duration(clock.now().0 / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        std::thread::park_timeout(pause.to_std());
+        std::thread::sleep(pause.to_std());
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) fn persist_with<T>(
             meter::say(format!("waiting up to {limit}: {}", passing.text));
         }
         while clock.now() < until {
-            std::thread::park_timeout(until.since(clock.now()).to_std());
+            std::thread::sleep(until.since(clock.now()).to_std());
         }
     }
 }

@@ -287,7 +287,7 @@ fn block_on<T>(request: impl Future<Output = T>) -> T {
     loop {
         match request.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => return result,
-            Poll::Pending => std::thread::park_timeout(std::time::Duration::from_millis(10)),
+            Poll::Pending => std::thread::sleep(std::time::Duration::from_millis(10)),
         }
     }
 }

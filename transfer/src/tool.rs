@@ -34,7 +34,7 @@ pub(crate) fn output(command: &mut Command, timeout: Duration) -> Result<String>
             }
             Some(_) => break "failed".to_owned(),
             None if clock.now().0 < timeout.0 => {
-                std::thread::park_timeout(Duration::from_millis(10).to_std())
+                std::thread::sleep(Duration::from_millis(10).to_std())
             }
             None => {
                 child.kill().and_then(|()| child.wait())?;

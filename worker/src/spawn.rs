@@ -669,7 +669,7 @@ impl Drop for Helper {
             if !matches!(self.child.try_wait(), Ok(None)) {
                 break;
             }
-            std::thread::park_timeout(END_PAUSE);
+            std::thread::sleep(END_PAUSE);
         }
         // If this fails, the next start finds that the file names no running process.
         let _ = fs::remove_file(&self.pid_file);

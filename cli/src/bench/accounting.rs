@@ -63,7 +63,7 @@ fn await_listed<'a>(
         if clock.now().0 > TIMEOUT.0 {
             return Err(Failure::failed(format!("no segment has task {missing}")));
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
         accounting.look_again().or_fail()?;
     }
 }

@@ -205,7 +205,7 @@ impl BenchCluster {
             {
                 break false;
             }
-            std::thread::park_timeout(PAUSE.to_std());
+            std::thread::sleep(PAUSE.to_std());
         };
         if !is_there {
             eprintln!("nothing can be mounted here: the figures of a mount are left out");

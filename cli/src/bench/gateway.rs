@@ -167,7 +167,7 @@ impl Gateway {
                 let token = fs::read_to_string(&token).context(failed)?.trim().to_owned();
                 return Ok(Gateway { pid, address: address.to_owned(), token });
             }
-            std::thread::park_timeout(Duration::from_millis(10).to_std());
+            std::thread::sleep(Duration::from_millis(10).to_std());
         }
         Err(Failure::failed("the gateway does not listen"))
     }
@@ -191,7 +191,7 @@ impl Gateway {
 
     /// Times requests one after the other, once the gateway's cache has lost their earlier answers.
     fn time(&self, paths: &[&str]) -> Result<Duration, Failure> {
-        std::thread::park_timeout(Duration::from_secs(6).to_std());
+        std::thread::sleep(Duration::from_secs(6).to_std());
         let clock = Clock::start();
         paths
             .iter()
@@ -203,10 +203,10 @@ impl Gateway {
     fn with_tabs<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         let is_over = &AtomicBool::new(false);
         let poll = move |tab: usize, path: &str, seconds: u64| {
-            std::thread::park_timeout(Duration::from_millis(20 * tab as u64).to_std());
+            std::thread::sleep(Duration::from_millis(20 * tab as u64).to_std());
             while !is_over.load(Ordering::Relaxed) {
                 self.get(path, &mut io::sink())?;
-                std::thread::park_timeout(Duration::from_secs(seconds).to_std());
+                std::thread::sleep(Duration::from_secs(seconds).to_std());
             }
             io::Result::Ok(())
         };

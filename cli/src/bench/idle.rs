@@ -63,7 +63,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 pub(super) fn pause(clock: Clock, span: Duration) {
     let end = clock.now() + span;
     while clock.now() < end {
-        std::thread::park_timeout(end.since(clock.now()).to_std());
+        std::thread::sleep(end.since(clock.now()).to_std());
     }
 }
 

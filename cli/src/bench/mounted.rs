@@ -78,7 +78,7 @@ impl Holding<'_> {
             if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed("no task sees the files for the figures"));
             }
-            std::thread::park_timeout(PAUSE.to_std());
+            std::thread::sleep(PAUSE.to_std());
         }
         let inputs =
             std::fs::read_to_string(&reported).context(|| "read where inputs are".into())?;

@@ -115,7 +115,7 @@ impl Recover<'_> {
         // The supervisor may not have noticed the death yet.
         while dev::is_running(self.cluster.folder(), dead) {
             self.check_timeout(begin, self.clock.now(), dead)?;
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
         dev::start_again(self.cluster.folder(), dead)?;
         loop {
@@ -127,7 +127,7 @@ impl Recover<'_> {
                 let text = format!("the cluster lacks {} for {TIMEOUT}", lacks.join(", "));
                 return Err(Failure::failed(text));
             }
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
         self.pause(RESTART_PAUSE);
         Ok(())
@@ -136,7 +136,7 @@ impl Recover<'_> {
     fn pause(&self, span: Duration) {
         let end = self.clock.now() + span;
         while self.clock.now() < end {
-            std::thread::park_timeout(end.since(self.clock.now()).to_std());
+            std::thread::sleep(end.since(self.clock.now()).to_std());
         }
     }
 
@@ -180,7 +180,7 @@ impl Recover<'_> {
                 return Ok(Some(now.since(killed)));
             }
             self.check_timeout(killed, now, name)?;
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
         Ok(None)
     }
@@ -220,7 +220,7 @@ impl Recover<'_> {
                 return Ok(silence.longest_until(killed));
             }
             self.check_timeout(killed, now, name)?;
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
     }
 

@@ -146,10 +146,10 @@ impl Site {
             if clock.now().0 > Duration::from_secs(30).0 {
                 return Err(Failure::failed("the cluster for the figures does not come up"));
             }
-            std::thread::park_timeout(Duration::from_millis(50).to_std());
+            std::thread::sleep(Duration::from_millis(50).to_std());
         }
         // The ring and the balancers' first lease settle.
-        std::thread::park_timeout(Duration::from_secs(2).to_std());
+        std::thread::sleep(Duration::from_secs(2).to_std());
         Ok(())
     }
 }

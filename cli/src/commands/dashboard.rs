@@ -46,7 +46,7 @@ pub(super) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
         let is_behind =
             || rustix::termios::tcgetpgrp(io::stdin()) != Ok(rustix::process::getpgrp());
         while io::stdin().is_terminal() && is_behind() {
-            std::thread::park_timeout(std::time::Duration::from_secs(1));
+            std::thread::sleep(std::time::Duration::from_secs(1));
         }
         let _ = io::stdin().lines().map_while(Result::ok).try_for_each(|_| print_link(&links, job));
         if ends_with_input {

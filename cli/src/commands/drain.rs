@@ -86,7 +86,7 @@ fn await_drain(
     flags: &DrainNodes,
 ) -> Result<Vec<NodeSummary>, Failure> {
     // A status from before may show an earlier drain, and no tasks.
-    std::thread::park_timeout(STATUS_AGE.to_std());
+    std::thread::sleep(STATUS_AGE.to_std());
     let clock = Clock::start();
     let mut heard_at = clock.now();
     loop {
@@ -103,7 +103,7 @@ fn await_drain(
         if open.is_empty() || is_silent && !flags.wait || clock.now().since(heard_at) > TIMEOUT {
             return Ok(open);
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
     }
 }
 

@@ -91,7 +91,7 @@ fn supervise(child: &Child, lock: &Lock, stop: &Stop) -> Option<ExitStatus> {
         {
             let _ = process::kill_process(Pid::from_child(child), signal);
         }
-        std::thread::park_timeout(CHECK_INTERVAL.to_std());
+        std::thread::sleep(CHECK_INTERVAL.to_std());
     }
 }
 

@@ -59,6 +59,6 @@ fn watch(flags: &WatchRegister) -> Result<(), Failure> {
             }
             Err(error) => output::note(&error.to_string()),
         }
-        std::thread::park_timeout(flags.interval.to_std());
+        std::thread::sleep(flags.interval.to_std());
     }
 }

@@ -135,7 +135,7 @@ fn with_retries<T>(flags: &Serve, step: impl Fn() -> Result<T, Failure>) -> Resu
                 if !std::mem::replace(&mut is_said, true) {
                     output::note(&format!("waiting for a master: {}", failure.text()));
                 }
-                std::thread::park_timeout(JOIN_PAUSE);
+                std::thread::sleep(JOIN_PAUSE);
             }
             result => return result,
         }
@@ -231,7 +231,7 @@ pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
                 found => was_there |= found.unwrap_or(false),
             }
             // Poll faster at first, because a node creates the file right after it starts.
-            std::thread::park_timeout(if was_there || round > 100 {
+            std::thread::sleep(if was_there || round > 100 {
                 INTERVAL
             } else {
                 INTERVAL / 50

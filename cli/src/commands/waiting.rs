@@ -102,7 +102,7 @@ fn await_end(
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;
             if !update.is_last && shown.done_count + shown.failed_count > count {
-                std::thread::park_timeout(BAR_PAUSE.to_std());
+                std::thread::sleep(BAR_PAUSE.to_std());
             }
         }
     }

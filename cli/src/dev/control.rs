@@ -90,7 +90,7 @@ pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
                 "{name} is not started within {TIMEOUT}: {ended}"
             )));
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
     }
 }
 

@@ -215,7 +215,7 @@ fn wait_until_free(data: &Path) -> Result<(), Failure> {
             let who = Holder::find(data).map_or(String::new(), |it| format!(" by {}", it.pid));
             return Err(Failure::failed(format!("{} is in use{who}", data.display())));
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
     }
     Ok(())
 }
@@ -458,7 +458,7 @@ fn wait_until_it_answers(
             return Err(Failure::unreachable(text)
                 .hint(format!("its processes say why in {}", logs.display())));
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
     }
 }
 

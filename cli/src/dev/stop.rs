@@ -48,7 +48,7 @@ fn await_orphan(pid: u32) -> Result<(), Failure> {
         if !registry::is_supervisor(pid) {
             return Ok(());
         }
-        std::thread::park_timeout(std::time::Duration::from_millis(50));
+        std::thread::sleep(std::time::Duration::from_millis(50));
     }
     Err(Failure::failed(format!("process {pid} does not end within {TIMEOUT_SECONDS} s")))
 }

@@ -123,7 +123,7 @@ fn awaits(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
         if clock.now().0 > timeout.0 {
             return false;
         }
-        std::thread::park_timeout(PAUSE.to_std());
+        std::thread::sleep(PAUSE.to_std());
     }
     true
 }

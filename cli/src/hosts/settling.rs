@@ -149,7 +149,7 @@ impl Admin {
             } else if clock.now().0 > timeout.0 {
                 return Ok(false);
             }
-            std::thread::park_timeout(PAUSE.to_std());
+            std::thread::sleep(PAUSE.to_std());
         }
     }
 

@@ -104,7 +104,7 @@ impl Site {
             if !matches!(child.try_wait(), Ok(None)) {
                 return;
             }
-            std::thread::park_timeout(std::time::Duration::from_millis(20));
+            std::thread::sleep(std::time::Duration::from_millis(20));
         }
         let _ = (child.kill(), child.wait());
     }

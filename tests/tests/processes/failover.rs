@@ -236,7 +236,7 @@ fn killing_the_whole_cluster_loses_nothing_that_was_acknowledged() {
         eprintln!("all are killed after {moment}");
         let mut pids: Vec<u32> = cluster.status().iter().filter_map(|it| it.pid).collect();
         pids.push(cluster.supervisor().unwrap());
-        std::thread::park_timeout(moment.to_std());
+        std::thread::sleep(moment.to_std());
         let before = ended(&cluster, &job);
         pids.iter().copied().for_each(kill);
         for pid in pids {

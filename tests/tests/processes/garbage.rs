@@ -140,7 +140,7 @@ fn bombard(port: &Port, frames: usize) -> ReplyCounts {
     let mut silent = 0;
     while silent < 20 {
         silent += 1;
-        std::thread::park_timeout(Duration::from_millis(50).to_std());
+        std::thread::sleep(Duration::from_millis(50).to_std());
         while let Some(frame) = stranger.receive() {
             reported.count(&frame);
             silent = 0;

@@ -192,7 +192,7 @@ fn play(thread: usize, masters: &[Port], each: usize) -> SubmitResults {
             "{} are accepted only",
             reported.accepted.len()
         );
-        std::thread::park_timeout(Duration::from_millis(5).to_std());
+        std::thread::sleep(Duration::from_millis(5).to_std());
     }
 }
 
@@ -218,7 +218,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
             let begin = clock.now();
             cluster.run(&["jobs", "--limit", "5"]).ok();
             longest = longest.max(clock.now().since(begin));
-            std::thread::park_timeout(Duration::from_millis(500).to_std());
+            std::thread::sleep(Duration::from_millis(500).to_std());
         }
         let mut all = SubmitResults::default();
         for thread in threads {

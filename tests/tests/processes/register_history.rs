@@ -66,7 +66,7 @@ impl Shared {
             };
             let end = is_known.then(|| self.clock.now().0);
             self.note(Operation { client, register, action, begin, end });
-            std::thread::park_timeout(Duration(random.u64(0..self.longest_pause.0)).to_std());
+            std::thread::sleep(Duration(random.u64(0..self.longest_pause.0)).to_std());
         }
     }
 

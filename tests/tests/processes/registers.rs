@@ -173,7 +173,7 @@ fn histories_under_kills_and_freezes_are_linearizable() {
         for pid in &pids[1..] {
             let frozen = Frozen::freeze(*pid);
             // Registers on both nodes have no majority, so their requests wait.
-            std::thread::park_timeout(std::time::Duration::from_millis(700));
+            std::thread::sleep(std::time::Duration::from_millis(700));
             drop(frozen);
             shared.advance(50);
         }

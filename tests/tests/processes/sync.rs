@@ -32,7 +32,7 @@ impl Drop for Strace {
         let mut left = 3_000;
         while matches!(self.0.try_wait(), Ok(None)) && left > 0 {
             left -= 1;
-            std::thread::park_timeout(std::time::Duration::from_millis(10));
+            std::thread::sleep(std::time::Duration::from_millis(10));
         }
         if left == 0 {
             // It may have exited just now.

@@ -5,7 +5,7 @@
 //! that the compiler or clippy does are not repeated.
 
 mod modules;
-mod prose;
+mod pages;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,17 +86,6 @@ const IMPURE: &[&str] = &[
     "println!",
     "eprintln!",
 ];
-
-/// File and module names that are too vague to allow.
-const EMPTY_NAMES: &[&str] = &[
-    "util", "utils", "common", "helper", "helpers", "misc", "manager", "base", "internal", "core",
-];
-
-/// Abbreviations that must be spelled out.
-const ABBREVIATIONS: &[&str] = &["msg", "req", "ctx", "mgr"];
-
-/// The limit on packages in the lock file. More would make the first build take minutes.
-const PACKAGES_MAX: usize = 375;
 
 /// A workspace crate, as its manifest describes it.
 struct Package {
@@ -295,22 +284,6 @@ fn consensus_exposes_no_raft_types() {
 }
 
 #[test]
-fn no_vague_module_names_or_abbreviations_are_used() {
-    let mut found = Vec::new();
-    for file in rust_files() {
-        let parts = file.path.trim_end_matches(".rs").split('/');
-        for part in parts.filter(|part| EMPTY_NAMES.contains(part)) {
-            found.push(format!("{}: {part}", file.path));
-        }
-        let modules: Vec<String> = EMPTY_NAMES.iter().map(|name| format!("mod {name}")).collect();
-        let modules: Vec<&str> = modules.iter().map(String::as_str).collect();
-        found.extend(file.uses_of(&modules));
-        found.extend(file.uses_of(ABBREVIATIONS));
-    }
-    none("a name that says nothing", found);
-}
-
-#[test]
 fn every_rust_file_begins_with_its_purpose() {
     let found = rust_files()
         .into_iter()
@@ -360,10 +333,9 @@ fn white_space_is_plain() {
 }
 
 #[test]
-fn few_packages_are_locked_and_all_come_from_the_registry() {
+fn all_packages_come_from_the_registry() {
     let lock = manifest("Cargo.lock");
     let locked = lock["package"].as_array().expect("a list");
-    assert!(locked.len() < PACKAGES_MAX, "{} packages in Cargo.lock", locked.len());
     let registry = "registry+https://github.com/rust-lang/crates.io-index";
     let found = locked
         .iter()

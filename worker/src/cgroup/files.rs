@@ -88,7 +88,7 @@ pub(super) fn remove(cgroup: &Path) -> io::Result<()> {
         }
         match kill_all(cgroup) {
             Some(process) => drop(process.wait(TIMEOUT)),
-            None => std::thread::park_timeout(PAUSE.to_std()),
+            None => std::thread::sleep(PAUSE.to_std()),
         }
     }
     fs::remove_dir(cgroup)

@@ -253,7 +253,7 @@ mod tests {
         assert!(!pids.was_reached());
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
         while !pids.was_reached() {
-            std::thread::park_timeout(std::time::Duration::from_millis(5));
+            std::thread::sleep(std::time::Duration::from_millis(5));
         }
         let count = |path: &PathBuf| {
             fs::read_to_string(path.join("cgroup.procs")).unwrap_or_default().lines().count()
@@ -280,7 +280,7 @@ mod tests {
         pids.admit().unwrap();
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
         let was_refused = (0..10_000).any(|_| {
-            std::thread::park_timeout(std::time::Duration::from_millis(5));
+            std::thread::sleep(std::time::Duration::from_millis(5));
             fs::read_to_string(format!("/proc/{}/comm", child.id())).unwrap() == "sleep\n"
         });
         assert!(was_refused && !pids.was_reached());
@@ -301,7 +301,7 @@ mod tests {
         };
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
         while !pids.was_reached() {
-            std::thread::park_timeout(std::time::Duration::from_millis(5));
+            std::thread::sleep(std::time::Duration::from_millis(5));
         }
         pids.kill();
         let left_no_processes = || {
@@ -309,7 +309,7 @@ mod tests {
             left == format!("{}\n", child.id())
         };
         while !left_no_processes() {
-            std::thread::park_timeout(std::time::Duration::from_millis(5));
+            std::thread::sleep(std::time::Duration::from_millis(5));
         }
         pids.reopen();
         assert!(!pids.was_reached());

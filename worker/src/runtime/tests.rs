@@ -148,7 +148,7 @@ fn line_of(path: &Path) -> String {
             Ok(text) if text.ends_with('\n') => return text.trim_end().to_owned(),
             _ => assert!(clock.now() < until, "{} is not written", path.display()),
         }
-        std::thread::park_timeout(std::time::Duration::from_millis(5));
+        std::thread::sleep(std::time::Duration::from_millis(5));
     }
 }
 
@@ -159,7 +159,7 @@ fn expect_end(pid: &str) {
     let stat = format!("/proc/{pid}/stat");
     while fs::read_to_string(&stat).is_ok_and(|text| !text.contains(") Z ")) {
         assert!(clock.now() < until, "process {pid} runs on");
-        std::thread::park_timeout(std::time::Duration::from_millis(5));
+        std::thread::sleep(std::time::Duration::from_millis(5));
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) fn launch(
     for _ in 0..BUSY_TRIES {
         match launch.run() {
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
-                std::thread::park_timeout(BUSY_PAUSE);
+                std::thread::sleep(BUSY_PAUSE);
             }
             // Linux gives the same error if it finds no memory for short arguments.
             Err(error)

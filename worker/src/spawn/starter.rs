@@ -154,7 +154,7 @@ fn wait_killing(pid: Pid) -> io::Result<Usage> {
             WaitResult::Nobody => return Err(io::Error::other("it is no child")),
             WaitResult::NotYet => processes::kill_children()?,
         }
-        std::thread::park_timeout(WAIT_PAUSE);
+        std::thread::sleep(WAIT_PAUSE);
     }
     Err(io::Error::other("another process traces it"))
 }
@@ -342,7 +342,7 @@ impl Helper {
             // A shell dies of SIGTERM at once, while its program may still save its state.
             self.sweep()?;
             // A traced leader cannot be reaped yet.
-            std::thread::park_timeout(if self.child.is_some() {
+            std::thread::sleep(if self.child.is_some() {
                 WAIT_PAUSE
             } else {
                 Duration::ZERO

@@ -70,7 +70,7 @@ impl Load {
         cluster.client().submit(submission).or_fail()?;
         let load = Load { job, log, settled: 0 };
         while load.ended(cluster.client())? == 0 {
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
         Ok(load)
     }
@@ -101,7 +101,7 @@ impl Load {
             if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed(format!("{worker} begins no more tasks")));
             }
-            std::thread::park_timeout(POLL_INTERVAL.to_std());
+            std::thread::sleep(POLL_INTERVAL.to_std());
         }
         Ok(())
     }

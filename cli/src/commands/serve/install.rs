@@ -78,7 +78,7 @@ pub(super) fn install<C: Serialize>(
     run("systemctl", &["restart", &name])?;
     let process = || run("systemctl", &["show", "--value", "--property=MainPID", &name]);
     let first = process()?;
-    std::thread::park_timeout(SETTLING.to_std());
+    std::thread::sleep(SETTLING.to_std());
     if first == "0" || process()? != first {
         return Err(Failure::failed(format!("{name} is installed, but does not stay up"))
             .hint(format!("see why: journalctl -u {name}")));

@@ -26,7 +26,7 @@ pub(super) fn watch(listen: &str, masters: Vec<String>, stop: Stop) -> Stop {
             let is_lost =
                 || listen_once(&any_port).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
             while !(is_lost() && masters.iter().any(|it| route_to(without_key(it)).is_some())) {
-                std::thread::park_timeout(INTERVAL);
+                std::thread::sleep(INTERVAL);
             }
             tracing::warn!(%own, "the machine has lost the node's address");
             has_moved.request();

@@ -89,7 +89,7 @@ impl Fault {
         let (name, length) =
             (self.victim(machines, rng), std::time::Duration::from_millis(rng.u64(500..6_000)));
         println!("{self:?} {name} {length:?}");
-        let last = || std::thread::park_timeout(length);
+        let last = || std::thread::sleep(length);
         match self {
             Fault::Kill | Fault::KillLeader | Fault::KillWorker => {
                 machines.site.stop(&name, Signal::KILL);
@@ -102,7 +102,7 @@ impl Fault {
             }
             Fault::PausePrimary => {
                 let _frozen = Frozen::freeze(machines.site.pid(&name));
-                std::thread::park_timeout(length.max(std::time::Duration::from_secs(4)));
+                std::thread::sleep(length.max(std::time::Duration::from_secs(4)));
             }
             Fault::TwoAtOnce => {
                 let others =

@@ -132,7 +132,7 @@ impl Users {
             return;
         };
         let (token, begin) = (lock.token(), self.clock.now());
-        std::thread::park_timeout(Duration::from_millis(100).to_std());
+        std::thread::sleep(Duration::from_millis(100).to_std());
         let end = self.clock.now();
         if let Some(token) = token.filter(|_| lock.token() == token) {
             locked(&self.turns).push(Turn { begin, end, token });

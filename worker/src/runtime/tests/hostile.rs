@@ -9,7 +9,7 @@ fn joined(thread: JoinHandle<TaskEnd>) -> TaskEnd {
     let until = clock.now() + Duration::from_secs(60);
     while !thread.is_finished() {
         assert!(clock.now() < until, "the task holds its slot");
-        std::thread::park_timeout(std::time::Duration::from_millis(5));
+        std::thread::sleep(std::time::Duration::from_millis(5));
     }
     thread.join().unwrap()
 }
