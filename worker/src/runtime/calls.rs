@@ -10,7 +10,7 @@
 
 mod environment;
 mod interpreter;
-mod pool;
+pub(super) mod pool;
 mod run;
 mod state;
 mod upstream;
@@ -25,7 +25,6 @@ use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::Duration;
 
 use self::environment::Environment;
-pub use self::pool::Pool;
 use self::run::Run;
 use self::state::Interpreter;
 use super::cancel::Cancel;

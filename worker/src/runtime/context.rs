@@ -13,7 +13,7 @@ use proto::ids::{Incarnation, JobId, NodeId};
 use proto::messages::part::JobTrouble;
 use proto::time::{Duration, Instant};
 
-use super::calls::Pool;
+use super::calls::pool::Pool;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::secrets::SecretCache;

@@ -42,7 +42,7 @@ mod tests;
 mod writable_inputs;
 
 pub(crate) use self::baseline::Changed;
-pub use self::calls::Pool;
+pub use self::calls::pool::Pool;
 pub use self::cancel::Cancel;
 pub use self::context::RuntimeContext;
 pub(crate) use self::folder_names::{name_of, task_of};

@@ -13,7 +13,7 @@ use proto::messages::job::JobSubmit;
 use proto::record::Records;
 use proto::status::Reason;
 
-use super::queries::{ANSWER_STEPS, QueryContext};
+use super::query_context::{ANSWER_STEPS, QueryContext};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::jobs::{Attempts, Job};
 use crate::logic::replicated::nodes::Node;

@@ -11,6 +11,7 @@ mod keeper_requests;
 mod lock_requests;
 mod member_requests;
 pub mod queries;
+pub mod query_context;
 mod questions;
 mod replies;
 mod ring_requests;

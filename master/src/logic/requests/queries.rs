@@ -3,7 +3,6 @@
 //! A query carries the highest log index that its client has seen. A lagging master holds the query
 //! until it has caught up, so a client never sees the state of a job go back.
 
-mod context;
 mod demand;
 mod history;
 mod parts;
@@ -29,10 +28,10 @@ use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-pub use self::context::QueryContext;
-use self::context::{ANSWER_BYTES, ANSWER_RECORDS, job, limit, ranges_of};
-pub(crate) use self::context::{ANSWER_STEPS, Answer, list_end};
 use super::explain;
+use super::query_context::{
+    ANSWER_BYTES, ANSWER_RECORDS, Answer, QueryContext, job, limit, list_end, ranges_of,
+};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::Job;

@@ -9,7 +9,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::queries;
-use super::queries::{Answer, QueryContext};
+use super::query_context::{Answer, QueryContext, list_end};
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::open_queries::{Key, Parked, PendingQuery};
@@ -116,7 +116,7 @@ impl Master {
             self.questions.watching.first().filter(|(until, _)| now >= *until)
             && let Some(asked) = self.questions.take(key)
         {
-            send(asked.peer, asked.request, queries::list_end(self.cluster(), 0, 0), effects);
+            send(asked.peer, asked.request, list_end(self.cluster(), 0, 0), effects);
         }
     }
 

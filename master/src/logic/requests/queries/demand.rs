@@ -6,8 +6,8 @@ use proto::ids::LogIndex;
 use proto::messages::demand::{DemandEntry, DemandList, DemandQuery};
 use proto::record::encode;
 
-use super::context::{ANSWER_BYTES, QueryContext};
 use crate::logic::replicated::cluster::Cluster;
+use crate::logic::requests::query_context::{ANSWER_BYTES, QueryContext};
 
 /// The most jobs of one reply. Decoding a description takes a few microseconds (an estimate).
 const JOBS: usize = 5_000;

@@ -10,10 +10,10 @@ use proto::record::{Record, encode};
 use proto::status::{ErrorCode, EventKind, JobState};
 use proto::wire::{WireUuid, bytes_of};
 
-use super::context::QueryContext;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::history::{Event, KEPT_MINUTES};
 use crate::logic::replicated::output::Output;
+use crate::logic::requests::query_context::QueryContext;
 
 pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, Output> {
     let (query, [person]) = record.open::<EventQuery, 1>()?;

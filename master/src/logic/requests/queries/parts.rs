@@ -7,10 +7,10 @@ use proto::messages::part::{DetailQuery, JobDetails, PartEntry, PartList, PartQu
 use proto::record::{Record, encode};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-use super::context::{ANSWER_RECORDS, QueryContext, job};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status_as;
 use crate::logic::replicated::output::Output;
+use crate::logic::requests::query_context::{ANSWER_RECORDS, QueryContext, job};
 
 /// The most runs of a retry in an answer. For more, the client reads the description.
 const RETRIED_RUNS: usize = 100_000;

@@ -11,10 +11,12 @@ use proto::record::{Record, encode};
 use proto::status::JobState;
 use proto::wire::bytes_of;
 
-use super::context::{ANSWER_RECORDS, ANSWER_STEPS, QueryContext, job, limit};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::output::Output;
+use crate::logic::requests::query_context::{
+    ANSWER_RECORDS, ANSWER_STEPS, QueryContext, job, limit,
+};
 
 pub(super) fn search(
     record: &Record<'_>,

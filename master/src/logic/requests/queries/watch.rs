@@ -8,11 +8,13 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
-use super::context::{ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::Job;
 use crate::logic::replicated::output::Output;
+use crate::logic::requests::query_context::{
+    ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of,
+};
 
 /// The most copies of one job's segments in a reply.
 const JOB_COPIES: usize = 4;

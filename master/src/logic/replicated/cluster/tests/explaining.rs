@@ -7,7 +7,7 @@ use super::*;
 use crate::logic::replicated::commands::JobChange;
 use crate::logic::replicated::grants::GRANT_TASKS;
 use crate::logic::requests::explain::explain;
-use crate::logic::requests::queries::QueryContext;
+use crate::logic::requests::query_context::QueryContext;
 
 const JOB: JobId = JobId(5);
 
