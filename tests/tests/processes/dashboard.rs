@@ -215,7 +215,7 @@ fn a_report_names_a_worker_only_if_the_failures_cling_to_it() {
         cluster.run(&["submit", "--wait", "--array", tasks, "--", "sh", "-c", code]);
         cluster.run(&["report", "--json"]).json()["failures"][0]["worker"].clone()
     };
-    cluster.allow_warning("");
+    cluster.allow_warning("it keeps failing tasks that succeed on other workers");
     let on_first =
         "case $PWD in */worker-1/*) sleep 0.2; test $((REMUDA_TASK % 2)) = 0;; *) sleep 0.1; esac";
     assert_eq!(suspect("1-90", on_first), "worker-1");
@@ -321,7 +321,6 @@ fn clients_beyond_the_limits_get_an_answer_and_leave_the_others_alone() {
 #[test]
 fn without_masters_reads_fail_and_changes_have_an_unknown_outcome() {
     let cluster = Cluster::start(SMALL);
-    cluster.allow_warning("");
     let job = cluster.submit(&["--hold", "--noop"]);
     let dashboard = Dashboard::of(&cluster, &[]);
     let frozen = Frozen::freeze(cluster.leader("master").pid.unwrap());

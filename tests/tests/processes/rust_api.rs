@@ -171,7 +171,6 @@ fn dropped_futures_lose_nothing() {
 #[test]
 fn many_waits_neither_starve_requests_nor_miss_a_takeover() {
     let local = Cluster::start(&["--masters", "3", "--workers", "1"]);
-    local.allow_warning("");
     with_api(&local, async |cluster| {
         let gate = cluster.submit(Command::new("true").hold(true)).await?;
         let (mut waits, mut jobs) = (JoinSet::new(), Vec::new());
@@ -199,7 +198,6 @@ fn many_waits_neither_starve_requests_nor_miss_a_takeover() {
 #[test]
 fn the_runtime_goes_on_while_the_masters_stand_still() {
     let local = Cluster::small();
-    local.allow_warning("");
     with_api(&local, async |cluster| {
         let cluster = cluster.with_timeout(Duration::from_secs(2));
         let job = cluster.submit(Command::new("true").hold(true)).await?;

@@ -54,7 +54,8 @@ fn several_people_have_their_own_secrets_and_choose_their_workers() {
 
     let refusal = |words: &str| {
         site.ok(&format!(
-            "as anna remuda submit --secret TOKEN -- true >job; ! remuda wait $(cat job)
+            "as anna remuda submit --secret TOKEN -- true >job
+             if remuda wait $(cat job); then exit 1; fi
              remuda logs $(cat job) --stderr | grep -q '{words}'"
         ));
     };

@@ -32,7 +32,8 @@ impl Site {
     fn clone_node(&mut self, original: &str, copy: &str) {
         // A node that runs renames and removes files, and `cp` fails if it has seen the old name.
         let line = self.ok(&format!(
-            "cp -a {original} {copy} || test -s {copy}/key.toml; sed 's/^exec env //; s/{original}/{copy}/g' {original}.sh"
+            "until cp -a {original} {copy} 2>said; do grep -q 'No such file' said; rm -rf {copy}; done
+             sed 's/^exec env //; s/{original}/{copy}/g' {original}.sh"
         ));
         self.serve(copy, &line);
     }
