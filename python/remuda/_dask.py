@@ -6,12 +6,9 @@ Dask takes every executor for local, and lets shuffles meet in a temporary folde
 
 from __future__ import annotations
 
-import contextlib
 import re
-import types
+from collections.abc import Iterator
 from typing import Any, Callable, TypeVar
-
-import cloudpickle
 
 from ._future import Future
 from ._notebook import Daemon
@@ -28,26 +25,36 @@ def is_local(function: object, args: tuple[Any, ...]) -> bool:
     """True for a batch of Dask's steps of which one makes the folder, takes it, or fills an array."""
     name = getattr(function, "__module__", ""), getattr(function, "__name__", "")
     return name == ("dask.local", "batch_execute_tasks") and any(
-        _FOLDER_KEY.match(str(key))
-        or (_STORE_KEY.search(str(key)) and not _has_zarr(loads(step)))
-        or any(map(_is_folder, loads(step)[1].values()))
-        for key, step, _, loads, *_ in args[0]
+        _is_local_step(str(key), *loads(step)) for key, step, _, loads, *_ in args[0]
     )
 
 
-class _ZarrSearch(cloudpickle.Pickler):  # type: ignore[misc]
-    has_found = False
+def _is_local_step(key: str, task: object, data: dict[Any, Any]) -> bool:
+    if _FOLDER_KEY.match(key) or any(map(_is_folder, data.values())):
+        return True
+    if targets := list(_targets(task, data)):
+        # The copy of any other target would swallow what a worker writes to it.
+        return any(type(it).__module__.partition(".")[0] != "zarr" for it in targets)
+    # Older versions of Dask build their steps in another way.
+    return bool(_STORE_KEY.search(key))
 
-    def persistent_id(self, part: object) -> None:
-        self.has_found |= type(part).__module__.partition(".")[0] == "zarr"
+
+def _targets(task: Any, scope: dict[Any, Any]) -> Iterator[object]:
+    """Yields the arrays that a step fills, also if Dask has fused it with others."""
+    name = getattr(getattr(task, "func", None), "__name__", "")
+    if name == "load_store_chunk":
+        yield _value(task.args[1], scope)
+    elif name == "_execute_subgraph":
+        steps, _, names, *values = task.args
+        inner = {**steps, **{key: _value(it, scope) for key, it in zip(names, values)}}
+        for step in steps.values():
+            yield from _targets(step, inner)
 
 
-def _has_zarr(step: object) -> bool:
-    """The copy of any other target would swallow what a worker writes to it."""
-    search = _ZarrSearch(types.SimpleNamespace(write=id))
-    with contextlib.suppress(Exception):
-        search.dump(step)
-    return search.has_found
+def _value(node: Any, scope: dict[Any, Any]) -> object:
+    if type(node).__name__ == "TaskRef":
+        node = scope.get(node.key)
+    return node.value if type(node).__name__ == "DataNode" else node
 
 
 def _is_folder(value: object) -> bool:

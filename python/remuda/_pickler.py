@@ -22,7 +22,7 @@ from typing import Any
 
 import cloudpickle
 
-from . import _bytecode, _draws, _modules, _rebuild, _reducers, _scope
+from . import _bytecode, _draws, _modules, _rebuild, _reducers, _scope, _zarr
 from ._errors import warn
 from ._reducers import Reduction
 
@@ -92,6 +92,8 @@ class Pickler(pickle.Pickler):
             if type(value).__name__ == "memmap":
                 self._memmap(value)
             return NotImplemented
+        if _zarr.is_store(kind):
+            return self._zarr_store(value)
         self._ordinary.add(kind)
         return NotImplemented
 
@@ -154,6 +156,9 @@ class Pickler(pickle.Pickler):
 
     def _memmap(self, array: Any) -> None:
         pass
+
+    def _zarr_store(self, store: Any) -> Any:
+        return NotImplemented
 
     def _generator(self, generator: Any) -> Any:
         return NotImplemented
@@ -277,6 +282,9 @@ class ScatterPickler(Pickler):
                 f"calls get a copy of the memmap of {array.filename}, so what they write does not reach "
                 'the file. Return the values, or open it with mode="r" if calls only read'
             )
+
+    def _zarr_store(self, store: Any) -> Any:
+        return _zarr.reduction(store)
 
     def _generator(self, generator: Any) -> Any:
         return _draws.watched(generator)

@@ -86,6 +86,21 @@ def test_dask_gives_the_local_results_and_uses_all_slots(apart):
     assert "RemudaWarning" not in apart.stderr
 
 
+def test_a_zarr_folder_that_workers_do_not_see_is_an_error_and_not_zeros(apart):
+    apart.run("""
+        import dask.array, numpy, pytest, xarray
+        xarray.Dataset(dict(v=("t", [1, 2, 3]))).to_zarr(HERE + "/data")
+        array, executor = dask.array.from_zarr(HERE + "/data/v") + 1, remuda.Executor()
+        for step in (array.sum(), array.to_zarr(HERE + "/copy", compute=False)):
+            with pytest.raises(remuda.ClusterError, match="does not see the zarr folder"):
+                step.compute(scheduler=executor)
+        array.store(out := numpy.zeros(3), scheduler=executor)
+        assert list(out) == [2, 3, 4]
+        loaded = xarray.open_zarr(HERE + "/data").load()
+        assert client.submit(lambda it: it, loaded).result().v.sum() == 6
+    """)
+
+
 def test_an_untouched_local_module_gives_no_warning(apart):
     module = """
         import dask, loguru, numba, pint, sqlalchemy.orm as orm

@@ -58,6 +58,11 @@ CASES = {
         groups = dask.bag.range(400, 8).groupby(lambda n: n % 7).map(lambda it: len(it[1]))
         assert groups.sum().compute(scheduler=remuda.Executor()) == 400
     """, ""),
+    "a fused store of Dask fills the script's array": ("""
+        import dask.array, numpy
+        stored = dask.array.ones(4).store(out := numpy.zeros(4), compute=False, return_stored=True)
+        assert (stored + 1).sum().compute(scheduler=remuda.Executor()) == 8 and out.sum() == 4
+    """, ""),
     "a memmap is a copy": ("""
         import numpy
         client.submit(len, numpy.asarray(numpy.memmap("map", mode="w+", shape=4))).result()
