@@ -356,7 +356,7 @@ def test_a_conda_environment_with_pip_and_activation(client, cli, tmp_path):
     (tmp_path / "own/pyproject.toml").write_text('project = {name = "own", version = "1"}')
     for text, words in [
         ("dependencies: [no-such-package]", "micromamba failed"),
-        ("- -e .", "later changes"),
+        ("dependencies: [pip: [-e .]]", "later changes"),
         (f"dependencies: [python={version}, pip, pip: [./own]]", "later changes"),
     ]:
         file.write_text(f"{lines[0]}\n{text}")

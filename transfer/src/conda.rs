@@ -1,5 +1,6 @@
 //! Builds a conda environment on the user's machine, once for each content of its file.
 
+mod content;
 mod recipe;
 mod relocation;
 

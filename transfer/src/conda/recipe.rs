@@ -8,18 +8,16 @@ use proto::ids::FileId;
 use proto::status::BlockKind;
 use url::Url;
 
+use super::content::{Content, Named, named_in};
 use crate::error::{Error, Result};
 
-const REQUIREMENTS: [&str; 4] = ["-r", "-c", "--requirement", "--constraint"];
 const PACKAGES: [&str; 8] = ["whl", "zip", "tar", "tgz", "gz", "bz2", "xz", "conda"];
-
-/// The most words of a path.
-const NAME_WORDS: usize = 16;
 
 pub(super) struct Recipe {
     pub(super) file: PathBuf,
     /// The content, with the line ends of Unix.
     pub(super) text: String,
+    variables: Vec<(String, String)>,
     /// The digests of requirements, wheels and archives, by their real paths.
     named: BTreeMap<PathBuf, FileId>,
 }
@@ -27,8 +25,14 @@ pub(super) struct Recipe {
 impl Recipe {
     pub(super) fn read(file: &Path) -> Result<Recipe> {
         let (text, file) = (text_of(file)?, std::path::absolute(file)?);
-        let mut recipe = Recipe { file: file.clone(), text: text.clone(), named: BTreeMap::new() };
-        recipe.add_named(&file, &text)?;
+        // micromamba takes a file with another ending for a list of packages.
+        let Content { variables, lines } = match file.extension().and_then(|it| it.to_str()) {
+            Some("yml" | "yaml") => Content::of_yaml(&text)
+                .map_err(|it| Error::Invalid(format!("it is not valid YAML: {it}")))?,
+            _ => Content { lines: text.clone(), ..Content::default() },
+        };
+        let mut recipe = Recipe { file: file.clone(), text, variables, named: BTreeMap::new() };
+        recipe.add_named(&file, &lines)?;
         Ok(recipe)
     }
 
@@ -50,12 +54,9 @@ impl Recipe {
 
     /// Returns a variable's names as the file writes them. micromamba keeps one, in capitals.
     pub(super) fn spellings_of<'a>(&'a self, name: &'a str) -> Result<Vec<&'a str>> {
-        let entries = split_variables(&self.text).0.into_iter().flat_map(|it| it.split([',', '{']));
-        let (keys, values): (Vec<_>, BTreeSet<_>) = entries
-            .filter_map(|it| it.split_once(':'))
-            .map(|(key, value)| (key.trim_matches(is_separator), Vec::from_iter(words(value))))
-            .filter(|(key, _)| key.eq_ignore_ascii_case(name))
-            .unzip();
+        let spelled = self.variables.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
+        let (keys, values): (Vec<_>, BTreeSet<_>) =
+            spelled.map(|(key, value)| (key.as_str(), value)).unzip();
         if values.len() > 1 {
             let text = format!("micromamba keeps only one of {keys:?}: set them with --env");
             return Err(Error::Invalid(text));
@@ -63,23 +64,18 @@ impl Recipe {
         Ok(if keys.is_empty() { vec![name] } else { keys })
     }
 
-    /// Adds the files that a text names. That holds for any style of YAML, and for pip's files.
-    fn add_named(&mut self, file: &Path, text: &str) -> Result<()> {
-        // A backslash continues a line, but no comment.
-        let joined = text
-            .split_inclusive('\n')
-            .map(|line| line.strip_suffix("\\\n").filter(|it| !it.contains('#')).unwrap_or(line));
-        for line in split_variables(&String::from_iter(joined)).1 {
-            for rest in tails(line) {
-                if rest.starts_with("-e") || rest.starts_with("--editable") {
-                    return Err(unwatched(line.trim()));
-                } else if let Some(name) = REQUIREMENTS.iter().find_map(|it| rest.strip_prefix(it))
-                {
-                    self.add_list(file, name.trim_start_matches(is_separator))?;
-                }
-                // pip finds a package from its own folder, whichever file names it.
-                for path in files_named(&self.file, rest) {
-                    if PACKAGES.iter().any(|it| path.extension() == Some(it.as_ref())) {
+    /// Adds the files that the lines of a list name.
+    fn add_named(&mut self, file: &Path, lines: &str) -> Result<()> {
+        for named in named_in(lines) {
+            match named {
+                Named::Editable => return Err(unwatched("-e")),
+                Named::List(name) => self.add_list(file, &name)?,
+                Named::Package(name) => {
+                    // pip finds a package from its own folder, whichever file names it.
+                    let path = path_from(&self.file, &name);
+                    let is_archive =
+                        PACKAGES.iter().any(|it| path.extension() == Some(it.as_ref()));
+                    if is_archive && path.is_file() {
                         self.add(&path)?;
                     }
                 }
@@ -89,19 +85,16 @@ impl Recipe {
     }
 
     fn add_list(&mut self, file: &Path, name: &str) -> Result<()> {
-        let paths = files_named(file, name);
-        if paths.is_empty() && !["http://", "https://"].iter().any(|it| name.starts_with(it)) {
-            let (name, file) = (name.trim_end_matches(is_separator), file.display());
+        let path = path_from(file, name);
+        if ["http://", "https://"].iter().any(|it| name.starts_with(it)) {
+            return Ok(());
+        } else if !path.is_file() {
+            let file = file.display();
             let text =
                 format!("there is no list {name:?}: give its path from {file}, without variables");
             return Err(Error::Invalid(text));
         }
-        for path in paths {
-            if self.add(&path)? {
-                self.add_named(&path, &text_of(&path)?)?;
-            }
-        }
-        Ok(())
+        if self.add(&path)? { self.add_named(&path, &text_of(&path)?) } else { Ok(()) }
     }
 
     /// Returns true if the file is new.
@@ -135,43 +128,9 @@ fn solver_settings() -> String {
         .collect()
 }
 
-/// Returns the lines of the section `variables:`, and the other lines.
-fn split_variables(text: &str) -> (Vec<&str>, Vec<&str>) {
-    let mut depth = None;
-    text.lines().partition(|line| {
-        let Some(first) = words(line).next() else { return false };
-        let indent = line.len() - line.trim_start().len();
-        let is_header = first.trim_end_matches(':') == "variables";
-        depth = depth.filter(|it| indent > *it).or(is_header.then_some(indent));
-        depth.is_some()
-    })
-}
-
-fn is_separator(character: char) -> bool {
-    " \t,;=[]{}\"'".contains(character)
-}
-
-/// Returns the rest of a line from each word on, except for the words of a comment.
-fn tails(line: &str) -> impl Iterator<Item = &str> {
-    let later = line.match_indices(is_separator).map(|(at, _)| &line[at + 1..]);
-    let all = std::iter::once(line).chain(later).take_while(|it| !it.starts_with('#'));
-    all.filter(|it| it.starts_with(|it| !is_separator(it)))
-}
-
-fn words(line: &str) -> impl Iterator<Item = &str> {
-    tails(line).filter_map(|it| it.split(is_separator).next())
-}
-
-/// Returns the files that the first words of a text can mean, from the folder of `file`.
-fn files_named(file: &Path, text: &str) -> BTreeSet<PathBuf> {
-    let ends = text.match_indices(is_separator).map(|it| it.0).chain([text.len()]);
-    let names = ends.take(NAME_WORDS).map(|end| &text[..end]);
-    names
-        .flat_map(|it| [it.to_owned(), it.replace(['"', '\'', '\\'], "")])
-        .map(|it| local_path(&it).unwrap_or_else(|| it.trim_start_matches("file:").into()))
-        .map(|it| file.with_file_name(it))
-        .filter(|it| it.is_file())
-        .collect()
+/// Returns the path that a name or a `file:` URL means in `file`.
+fn path_from(file: &Path, name: &str) -> PathBuf {
+    file.with_file_name(local_path(name).unwrap_or_else(|| name.trim_start_matches("file:").into()))
 }
 
 fn local_path(url: &str) -> Option<PathBuf> {
@@ -206,34 +165,39 @@ mod tests {
         let read = || Recipe::read(&folder.path().join("e.yml"));
         write("inner", "");
         write("outer", "-r outer\r\n--constraint=inner");
+        write("long", "# C:\\\n-r \\\n  my\\ list");
         for (text, name) in [
             ("- pip: [a, -r outer]", "inner"),
-            ("  - '-router'", "inner"),
-            ("  - -r file:inner # -e .", "inner"),
-            ("  - -r \"my list, 2\" # new", "my list, 2"),
-            ("  - -r \\\n  my\\ list", "my list"),
-            ("variables:\n  A: cc -c a -e\ndependencies: [pip: [-r inner]]", "inner"),
-            ("  - ./my code.tar.gz; os_name == 'posix'", "my code.tar.gz"),
-            ("# C:\\\n  - -r inner", "inner"),
-            ("  - ./a.whl[extra]", "a.whl"),
+            ("- '-router'", "inner"),
+            ("- -r file:inner # -e .", "inner"),
+            ("- -r \"my list, 2\" # new", "my list, 2"),
+            ("- --pre -r long", "my list"),
+            ("- >-\n  -r\n  inner", "inner"),
+            ("  [pip: [-r inner]]\nvariables:\n  A: -c a -e", "inner"),
+            ("  [\n  pip: [-r inner],\n]", "inner"),
+            ("- ./my code.tar.gz; os_name == 'posix'", "my code.tar.gz"),
+            ("- b @ file:b.zip#egg=b --hash=1", "b.zip"),
+            ("- ./a.whl[extra]", "a.whl"),
         ] {
-            write("e.yml", text);
+            write("e.yml", &format!("dependencies:\n{text}"));
             let keys = ["1", "2", "1"].map(|it| (write(name, it), read().unwrap().key()));
             assert!(keys[0] != keys[1] && keys[0] == keys[2], "{text}");
         }
         let url = Url::from_directory_path(folder.path()).unwrap();
         assert!(read().unwrap().check_source(&format!("{url}a.whl")).is_ok());
         assert!(read().unwrap().check_source(url.as_str()).is_err());
-        for text in ["- -r absent", "- -r ${HOME}/outer", "- pip: [-e .]"] {
-            write("e.yml", text);
+        for text in ["- -r absent", "- -r ${HOME}/outer", "- pip: [-e .]", "- [a"] {
+            write("e.yml", &format!("dependencies:\n{text}"));
             assert!(matches!(read(), Err(Error::Invalid(_))), "{text}");
         }
     }
 
     #[test]
     fn variables_keep_their_case() {
-        let text = "variables: {path: a, 'b': 1, B: '1',\n  c: 1, C: 2}\nname: x".into();
-        let recipe = Recipe { file: PathBuf::new(), text, named: BTreeMap::new() };
+        let text = "variables: {path: &a a, 'b': 1, B: '1',\n  c: *a, C: 2}\nname: x";
+        let variables = Content::of_yaml(text).unwrap().variables;
+        let recipe =
+            Recipe { file: PathBuf::new(), text: text.into(), variables, named: BTreeMap::new() };
         let found = ["PATH", "B", "NAME", "C"].map(|it| recipe.spellings_of(it).ok());
         assert_eq!(found, [Some(vec!["path"]), Some(vec!["b", "B"]), Some(vec!["NAME"]), None]);
     }
