@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo test test-all test-workflows test-semver test-rust test-closed test-python test-pythons test-web test-libraries test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -20,6 +20,10 @@ TEST_TIMEOUT := 1800
 
 # Build the program and the Python module with the tests, because other flags would compile everything twice.
 build_tests := cargo build --locked --workspace --lib --bins --tests --examples
+
+# The program, the Python module and one test program. The test makes Cargo use the flags of `build_tests`.
+build_with_test = cargo build --locked --workspace --lib --bin remuda --test $(1)
+build_program := $(call build_with_test,protocol)
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
@@ -65,6 +69,11 @@ check: check-sources ## check formatting, clippy, ruff, mypy, the browser code, 
 	timeout $(BUILD_TIMEOUT) cargo clippy --locked --workspace --all-targets -- -D warnings
 	timeout $(BUILD_TIMEOUT) cargo test --locked --quiet --workspace --test tidy -- --nocapture
 
+quick: setup ## check formatting and architecture, and run the unit tests whose code has changed; needs no root
+	timeout 120 cargo fmt --all --check
+	@timeout $(TEST_TIMEOUT) cargo test --locked --quiet --workspace --lib --bins --test tidy --test protocol \
+	  --config 'target."cfg(unix)".runner="$(CURDIR)/scripts/run-if-changed"'
+
 demo: ## run a job on a temporary cluster, kill a process of each tier, and compare the result with a plain script
 	@timeout --foreground 3600 scripts/demo
 
@@ -95,36 +104,40 @@ test-rust: setup-tests ## build everything and run the Rust tests whose names co
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout $(TEST_TIMEOUT) cargo test --locked --workspace --lib --bins --tests -- $(TESTS)
 
+test-processes: setup-tests ## build and run only the tests of real processes; TESTS=jobs:: selects some
+	@timeout $(BUILD_TIMEOUT) $(call build_with_test,processes) --examples
+	@timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- $(TESTS)
+
 test-closed: setup-tests ## run the tests of real processes with keys in every local cluster; TESTS=jobs:: selects some
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(call build_with_test,processes) --examples
 	@timeout $(TEST_TIMEOUT) scripts/test-closed $(TESTS)
 
 test-python: setup-tests ## run only the tests of the Python package; TESTS="-k resume" selects some
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python $(TESTS)
 
 test-pythons: setup-tests ## run the Python tests and 400 composed scripts with each of PYTHONS="python3.9 python3.14"
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 7200 scripts/test-pythons $(or $(PYTHONS),python3)
 
 test-web: setup-tests ## check the dashboard and the metrics with schemathesis, axe, nginx and Prometheus; needs nginx and prometheus
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 600 .venv/bin/pip install --quiet --disable-pip-version-check 'schemathesis>=4,<5' axe-playwright-python
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 1200 tests/web_checks.py $(TESTS)
 
 test-libraries: setup-tests ## run the tests of joblib, fsspec and CPython, and real uses of Dask, PyTorch and others; needs root
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@[ -d target/libraries ] || .venv/bin/python -m venv target/libraries
 	@timeout 3600 target/libraries/bin/pip install --quiet --disable-pip-version-check -r python/requirements-libraries.txt
 	@VENV=$(CURDIR)/target/libraries timeout $(TEST_TIMEOUT) scripts/test-python --slow --timeout 600 -rsf \
 	  tests/{library,joblib}_checks.py tests/test_{executor,fsspec}.py $(TESTS)
 
 test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, rclone, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
 
 pictures: setup-tests ## photograph each page of the dashboard into target/pictures, and renew the README's picture
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@scripts/develop target/debug
 	@timeout 900 .venv/bin/python scripts/pictures.py target/pictures docs/job-page.png
 
@@ -135,25 +148,25 @@ test-source: ## install the git repository with cargo and with pip, and run each
 	@timeout 5400 scripts/test-source
 
 test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; needs root
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 1800 scripts/test-snakemake
 
 test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda up`; needs root and openssh-server
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@scripts/test-ssh target/debug/remuda
 
 test-kubernetes: setup-tests ## run the Helm chart in real pods; needs a Docker engine, and what scripts/in-kubernetes lists
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 1800 deploy/images/build target/debug/remuda test
 	@timeout 300 docker save --output target/kubernetes.tar remuda-kubernetes:test
 	@scripts/in-kubernetes scripts/test-kubernetes target/debug/remuda target/kubernetes.tar
 
 test-slurm: setup-tests ## start workers with sbatch, a pool and SlurmCluster; needs root, slurmctld, slurmd, slurm-client and munge
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@scripts/test-slurm target/debug
 
 test-systemd: setup-tests ## run the units in a virtual Debian, with a reboot; needs root, mmdebstrap and qemu-system-x86
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 2400 scripts/test-systemd target/debug/remuda
 
 # The simulator runs one seed in full (SEED), fresh seeds for some time (MINUTES), or SEEDS seeds.
@@ -184,12 +197,12 @@ fuzz: setup-tests ## fuzz each decoder for MINUTES=10 and update the corpus; TAR
 	@timeout $(BUILD_TIMEOUT) cargo test --locked --workspace --test corpus -- --nocapture
 
 chaos: setup-tests ## disturb a closed cluster of real processes for MINUTES=10, with SEED=1; needs root
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(call build_with_test,processes)
 	@REMUDA_REQUIRE=root,netns,nft,faketime CHAOS_MINUTES=$(or $(MINUTES),10) CHAOS_SEED=$(or $(SEED),1) \
 	  timeout $$(( $(or $(MINUTES),10) * 90 + 600 )) cargo test --locked --workspace --test processes -- --nocapture chaos::
 
 life: setup-tests ## live with a cluster for MINUTES=10, with SEED=1, and compare it with a model; needs root
-	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(BUILD_TIMEOUT) $(call build_with_test,processes)
 	@REMUDA_REQUIRE=root,faketime LIFE_MINUTES=$(or $(MINUTES),10) LIFE_SEED=$(or $(SEED),1) \
 	  timeout $$(( $(or $(MINUTES),10) * 60 + 600 )) cargo test --locked --workspace --test processes -- --nocapture life::
 
@@ -211,7 +224,7 @@ images: build ## build a container image for each tier from `make build`: TAG=la
 test-containers: ## build the images, and kill one container of each tier of phase 4 while a job runs
 	@if docker info >/dev/null 2>&1; then \
 	  $(MAKE) --no-print-directory images TAG=test && \
-	  timeout $(BUILD_TIMEOUT) $(build_tests) && \
+	  timeout $(BUILD_TIMEOUT) $(call build_with_test,processes) && \
 	  timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- --ignored --exact \
 	    phases::phase_4_survives_one_container_of_each_tier; \
 	else echo "skipped: there is no Docker engine"; fi

@@ -32,6 +32,7 @@ def old_package(release, tmp_path_factory):
     folders = [Path(named)] if named else [ROOT / "../shared/released", ROOT / "target/released"]
     wheels = [wheel for folder in folders for wheel in folder.glob(f"{release}/*.whl")]
     if not wheels:
+        assert "released" not in os.environ.get("REMUDA_REQUIRE", "").split(",")
         pytest.skip(f"no wheel of release 0.{release}.0 (make released)")
     folder = tmp_path_factory.mktemp("old")
     with zipfile.ZipFile(wheels[0]) as wheel:

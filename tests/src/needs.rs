@@ -68,7 +68,7 @@ impl Need {
             Need::Loop => "loop",
             Need::Rsync => "rsync",
             Need::Faketime => "faketime",
-            Need::Released(_) => "program of an earlier release (make released)",
+            Need::Released(_) => "released",
         }
     }
 
@@ -107,7 +107,10 @@ pub fn has(need: Need) -> bool {
     }
     let required = std::env::var("REMUDA_REQUIRE").unwrap_or_default();
     assert!(!lists(&required, need), "this machine has no {}, which is required", need.name());
-    skip(need.name());
+    skip(match need {
+        Need::Released(_) => "program of an earlier release (make released)",
+        _ => need.name(),
+    });
     false
 }
 

@@ -41,7 +41,10 @@ pub(crate) fn program() -> PathBuf {
     let program = deps.parent().expect("that folder has a parent").join("remuda");
     static FAULT: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
     if let Some(fault) = FAULT.get_or_init(|| build_fault(&program)) {
-        panic!("{} {fault}; run `make test-rust TESTS=NAME`, which builds it", program.display());
+        panic!(
+            "{} {fault}; run `make test-processes TESTS=NAME`, which builds it",
+            program.display()
+        );
     }
     program
 }

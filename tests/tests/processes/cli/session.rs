@@ -123,7 +123,7 @@ pub(super) fn check(name: &str, text: &str) {
     let now = Path::new(env!("CARGO_TARGET_TMPDIR")).join(now.file_name().unwrap_or_default());
     std::fs::write(&now, &text).expect("write what it says now");
     panic!(
-        "{} differs, {shown}\nall of it: {}; if it is meant: UPDATE=1 make test-rust TESTS=cli:: \
+        "{} differs, {shown}\nall of it: {}; if it is meant: UPDATE=1 make test-processes TESTS=cli:: \
          and review the changes",
         path.display(),
         now.display()
