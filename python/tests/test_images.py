@@ -37,8 +37,8 @@ def site():
         # A stand-in for NVIDIA's driver.
         site.run(r"""mkdir bin; echo driver >libcuda.so.1
             printf '#!/bin/sh\necho "libcuda.so.1 (libc6,x86-64) => %s"' $PWD/libcuda.so.1 >bin/ldconfig
-            chmod +x bin/ldconfig""")
-        site.start_cluster(before="CUDA_VISIBLE_DEVICES=5 LD_LIBRARY_PATH=/host")
+            chmod +x bin/ldconfig; mkdir cloud; echo uncached >cloud/libnvidia-ml.so.1""")
+        site.start_cluster(before="CUDA_VISIBLE_DEVICES=5 LD_LIBRARY_PATH=$PWD/cloud")
         save_tools(site)
         site.run("remuda put --image tools.tar tools")
         yield site
@@ -55,8 +55,8 @@ def test_a_task_has_the_files_and_variables_of_its_image(site):
     for path in ("/new", "/bin/sh", "/etc/new"):
         assert "cannot create" in inside(site, f": >{path}", fails=True)
     assert "tools" in inside(site, "remuda progress 50%; remuda ls")
-    gpu = "echo $CUDA_VISIBLE_DEVICES; cat $LD_LIBRARY_PATH/libcuda.so.1"
-    assert inside(site, gpu, "--resource gpu") == "5\ndriver"
+    gpu = "echo $CUDA_VISIBLE_DEVICES; cd $LD_LIBRARY_PATH; cat libcuda.so.1 libnvidia-ml.so.1"
+    assert inside(site, gpu, "--resource gpu") == "5\ndriver\nuncached"
 
 
 def test_no_task_finds_the_temporary_files_of_another(site):
@@ -297,3 +297,37 @@ def test_a_stored_image_needs_no_free_slot(site, until):
     finally:
         site.run("remuda cancel busy")
     site.run(f"remuda wait {job}")
+
+
+def test_a_redirected_pull_goes_on_with_a_new_token_after_a_break(site):
+    content, tokens = layer({"a": os.urandom(9999)}), []
+    parts = {"config": configuration([content]), "layers": content}
+    named = {key: {"digest": digest(it), "size": len(it)} for key, it in parts.items()}
+    blobs = {digest(it): it for it in parts.values()}
+    blobs["1"] = json.dumps({**named, "layers": [named["layers"]]}).encode()
+
+    def registry(request):
+        name = request.path.split("/")[-1]
+        if name.startswith("token"):
+            tokens.append(f"t{len(tokens)}")
+            return request.reply(200, json.dumps({"token": tokens[-1]}).encode())
+        if not tokens or request.headers["Authorization"] != f"Bearer {tokens[-1]}":
+            return request.reply(401, WWW_Authenticate=f'Bearer realm="{url}/token"')
+        if blobs.get(name) == content and request.command == "GET" and "expired" not in tokens:
+            tokens.append("expired")
+            return request.send_file(content, 1000)
+        return request.send_file(blobs[name]) if name in blobs else request.reply(404)
+
+    url = site.serve(registry)
+    front = site.serve(lambda it: it.reply(307, Location=url + it.path)).replace("https", "docker")
+    assert site.run(f"remuda cat $(remuda put --image {front}/a:1)/a | wc -c") == "9999"
+    assert "expired" in tokens[:-1]
+
+
+def test_a_setting_of_the_solver_builds_a_conda_environment_anew(site):
+    (site.folder / "bin/micromamba").write_text("""#!/bin/sh
+        mkdir -p $5/conda-meta; echo '{"files": []}' >$5/conda-meta/a.json
+        echo ${CONDA_OVERRIDE_CUDA:-none} >$5/cuda""")
+    site.run("chmod +x bin/micromamba; echo 'dependencies: [torch]' >e.yml")
+    for before, cuda in [("", "none"), ("CONDA_OVERRIDE_CUDA=12", "12")]:
+        assert site.run(f"remuda cat $({before} remuda put --conda e.yml)/cuda") == cuda

@@ -85,3 +85,14 @@ def test_a_map_that_goes_on_with_another_function_has_two_versions(client):
 def test_a_single_result_comes_with_its_notice(client):
     with pytest.warns(remuda.RemudaWarning, match="nothing.*bam"):
         client.submit_command(["true"], outputs=["*.bam"])[0]
+
+
+def test_an_unfinished_line_of_c_stays_with_its_call(client):
+    def work(n):
+        import ctypes
+
+        return ctypes.CDLL(None).printf(b"%d", n) if n % 3 else 0
+
+    job = client.options(echo=False).map(work, range(100))
+    printed = [job.output(n).stdout.decode() for n in range(100)]
+    assert printed == [str(n) if n % 3 else "" for n in range(100)]

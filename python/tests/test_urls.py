@@ -336,3 +336,19 @@ def test_an_export_that_goes_on_spares_the_object_of_a_colleague(site):
         objects["x"] = content
         site.run("remuda get name:x s3://mock/x", fails=content != b"mine\n")
         assert objects == {"x": content}
+
+
+def test_odd_headers_of_objects_and_keys_that_may_not_list_do_no_harm(site):
+    def read(request, content):
+        headers = {"ETag": f'"{digest(content)}"', "Last_Modified": request.date_time_string(0)}
+        headers["Content_Range"] = f"bytes 0-{len(content) - 1}/{len(content)}"
+        request.reply(
+            206, content, x_amz_meta_site="caf\xc3\xa9", Content_Encoding="gzip", **headers
+        )
+
+    objects = {"odd/a": gzip.compress(b"text")}
+    bucket(site, objects, read, lambda it: "prefix=drop" in it.path and "AccessDenied")
+    site.run("remuda put s3://mock/odd/ odd")
+    assert "gzip" in site.stderr
+    site.run("remuda get name:odd s3://mock/drop/ --overwrite")
+    assert objects["drop/a"] == objects["odd/a"]

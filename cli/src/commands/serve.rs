@@ -231,11 +231,7 @@ pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
                 found => was_there |= found.unwrap_or(false),
             }
             // Poll faster at first, because a node creates the file right after it starts.
-            std::thread::sleep(if was_there || round > 100 {
-                INTERVAL
-            } else {
-                INTERVAL / 50
-            });
+            std::thread::sleep(if was_there || round > 100 { INTERVAL } else { INTERVAL / 50 });
         }
         tracing::warn!(lock = %lock.display(), "the data folder is gone");
         stop.request();

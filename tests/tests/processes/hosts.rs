@@ -122,3 +122,22 @@ fn a_task_that_outlasts_its_worker_is_explained() {
         await 'grep -q "longer --time" said'; echo named"#;
     prints(script, "named\n");
 }
+
+#[test]
+fn a_node_that_chose_its_address_follows_its_machine_to_a_new_one() {
+    let script = r#"
+        ip netns add far; ip link add near up type veth peer eth0 netns far
+        ip address add 192.0.2.1/24 dev near
+        ip -n far address add 192.0.2.2/24 dev eth0; ip -n far link set eth0 up
+        printf '[node]\ndata = "master"\nlisten = "tcp://192.0.2.1:7101"\n' >master.toml
+        join=$(remuda cluster init --closed --config master.toml 2>&1 | grep 'remuda join')
+        remuda serve master --config master.toml 2>master.log &
+        await "$join >said 2>&1"
+        export REMUDA_CLUSTER=default
+        REMUDA_NODE_DATA=storage ip netns exec far env -u REMUDA_CLUSTER sh -c "$(remuda invite storage 2>said)" 2>storage.log &
+        await 'remuda nodes --json | grep 192.0.2.2: >said'
+        ip -n far address del 192.0.2.2/24 dev eth0; ip -n far address add 192.0.2.22/24 dev eth0
+        await 'remuda nodes --json | grep 192.0.2.22: >said'
+        remuda nodes | grep -c '^storage'"#;
+    prints(script, "1\n");
+}

@@ -100,6 +100,24 @@ fn the_provider_for_pbs_starts_lists_and_cancels_with_stand_ins() {
 }
 
 #[test]
+fn providers_list_and_cancel_at_the_server_that_has_their_allocations() {
+    let script = r#"
+        mkdir bin; export PATH=$PWD/bin:$PATH XDG_STATE_HOME=$PWD
+        export POOL_NAME=p POOL_TOKEN=t POOL_ID=7 POOL_STATE=running
+        for it in qselect qdel squeue scancel; do
+          printf '#!/bin/sh\necho %s $PBS_DEFAULT $SLURM_CLUSTERS $SLURM_JWT $1 >>asked\n' $it >bin/$it
+          chmod +x bin/$it
+        done
+        for verb in list cancel; do sh $POOLS/pbs $verb -q work@far; done
+        SBATCH_CLUSTERS=far SLURM_JWT=key sh $POOLS/slurm list
+        sh $POOLS/slurm cancel -M a,b
+        sed 's/ --user=.*//' asked"#;
+    let wanted = "qselect far -u\nqdel far 7\nsqueue far key\nscancel a,b --name=remuda-p-t\n";
+    let pools = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/pools");
+    without_workers(&[]).prints(&format!("POOLS='{pools}'{script}"), wanted);
+}
+
+#[test]
 fn a_worker_for_upkeep_deletes_unused_files_and_runs_no_task_of_a_user() {
     let script = r#"
         remuda submit --cpus all -- true >/dev/null

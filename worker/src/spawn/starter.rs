@@ -342,11 +342,7 @@ impl Helper {
             // A shell dies of SIGTERM at once, while its program may still save its state.
             self.sweep()?;
             // A traced leader cannot be reaped yet.
-            std::thread::sleep(if self.child.is_some() {
-                WAIT_PAUSE
-            } else {
-                Duration::ZERO
-            });
+            std::thread::sleep(if self.child.is_some() { WAIT_PAUSE } else { Duration::ZERO });
             return Ok(());
         }
         let Some(child) = self.child.take() else { return Ok(()) };
