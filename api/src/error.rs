@@ -65,6 +65,10 @@ impl Error {
         Error::new(ErrorKind::Invalid, text)
     }
 
+    pub(crate) fn failed(text: impl Into<String>) -> Error {
+        Error::new(ErrorKind::Other, text)
+    }
+
     /// Creates the error of an `action` that failed on this machine.
     pub(crate) fn cannot(action: impl fmt::Display, cause: &dyn std::error::Error) -> Error {
         Error::new(ErrorKind::Other, format!("cannot {action}: {}", chain(cause)))

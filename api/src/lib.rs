@@ -59,6 +59,8 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod admin;
 mod background;
 pub mod blocking;
 mod cluster;

@@ -1,10 +1,9 @@
 //! `remuda access` and `remuda revoke`: list and change the access list of a closed cluster.
 
 use node::display::span;
-use proto::access::PublicKey;
-use proto::messages::access::AccessRevoke;
 use proto::messages::owner::OwnerSet;
 use proto::time::Duration;
+use remuda::admin;
 use remuda::blocking::Cluster;
 use remuda::view::{AccessKey, KeyState};
 
@@ -100,7 +99,7 @@ pub(super) fn revoke(flags: &Revoke) -> Result<(), Failure> {
     let (cluster, subject) = (cluster(&flags.cluster_args)?, flags.subject.as_str());
     let (keys, client) = (keys(&cluster)?, cluster.client());
     if keys.iter().any(|it| it.name.as_deref() == Some(subject)) {
-        client.ask(&AccessRevoke::default(), &[subject.as_bytes()]).or_fail()?;
+        admin::keys::revoke_person(client, subject)?;
         return output::print(&format!("{subject} has no access any more\n"));
     }
     let digits = subject.to_lowercase();
@@ -118,7 +117,6 @@ pub(super) fn revoke(flags: &Revoke) -> Result<(), Failure> {
         }
         _ => return Err(Failure::usage(format!("{subject:?} is ambiguous")).hint("give the key")),
     };
-    let PublicKey(public_key) = found.key.parse().unwrap_or_default();
-    client.ask(&AccessRevoke { public_key, ..AccessRevoke::default() }, &[b""]).or_fail()?;
+    admin::keys::revoke(client, found.key.parse().unwrap_or_default())?;
     output::print(&format!("key {:.12} ({}) is revoked\n", found.key, found.role))
 }

@@ -4,16 +4,13 @@ use std::path::PathBuf;
 
 use client::find::{ClusterAddresses, ClusterLookup, LOCAL_FOLDER};
 use client::{Client, ClientError};
-use proto::time::Duration;
+use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
 use remuda::blocking::Job;
 
 use crate::failure::Failure;
 use crate::flags::ClusterArgs;
 use crate::output;
-
-/// The timeout for requests to the masters. It covers several elections.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to the selected cluster.
 pub(crate) fn cluster(place: &ClusterArgs) -> Result<Cluster, Failure> {

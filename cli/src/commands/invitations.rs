@@ -1,28 +1,25 @@
-//! `remuda invite` and `remuda join`, and the joining of nodes.
+//! `remuda invite` and `remuda join`.
 
 use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use client::Client;
-use node::keys::{Credentials, KeyFile, KeyPair};
-use proto::access::{PublicKey, check_name};
-use proto::ids::MachineId;
-use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke};
+use node::display::span;
+use node::keys::Credentials;
+use proto::access::check_name;
+use proto::messages::access::AccessJoin;
 use proto::status::{KeyRole, Role};
 use proto::time::Duration;
+use remuda::admin::keys::{self, DAY, accept, connect_as};
+use remuda::admin::masters;
 
-use super::connect::{OrFail, TIMEOUT, connect};
+use super::connect::connect;
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Invite, Join};
 use crate::hosts::record::tasks_can_read_a_master;
 use crate::output;
-use node::display::span;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-
-/// The lifetime of a person's invitation.
-pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// Runs `remuda invite`.
 pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
@@ -42,9 +39,8 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
     let lifetime = flags.lifetime.unwrap_or(if tier.is_some() { HOUR } else { DAY });
     let is_single = tier.is_none_or(|tier| tier == Role::Master);
     let uses = flags.uses.unwrap_or(if is_single { 1 } else { u64::MAX });
-    let key = add_invitation(&client, role, &flags.name, uses, lifetime)?;
-    let voters = super::masters::members(&client)?.into_iter().filter(|it| it.is_voter);
-    let masters = voters.map(|it| it.summary.address).collect();
+    let key = keys::invite(&client, role, &flags.name, uses, lifetime)?;
+    let masters = masters::voters(&client)?;
     if client.credentials().is_none() {
         return Err(Failure::failed("the masters still run without keys")
             .hint("remove `insecure` from their configuration and restart them"));
@@ -71,57 +67,6 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
         Some(tier) => format!("REMUDA_NODE_JOIN='{text}' remuda serve {tier}\n"),
         None => format!("remuda join '{text}'\n"),
     })
-}
-
-/// Draws the key of an invitation and enters it into the access list.
-pub(crate) fn add_invitation(
-    client: &Client,
-    role: KeyRole,
-    name: &str,
-    use_count: u64,
-    lifetime: Duration,
-) -> Result<KeyPair, Failure> {
-    let key = KeyPair::generate().context(|| "draw a key".into())?;
-    let invite = AccessInvite {
-        public_key: key.public().0,
-        role: role.to_wire(),
-        use_count,
-        lifetime_us: lifetime.as_micros(),
-        ..AccessInvite::default()
-    };
-    client.ask(&invite, &[name.as_bytes()]).or_fail()?;
-    Ok(key)
-}
-
-pub(crate) fn connect_as(credentials: &Credentials) -> Result<Client, Failure> {
-    let (masters, own) = (credentials.masters.clone(), Some(credentials.clone()));
-    let mut client = Client::connect_as(masters, own, MachineId(0)).or_fail()?;
-    client.set_timeout(TIMEOUT);
-    Ok(client)
-}
-
-/// Enters a new key into the access list and stores it at `path`. Returns its role and the name of
-/// its person.
-///
-/// The key is on disk before the masters hear of it, so that an attempt that was cut off can be
-/// repeated with an invitation that works only once.
-pub(super) fn accept(
-    invitation: &Credentials,
-    path: &Path,
-    join: AccessJoin,
-    name: &str,
-) -> Result<(KeyRole, String), Failure> {
-    let pending = path.with_extension("pending.toml");
-    let failed = || format!("store the key in {}", path.display());
-    let key = KeyFile::key_or_new(&pending).context(failed)?;
-    let join = AccessJoin { public_key: key.public().0, ..join };
-    let reply = connect_as(invitation)?.ask(&join, &[name.as_bytes()]).or_fail()?;
-    let (joined, [name]) =
-        reply.open().next().ok_or(client::ClientError::OtherAnswer).flatten().or_fail()?;
-    let file = KeyFile { addresses: invitation.masters.clone(), key: Some(key) };
-    file.write(path).and_then(|()| std::fs::remove_file(&pending)).context(failed)?;
-    let role = KeyRole::from_wire(joined.role).unwrap_or(KeyRole::Unknown);
-    Ok((role, String::from_utf8_lossy(name).into_owned()))
 }
 
 /// Runs `remuda join`.
@@ -180,8 +125,6 @@ fn read_invitation(flags: &Join) -> Result<String, Failure> {
 fn renew(old: &Credentials, path: &Path) -> Result<(), Failure> {
     accept(old, path, AccessJoin::default(), "")?;
     let new = Credentials::read(path).context(|| "read your key".into())?;
-    let PublicKey(public_key) = old.key.public();
-    let revoke = AccessRevoke { public_key, ..AccessRevoke::default() };
-    connect_as(new.as_ref().unwrap_or(old))?.ask(&revoke, &[b""]).or_fail()?;
+    keys::revoke(&connect_as(new.as_ref().unwrap_or(old))?, old.key.public())?;
     output::print(&format!("your new key is in {}, and the old one is revoked\n", path.display()))
 }

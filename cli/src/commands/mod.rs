@@ -1,8 +1,8 @@
 //! Implements the commands, with one module per command or group of related commands.
 //!
 //! `run` passes the parsed flags to the matching module. Commands get their cluster from
-//! `connect.rs`, call the crate `remuda`, and print what it returns. Changes to people, nodes and the
-//! ring use package `client` directly. Commands return a `Failure`, which determines the exit code.
+//! `connect.rs`, call the crate `remuda`, and print what it returns.
+//! Commands return a `Failure`, which determines the exit code.
 
 mod access;
 mod accounting;
@@ -26,12 +26,12 @@ mod files;
 mod follow;
 mod founders;
 mod health;
-pub(crate) mod invitations;
+mod invitations;
 mod jobs;
 mod kv;
 mod lock;
 mod logs;
-pub(crate) mod masters;
+mod masters;
 mod mount;
 mod names;
 mod nodes;
@@ -42,7 +42,6 @@ mod report;
 mod retry;
 mod ring;
 mod ring_change;
-mod roster;
 mod run;
 mod secret;
 mod secure;

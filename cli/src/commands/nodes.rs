@@ -1,16 +1,10 @@
 //! `remuda nodes`: lists the roster with each node's responsiveness, and forgets nodes that are
 //! permanently gone.
 
-use std::collections::BTreeSet;
-
-use client::Roster;
-use client::logic::answers::NodeSummary;
 use proto::status::Role;
-use remuda::Uuid;
-use remuda::view::{Health, Tier};
+use remuda::admin::nodes::{described, gone, named};
 
 use super::connect::{OrFail, cluster};
-use super::roster::{described, select};
 use crate::failure::Failure;
 use crate::flags::{ForgetNodes, NodeLog, OutputArgs};
 use crate::output::human::Table;
@@ -50,10 +44,7 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
 pub(crate) fn log(flags: &NodeLog) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;
     let roster = cluster.client().roster().or_fail()?;
-    output::print(
-        &cluster
-            .node_log(super::roster::named(&roster, &flags.node, Role::Worker)?.node.to_uuid())?,
-    )
+    output::print(&cluster.node_log(named(&roster, &flags.node, Role::Worker)?.node.to_uuid())?)
 }
 
 /// Removes permanently gone nodes from the roster. Removes none if any of them still responds.
@@ -61,7 +52,7 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
     // The roster comes first, so that a node that joins meanwhile does not count as gone.
     let roster = cluster.client().roster().or_fail()?;
-    let gone = gone(flags, &roster, &cluster.health()?)?;
+    let gone = gone(&roster, &cluster.health()?, &flags.nodes, flags.silent)?;
     let mut last_states = if flags.listing.json { cluster.nodes()? } else { Vec::new() };
     let (mut forgotten, mut result) = (Vec::new(), Ok(()));
     for node in gone {
@@ -88,36 +79,4 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
         json::print(&last_states)?;
     }
     result
-}
-
-/// Returns the nodes that the flags select, each once. Fails if one of them is alive.
-fn gone<'a>(
-    flags: &ForgetNodes,
-    roster: &'a Roster,
-    health: &Health,
-) -> Result<Vec<&'a NodeSummary>, Failure> {
-    if flags.silent && health.tiers.iter().any(|it| it.tier == Tier::Balancer && it.answering == 0)
-    {
-        return Err(Failure::failed(
-            "no balancer answers, and only they know the unresponsive workers",
-        )
-        .hint("start one, run this where they can be reached, or name the workers"));
-    }
-    let alive: BTreeSet<&Uuid> = health.tiers.iter().flat_map(|it| &it.alive).collect();
-    let is_gone = |it: &&NodeSummary| !alive.contains(&it.node.to_uuid());
-    let workers = roster.nodes.iter().filter(|it| flags.silent && it.role == Role::Worker);
-    let mut gone: Vec<&NodeSummary> = workers.filter(is_gone).collect();
-    for text in &flags.nodes {
-        // A machine that was set up again has its old nodes' name.
-        let meant = select(roster, text, None)?;
-        if let Some(node) = meant.first().filter(|_| !meant.iter().any(is_gone)) {
-            let text =
-                format!("{} still responds and cannot be forgotten", described(roster, node));
-            return Err(Failure::failed(text).hint("stop it first"));
-        }
-        gone.extend(meant.into_iter().filter(is_gone));
-    }
-    let mut seen = BTreeSet::new();
-    gone.retain(|it| seen.insert(it.node));
-    Ok(gone)
 }

@@ -4,11 +4,11 @@ use proto::limits::REGISTER_VALUE_BYTES;
 use proto::status::Role;
 
 use super::connect::{OrFail, cluster};
-use super::roster::named;
 use super::values::{self, Capacity};
 use crate::failure::Failure;
 use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 use crate::output::{self, json};
+use remuda::admin::nodes::named;
 
 const CAPACITY: Capacity = Capacity { place: "register", limit: REGISTER_VALUE_BYTES };
 

@@ -1,27 +1,22 @@
 //! `remuda ring add`, `drain`, `remove`, `rebalance`, `scrub` and `sweep`: request a ring operation
 //! and optionally wait for it.
-//!
-//! The cluster completes the operation by itself. Waiting only polls its progress.
 
 use client::Client;
-use client::logic::answers::NodeSummary;
 use client::logic::jobs::RingOrder;
 use client::logic::rings::RingReport;
+use node::display::format_bytes;
 use node::stop::Stop;
 use proto::ids::RingVersion;
-use proto::status::{RingAction, Role};
+use proto::status::RingAction;
+use remuda::admin::nodes::{described, of_storage};
+use remuda::admin::ring::RingChange;
 
 use super::connect::{OrFail, connect};
 use super::ring::{lacking, note_missing, status};
-use super::roster::{described, named};
 use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
 use crate::output;
 use crate::output::progress::Progress;
-use node::display::format_bytes;
-
-/// The interval between progress checks. Nodes report once a second.
-const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Runs `remuda ring`.
 pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
@@ -62,28 +57,17 @@ fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
     change(&connect(&waiting.cluster_args)?, order, "", waiting)
 }
 
-/// Finds the storage node that `text` selects.
-fn of_storage(roster: &client::Roster, text: &str) -> Result<NodeSummary, Failure> {
-    let node = named(roster, text, Role::Storage)?;
-    if node.role != Role::Storage {
-        let what = format!("{} is not a storage node", described(roster, node));
-        return Err(Failure::usage(what).hint("see which there are: remuda ring status"));
-    }
-    Ok(node.clone())
-}
-
 /// Requests a ring operation, prints its effect, and waits for it if `--wait` is set.
 fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
-    let before = client.ring_status().or_fail()?;
-    let action = order.action;
-    let version = client.change_ring(order).or_fail()?;
+    let change = RingChange::request(client, order)?;
+    let (action, before, version) = (change.action, &change.before, change.version);
     output::print(&format!("{}\n", effect(action, node, before.version, version)))?;
     if !waiting.wait {
         return Ok(());
     }
-    let after = wait_for(client, action, version, moved(&before))?;
+    let after = wait_for(client, &change)?;
     note_missing(client)?;
-    let moved = format_bytes(moved(&after).saturating_sub(moved(&before)));
+    let moved = format_bytes(moved(&after).saturating_sub(moved(before)));
     output::print(&match action {
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
             format!(
@@ -94,8 +78,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         RingAction::Rebalance => format!("all blocks were looked at; {moved} were moved\n"),
         RingAction::Scrub => {
             let of = |it: &RingReport| (damaged(it), repaired(it));
-            let ((damaged, repaired), (damaged_before, repaired_before)) =
-                (of(&after), of(&before));
+            let ((damaged, repaired), (damaged_before, repaired_before)) = (of(&after), of(before));
             format!(
                 "the digests of all blocks were checked: {} were damaged, {} were repaired\n",
                 damaged.saturating_sub(damaged_before),
@@ -103,7 +86,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
             )
         }
         RingAction::Sweep => {
-            let count = deleted(&after).saturating_sub(deleted(&before));
+            let count = deleted(&after).saturating_sub(deleted(before));
             format!("{count} unused blocks were deleted\n")
         }
     })
@@ -142,87 +125,27 @@ fn repaired(report: &RingReport) -> u64 {
     report.nodes.iter().map(|it| it.progress.mended_count).sum()
 }
 
-/// Waits until the operation is done, and returns the final ring status.
-fn wait_for(
-    client: &Client,
-    action: RingAction,
-    version: RingVersion,
-    moved_before: u64,
-) -> Result<RingReport, Failure> {
+/// Waits with a progress bar, and returns the final ring status.
+fn wait_for(client: &Client, change: &RingChange) -> Result<RingReport, Failure> {
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    let waiter = std::thread::current();
-    stop.on_request(move || waiter.unpark());
     let mut bar = Progress::blocks();
-    let asked = client.ring_status().or_fail()?;
-    let mut report = asked.clone();
-    let mut obstacles = (action == RingAction::Sweep).then(Obstacles::default);
-    while !report.is_done(action, version, &asked) {
-        obstacles.iter_mut().try_for_each(|it| it.watch(client))?;
-        let blocks = report.progress(action);
-        let moved = moved(&report).saturating_sub(moved_before);
+    let mut show = |report: &RingReport| {
+        let blocks = report.progress(change.action);
+        let moved = moved(report).saturating_sub(moved(&change.before));
         bar.show_blocks(blocks.done, blocks.total, &format_bytes(moved));
-        if stop.is_requested() {
-            drop(bar);
-            output::note("it continues in the background; to see the progress: remuda ring status");
-            return Err(Failure::interrupted(&stop));
-        }
-        std::thread::park_timeout(POLL_INTERVAL);
-        report = client.ring_status().or_fail()?;
+    };
+    let ended = change.wait(client, &stop, &mut show, &mut output::note);
+    drop(bar);
+    if ended.is_err() && stop.is_requested() {
+        output::note("it continues in the background; to see the progress: remuda ring status");
+        return Err(Failure::interrupted(&stop));
     }
-    Ok(report)
-}
-
-/// Says why a sweep waits.
-#[derive(Debug, Default)]
-struct Obstacles {
-    /// The last check before the wait. Its findings may be outdated.
-    first_check: Option<u64>,
-    noted: String,
-}
-
-impl Obstacles {
-    /// Fails if only a person can let the sweep go on.
-    fn watch(&mut self, client: &Client) -> Result<(), Failure> {
-        let (state, examples) = client.loss_state().or_fail()?;
-        let is_new = state.checked_index > *self.first_check.get_or_insert(state.checked_index);
-        let awaited = if (1..4).contains(&{ state.format }) {
-            "all masters are upgraded".to_owned()
-        } else if state.is_backing_up == 1 {
-            "the running backup has ended".to_owned()
-        } else if !is_new || state.is_incomplete == 0 {
-            return Ok(());
-        } else if state.away_count > 0 {
-            format!("the data of {examples} is back; see `remuda check`")
-        } else {
-            return Err(Failure::failed(format!(
-                "nothing is deleted, because data of {examples} is lost"
-            ))
-            .hint("bring it back or give it up; see: remuda check"));
-        };
-        if std::mem::replace(&mut self.noted, awaited) != self.noted {
-            output::note(&format!("nothing is deleted until {}", self.noted));
-        }
-        Ok(())
-    }
+    Ok(ended?)
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::ids::NodeId;
-
     use super::*;
-
-    #[test]
-    fn only_storage_nodes_are_on_the_ring() {
-        let of =
-            |number: u128, role| NodeSummary::new(NodeId(number << 96), role, "tcp://a:1".into());
-        let roster = [of(0x12ab_0000, Role::Storage), of(0x34cd_0000, Role::Worker)];
-        let roster = crate::commands::roster::tests::roster_of(roster.map(|it| (it, "")));
-        assert_eq!(of_storage(&roster, "12ab").ok().as_ref(), roster.nodes.first());
-        let refused = of_storage(&roster, "34").unwrap_err();
-        assert!(format!("{refused:?}").contains("is not a storage node"), "{refused:?}");
-        assert!(of_storage(&roster, "56").is_err());
-    }
 
     #[test]
     fn a_change_without_effect_is_reported_as_such() {

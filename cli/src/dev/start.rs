@@ -25,11 +25,12 @@ use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, STOP_TIMEOUT, Starter, Supervisor};
 use super::{detach, keys, lock, registry, roster};
 use crate::commands::cluster::InitResult;
-use crate::commands::{cluster, masters, serve};
+use crate::commands::{cluster, serve};
 use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
 use crate::output;
+use remuda::admin::masters;
 
 /// How long the processes of a killed supervisor may take to exit.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);

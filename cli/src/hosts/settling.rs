@@ -1,17 +1,21 @@
 //! The steps of `remuda up` that go through the masters: invitations, drains, waits and removals.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use client::logic::answers::NodeSummary;
+use client::logic::jobs::RingOrder;
 use node::clock::Clock;
 use node::keys::Credentials;
 use node::stop::Stop;
 use proto::access::key_of;
 use proto::ids::NodeId;
-use proto::status::{KeyRole, RingState, Role};
+use proto::status::{KeyRole, RingAction, RingState, Role};
 use proto::time::Duration;
+use remuda::ErrorKind;
+use remuda::admin::drain::{self, Until};
+use remuda::admin::ring::RingChange;
+use remuda::admin::{keys, masters, nodes};
 use remuda::blocking::Cluster;
 use remuda::view::{HealthState, KeyState};
 
@@ -20,8 +24,7 @@ use super::requests::{Entrance, Reply, Request, TIERS};
 use super::ssh::Ssh;
 use crate::child;
 use crate::commands::connect::{OrFail, cluster};
-use crate::commands::{invitations, masters};
-use crate::failure::{Context, Failure};
+use crate::failure::Failure;
 use crate::flags::ClusterArgs;
 use crate::output;
 
@@ -31,8 +34,8 @@ const DRAIN_REASON: &str = "remuda up";
 /// The time in which started nodes must answer. It includes reading a large log.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The time for the tasks of a worker, or for the repair of a lost host's blocks.
-const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
+/// The time in which the masters notice that a node is gone. They refuse to forget it before.
+const NOTICING: Duration = Duration::from_secs(30);
 
 const INVITATION: Duration = Duration::from_secs(600);
 
@@ -44,14 +47,13 @@ const ASKING: Duration = Duration::from_secs(3);
 /// An admin's connection to the cluster of `remuda up`.
 pub(super) struct Admin {
     cluster: Cluster,
-    key: PathBuf,
     stop: Stop,
 }
 
 impl Admin {
     pub(super) fn connect(key: &Path, stop: &Stop) -> Result<Admin, Failure> {
         let cluster = cluster(&ClusterArgs { cluster: Some(key.display().to_string()) })?;
-        Ok(Admin { cluster, key: key.to_owned(), stop: stop.clone() })
+        Ok(Admin { cluster, stop: stop.clone() })
     }
 
     /// Returns an invitation for each tier of a host that has no key.
@@ -62,9 +64,8 @@ impl Admin {
     ) -> Result<BTreeMap<Role, Entrance>, Failure> {
         let client = self.cluster.client();
         let invite = |tier: &Role| {
-            let voters = masters::members(client)?.into_iter().filter(|it| it.is_voter);
-            let masters = voters.map(|it| it.summary.address).collect();
-            let key = invitations::add_invitation(client, KeyRole::of(*tier), "", 1, INVITATION)?;
+            let masters = masters::voters(client)?;
+            let key = keys::invite(client, KeyRole::of(*tier), "", 1, INVITATION)?;
             Ok((*tier, Entrance::Invitation(Credentials { key, masters, file: None }.invitation())))
         };
         host.tiers.iter().filter(|tier| !state.keys.contains_key(tier)).map(invite).collect()
@@ -163,8 +164,10 @@ impl Admin {
         }
         output::note(&format!("{}: its running tasks finish first", host.name));
         let reason = roster.profile(worker.node).drain.as_deref().unwrap_or(DRAIN_REASON);
-        let (node, reason) = (worker.node.to_string(), format!("--reason={reason}"));
-        self.command(&["nodes", "drain", &node, "--wait", &reason])
+        let (client, workers) = (self.cluster.client(), std::slice::from_ref(worker));
+        drain::set(client, &roster, workers, Some(reason))?;
+        let doubt = drain::wait(client, &roster, workers, Until::Idle, &self.stop)?;
+        doubt.map_or(Ok(()), |text| Err(Failure::failed(text)))
     }
 
     /// Lets the workers take tasks again that this run or a killed one has drained.
@@ -174,8 +177,7 @@ impl Admin {
         let is_ours =
             |it: &&NodeSummary| roster.profile(it.node).drain.as_deref() == Some(DRAIN_REASON);
         let workers: Vec<NodeSummary> = roster.nodes.iter().filter(is_ours).cloned().collect();
-        workers.iter().try_for_each(|it| client.set_drain(it.node, None)).or_fail()?;
-        client.notify_of_drain(&workers).or_fail()
+        Ok(drain::set(client, &roster, &workers, None)?)
     }
 
     /// Returns the storage node at a host's address, if the state has its key.
@@ -197,7 +199,7 @@ impl Admin {
         self.drain(host, state)?;
         output::note(&format!("{}: its files move to the other hosts", host.name));
         if self.ring_state(node)? != Some(RingState::Drained) {
-            self.repeat(&["ring", "drain", &node.to_string(), "--force", "--wait"])?;
+            self.repeat(|| self.change_ring(RingAction::Drain, node))?;
         }
         // The wait also ends if the node dies, and the masters take it off the ring.
         let is_drained = || self.ring_state(node).is_ok_and(|it| it == Some(RingState::Drained));
@@ -229,12 +231,11 @@ impl Admin {
         // A master loses its key with its vote.
         keys.retain(|(tier, key)| *tier != Role::Master && state.keys.get(tier) != Some(key));
         for node in gone {
-            let id = node.node.to_string();
             match node.role {
                 // A new master at the same address replaces the old one by itself.
                 Role::Master if state.keys.contains_key(&Role::Master) => continue,
                 Role::Master => {
-                    self.command(&["cluster", "remove", node.plain_address()])?;
+                    masters::remove(self.cluster.client(), node.plain_address())?;
                     continue;
                 }
                 Role::Storage if self.ring_state(node.node)? != Some(RingState::Drained) => {
@@ -243,21 +244,22 @@ impl Admin {
                         "{}: its files are copied from other replicas",
                         host.name
                     ));
-                    let remove = ["ring", "remove", &id, "--force", "--wait"];
+                    let remove = || self.change_ring(RingAction::Remove, node.node);
                     // The masters refuse to remove a node twice. Forgetting it gives it up too.
                     match self.ring_state(node.node)? {
-                        Some(RingState::Member | RingState::Draining) => self.repeat(&remove)?,
-                        _ => drop(self.command(&remove)),
+                        Some(RingState::Member | RingState::Draining) => self.repeat(remove)?,
+                        _ => drop(remove()),
                     }
                 }
                 _ => {}
             }
-            self.repeat(&["nodes", "forget", &id])?;
+            self.repeat(|| self.forget(node.node))?;
         }
         let mut known = if keys.is_empty() { Vec::new() } else { self.cluster.access_keys()? };
         known
             .retain(|it| it.state == KeyState::Valid && keys.iter().any(|(_, key)| *key == it.key));
-        known.iter().try_for_each(|it| self.command(&["revoke", &it.key]))
+        let mut valid = known.iter().filter_map(|it| it.key.parse().ok());
+        Ok(valid.try_for_each(|key| keys::revoke(self.cluster.client(), key))?)
     }
 
     /// Fails if another storage node is missing too. The two may have all replicas of a file.
@@ -272,30 +274,33 @@ impl Admin {
         ))
     }
 
-    /// Repeats a command that the masters refuse until they have noticed a node's absence.
-    fn repeat(&self, words: &[&str]) -> Result<(), Failure> {
-        let mut result = Ok(());
-        self.awaits(Duration::from_secs(30), || {
-            result = self.command(words);
-            result.is_ok()
-        })?;
-        result
+    fn change_ring(&self, action: RingAction, node: NodeId) -> remuda::Result<()> {
+        let order = RingOrder { is_forced: true, ..RingOrder::new(action, Some(node)) };
+        let client = self.cluster.client();
+        let change = RingChange::request(client, order)?;
+        change.wait(client, &self.stop, &mut |_| (), &mut output::note).map(drop)
     }
 
-    /// Runs a command of this program in another process, which Ctrl-C can end.
-    fn command(&self, words: &[&str]) -> Result<(), Failure> {
-        let mut command = Command::new("/proc/self/exe");
-        command.args(words).arg("--cluster").arg(&self.key);
-        let what = || format!("run remuda {}", words.join(" "));
-        let ended = child::run(&mut command, b"", LONG_TIMEOUT, &self.stop);
-        match ended.context(what)? {
-            ended if ended.code == Some(0) => Ok(()),
-            ended => Err(Failure::failed(format!(
-                "cannot {}: {}",
-                what(),
-                child::last_lines(&ended.stderr)
-            ))),
+    /// Forgets a node that does not answer, unless the roster has dropped it.
+    fn forget(&self, node: NodeId) -> remuda::Result<()> {
+        let (client, texts) = (self.cluster.client(), [node.to_string()]);
+        let roster = client.roster()?;
+        match nodes::gone(&roster, &self.cluster.health()?, &texts, false) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            gone => gone?.iter().try_for_each(|it| {
+                client.forget_node(it.node, it.incarnation).map(drop).map_err(Into::into)
+            }),
         }
+    }
+
+    /// Repeats a change that is refused until the masters have noticed a node's absence.
+    fn repeat(&self, change: impl Fn() -> remuda::Result<()>) -> Result<(), Failure> {
+        let mut result = Ok(());
+        self.awaits(NOTICING, || {
+            result = change();
+            result.as_ref().err().is_none_or(|it| it.kind() == ErrorKind::Invalid)
+        })?;
+        Ok(result?)
     }
 }
 

@@ -6,9 +6,10 @@ use node::keys::{KEY_ENTRY, NODE_FILE};
 use node::stop::Stop;
 use remuda::blocking::Cluster;
 
-use crate::commands::connect::{TIMEOUT, find};
+use crate::commands::connect::find;
 use crate::failure::{Context, Failure};
 use crate::flags::ClusterArgs;
+use remuda::admin::keys::TIMEOUT;
 
 /// `named` is the value of `--cluster`.
 pub(super) fn run(config: &Config, named: Option<&str>, stop: &Stop) -> Result<(), Failure> {

@@ -12,9 +12,9 @@ use proto::status::Role;
 use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
 
 use crate::commands::connect::OrFail;
-use crate::commands::invitations::{accept, connect_as};
 use crate::failure::{Context, Failure};
 use crate::identity::identity_of;
+use remuda::admin::keys::{accept, connect_as};
 
 /// The way of a node into its cluster.
 #[derive(Debug, Default)]

@@ -1,14 +1,18 @@
 //! Finds the nodes that a user means, and describes nodes for people.
 
+use std::collections::BTreeSet;
+
 use client::Roster;
 use client::logic::answers::NodeSummary;
 use proto::access::without_key;
 use proto::status::Role;
+use uuid::Uuid;
 
-use crate::failure::Failure;
+use crate::error::{Error, ErrorKind, Result};
+use crate::view::{Health, Tier};
 
 /// Describes a node for use in a message.
-pub(super) fn described(roster: &Roster, node: &NodeSummary) -> String {
+pub fn described(roster: &Roster, node: &NodeSummary) -> String {
     let (role, id, address) = (node.role, node.node, node.plain_address());
     match &*roster.profile(id).name {
         "" => format!("{role} {id} at {address}"),
@@ -18,11 +22,11 @@ pub(super) fn described(roster: &Roster, node: &NodeSummary) -> String {
 
 /// Finds all nodes with the name `text`, or else the one with this UUID, UUID prefix or address.
 /// The nodes of one machine share a name by default, so a name prefers those of `tier`.
-pub(super) fn select<'a>(
+pub fn select<'a>(
     roster: &'a Roster,
     text: &str,
     tier: Option<Role>,
-) -> Result<Vec<&'a NodeSummary>, Failure> {
+) -> Result<Vec<&'a NodeSummary>> {
     let all = |is_meant: &dyn Fn(&NodeSummary) -> bool| -> Vec<&NodeSummary> {
         roster.nodes.iter().filter(|node| is_meant(node)).collect()
     };
@@ -55,41 +59,75 @@ pub(super) fn select<'a>(
 }
 
 /// Like [`select`], for a command that takes a single node.
-pub(super) fn named<'a>(
-    roster: &'a Roster,
-    text: &str,
-    tier: Role,
-) -> Result<&'a NodeSummary, Failure> {
+pub fn named<'a>(roster: &'a Roster, text: &str, tier: Role) -> Result<&'a NodeSummary> {
     only(roster, text, &select(roster, text, Some(tier))?)
 }
 
-fn only<'a>(
-    roster: &Roster,
-    text: &str,
-    found: &[&'a NodeSummary],
-) -> Result<&'a NodeSummary, Failure> {
+/// Finds the storage node that `text` selects.
+pub fn of_storage(roster: &Roster, text: &str) -> Result<NodeSummary> {
+    let node = named(roster, text, Role::Storage)?;
+    if node.role != Role::Storage {
+        let what = format!("{} is not a storage node", described(roster, node));
+        return Err(Error::invalid(what).with_hint("see which there are: remuda ring status"));
+    }
+    Ok(node.clone())
+}
+
+/// Returns the named nodes, and with `takes_silent` all unresponsive workers, each once.
+/// Fails if one of them is alive.
+pub fn gone<'a>(
+    roster: &'a Roster,
+    health: &Health,
+    texts: &[String],
+    takes_silent: bool,
+) -> Result<Vec<&'a NodeSummary>> {
+    if takes_silent && health.tiers.iter().any(|it| it.tier == Tier::Balancer && it.answering == 0)
+    {
+        return Err(Error::failed(
+            "no balancer answers, and only they know the unresponsive workers",
+        )
+        .with_hint("start one, run this where they can be reached, or name the workers"));
+    }
+    let alive: BTreeSet<&Uuid> = health.tiers.iter().flat_map(|it| &it.alive).collect();
+    let is_gone = |it: &&NodeSummary| !alive.contains(&it.node.to_uuid());
+    let workers = roster.nodes.iter().filter(|it| takes_silent && it.role == Role::Worker);
+    let mut gone: Vec<&NodeSummary> = workers.filter(is_gone).collect();
+    for text in texts {
+        // A machine that was set up again has its old nodes' name.
+        let meant = select(roster, text, None)?;
+        if let Some(node) = meant.first().filter(|_| !meant.iter().any(is_gone)) {
+            let text =
+                format!("{} still responds and cannot be forgotten", described(roster, node));
+            return Err(Error::failed(text).with_hint("stop it first"));
+        }
+        gone.extend(meant.into_iter().filter(is_gone));
+    }
+    let mut seen = BTreeSet::new();
+    gone.retain(|it| seen.insert(it.node));
+    Ok(gone)
+}
+
+fn only<'a>(roster: &Roster, text: &str, found: &[&'a NodeSummary]) -> Result<&'a NodeSummary> {
     match found {
         [node] => Ok(node),
         [one, other, ..] => {
             let (one, other) = (described(roster, one), described(roster, other));
-            Err(Failure::usage(format!("{text:?} is ambiguous: {one} or {other}"))
-                .hint("give its UUID; `remuda nodes` shows which of them answers"))
+            Err(Error::invalid(format!("{text:?} is ambiguous: {one} or {other}"))
+                .with_hint("give its UUID; `remuda nodes` shows which of them answers"))
         }
-        [] => Err(Failure::failed(format!("there is no node {text:?}"))
-            .hint("see which there are: remuda nodes")),
+        [] => Err(Error::new(ErrorKind::NotFound, format!("there is no node {text:?}"))
+            .with_hint("see which there are: remuda nodes")),
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use client::NodeProfile;
     use proto::ids::NodeId;
 
     use super::*;
 
-    pub(in crate::commands) fn roster_of<'a>(
-        nodes: impl IntoIterator<Item = (NodeSummary, &'a str)>,
-    ) -> Roster {
+    fn roster_of<'a>(nodes: impl IntoIterator<Item = (NodeSummary, &'a str)>) -> Roster {
         let mut roster = Roster::default();
         for (node, name) in nodes {
             let mut profile = NodeProfile::default();
@@ -97,6 +135,18 @@ pub(super) mod tests {
             roster.add(node, profile);
         }
         roster
+    }
+
+    #[test]
+    fn only_storage_nodes_are_on_the_ring() {
+        let of =
+            |number: u128, role| NodeSummary::new(NodeId(number << 96), role, "tcp://a:1".into());
+        let roster = [of(0x12ab_0000, Role::Storage), of(0x34cd_0000, Role::Worker)];
+        let roster = roster_of(roster.map(|it| (it, "")));
+        assert_eq!(of_storage(&roster, "12ab").ok().as_ref(), roster.nodes.first());
+        let refused = of_storage(&roster, "34").unwrap_err();
+        assert!(format!("{refused:?}").contains("is not a storage node"), "{refused:?}");
+        assert!(of_storage(&roster, "56").is_err());
     }
 
     #[test]
