@@ -46,7 +46,8 @@ pub(crate) use self::ring::{Ring, Waiting};
 pub(crate) use self::secret::{Secret, SecretName, TrustWorkers};
 pub(crate) use self::submit::{Limits, Submit};
 pub(crate) use self::why::{Accounting, Explain};
-use crate::quantity::number;
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::{number, odd_masters};
 
 /// Runs many tasks on many machines and loses none of them.
 #[derive(Debug, Parser)]
@@ -179,16 +180,6 @@ pub(crate) enum Command {
     Man(Man),
 }
 
-/// Which cluster is meant.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ClusterArgs {
-    /// Cluster to use: node addresses (tcp://HOST:PORT, comma-separated), the folder of a local
-    /// cluster, a file, or a name [default: $REMUDA_CLUSTER, else the nearest .remuda folder, else
-    /// the only running local cluster, else the only joined one]
-    #[arg(long, value_name = "CLUSTER")]
-    pub(crate) cluster: Option<String>,
-}
-
 /// A command about one job.
 #[derive(Debug, Args)]
 pub(crate) struct OneJob {
@@ -249,16 +240,6 @@ pub(crate) struct Tasks {
     pub(crate) failed: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
-}
-
-/// How and from where something is listed.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct OutputArgs {
-    /// Print JSON
-    #[arg(long)]
-    pub(crate) json: bool,
-    #[command(flatten)]
-    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda put`.
@@ -347,7 +328,7 @@ pub(crate) struct Mount {
     #[arg(long, value_name = "DIR")]
     pub(crate) cache: Option<PathBuf>,
     /// Maximum size of the cache, such as 512M or 20G
-    #[arg(long, value_name = "BYTES", default_value = "4G", value_parser = crate::quantity::bytes)]
+    #[arg(long, value_name = "BYTES", default_value = "4G", value_parser = terminal::quantity::bytes)]
     pub(crate) cache_size: u64,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
@@ -711,17 +692,6 @@ pub(crate) enum DevCommand {
         #[arg(long)]
         json: bool,
     },
-}
-
-fn odd_masters(text: &str) -> Result<u32, String> {
-    match text {
-        "1" => Ok(1),
-        "3" => Ok(3),
-        "5" => Ok(5),
-        _ => Err("use 1, 3 or 5 masters: an even number tolerates no more failures than \
-                one fewer"
-            .into()),
-    }
 }
 
 /// The version and the commit that it was built from.

@@ -8,16 +8,13 @@ mod bench;
 mod child;
 mod commands;
 mod dev;
-mod failure;
 mod flags;
 mod hosts;
 mod identity;
 #[cfg(test)]
 mod json_page;
 mod keyboard;
-mod output;
 mod pool;
-mod quantity;
 
 use std::process::ExitCode;
 

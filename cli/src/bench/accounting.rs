@@ -8,9 +8,8 @@ use proto::ids::{JobId, NodeId, TaskIndex};
 use proto::segment::AccountingEntry;
 use proto::status::Role;
 use proto::time::Duration;
-
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 /// The number of tasks to check.
 const SAMPLE: usize = 1_000;

@@ -2,12 +2,12 @@
 
 use proto::name::Pointer;
 use proto::tree::{Entry, Folder, Node};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
 use super::outside::Outside;
 use super::report::{Line, Printer, mib};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// The backup has 100 files of this size, which is 2 GiB.
 const FILE_BYTES: u64 = (2 << 30) / 100;

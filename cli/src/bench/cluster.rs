@@ -11,11 +11,11 @@ use node::clock::Clock;
 use node::stop::Stop;
 use proto::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
+use terminal::failure::{Context, Failure};
 
 use super::disk;
 use super::report::{Line, Printer, ms};
 use crate::dev;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// The default parent of the cluster's folder. Unlike /tmp, it is conventionally on a disk.

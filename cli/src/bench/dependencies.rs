@@ -5,13 +5,13 @@ use std::path::Path;
 use client::logic::jobs::{Change, JobSelector, Submission};
 use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::ids::JobId;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{ClusterRunner, RestartPolicy, Shape};
 use super::idle::{TICKS_PER_S, used};
 use super::noop::new_job;
 use super::report::{Line, Printer};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Graph {

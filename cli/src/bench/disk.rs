@@ -6,9 +6,9 @@ use std::path::Path;
 
 use node::clock::Clock;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::report::quantile;
-use crate::failure::{Context, Failure};
 
 /// The `statfs` types of the in-memory file systems tmpfs and ramfs.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];

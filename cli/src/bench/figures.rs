@@ -1,14 +1,15 @@
 //! Starts a cluster of the right shape for each benchmark, and runs the benchmark on it.
 
+use terminal::failure::{Context, Failure};
+use terminal::output;
+
 use super::cluster::{ClusterRunner, MASTERS, RestartPolicy, Shape, print_sync};
 use super::report::Printer;
 use super::{
     dependencies, files, idle, keys, latency, locality, noop, python, recover, registers, scale,
     spawn, speedup, submit, workers,
 };
-use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Figure};
-use crate::output;
 
 /// The benchmarks of `remuda bench all`, in the order in which they run.
 const ALL: [Figure; 11] = [

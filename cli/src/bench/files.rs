@@ -12,14 +12,14 @@ use proto::description::InputSource;
 use proto::ids::FileId;
 use proto::name::Pointer;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
 use super::mounted::{LARGE_BYTES, SMALL, small_paths};
 use super::native::Until;
 use super::report::{Line, Printer, mib};
 use super::{mounted, native};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 const SMALL_BYTES: u64 = 4 << 10;
 

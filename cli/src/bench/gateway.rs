@@ -11,13 +11,13 @@ use client::logic::jobs::{Request, Submission};
 use node::clock::Clock;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, this_program};
 use super::files::timed;
 use super::noop;
 use super::report::{Line, Printer, mib, ms};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 const LARGE_TASKS: u64 = 100_000_000;

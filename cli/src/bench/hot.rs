@@ -3,14 +3,14 @@
 use client::logic::jobs::JobSelector;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{ClusterRunner, Shape};
 use super::locality::sent_bytes;
 use super::native;
 use super::report::{Line, Printer};
 use super::site::{STORAGE_NODES, Site, node_command, output_of, yield_to_servers};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 const WORKERS: u32 = 200;

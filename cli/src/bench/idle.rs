@@ -7,13 +7,13 @@ use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::LogIndex;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
 use super::noop::new_job;
 use super::report::{Line, Printer};
-use crate::commands::connect::OrFail;
 use crate::dev;
-use crate::failure::{Context, Failure};
 
 /// The time allowed for the activity after a start and a job: registrations, accounting and leases.
 const SETTLE: Duration = Duration::from_secs(5);

@@ -1,10 +1,11 @@
 //! Measures the first task in a stored image on an empty worker, and the rate of tasks in it.
 
+use terminal::failure::Failure;
+
 use super::cluster::BenchCluster;
 use super::locality::sent_bytes;
 use super::outside::Outside;
 use super::report::{Line, Printer, mib};
-use crate::failure::Failure;
 
 const SERVER: &str = r#"
 printf '{version: 0.1, log: {level: error}, storage: {filesystem: {rootdirectory: registry}},

@@ -5,13 +5,13 @@ use node::bare;
 use node::clock::Clock;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{ClusterRunner, Shape};
 use super::report::{Line, Printer, ms, quantile};
 use super::site::{MASTER_KEY, STORAGE_NODES, Site, node_command, output_of};
 use super::{latency, native, noop, processes};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 const TURNS: usize = 3;
 const NOOP_TASKS: u64 = 1_000_000;

@@ -6,13 +6,13 @@ use node::clock::Clock;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::status::JobState;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
 use super::noop::new_job;
 use super::report::{Line, Printer, ms, quantile};
 use super::turns::interleaved;
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 const ROUNDS: usize = 500;
 

@@ -7,12 +7,12 @@
 use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Times, Work};
 use proto::description::Array;
 use proto::status::JobState;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape};
 use super::native;
 use super::report::{Line, Printer, mib};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// The number of workers, and also of storage nodes.
 const NODES: u32 = 4;

@@ -10,13 +10,13 @@ use node::clock::Clock;
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
 use super::native;
 use super::noop::new_job;
 use super::report::{Line, Printer, mib, quantile};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 const COLD: &str = "the file system, nothing cached";
 

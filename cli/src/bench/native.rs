@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use node::clock::Clock;
 use proto::time::Duration;
-
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
 
 /// The size of one read or write of a large file.
 const PIECE: usize = 1 << 20;

@@ -9,12 +9,12 @@ use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{JobState, TaskState};
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::accounting;
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, quantile};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// One task in a thousand fails, with one of three exit codes. The failing tasks are unpredictable.

@@ -4,11 +4,11 @@ use std::process::{Command, Stdio};
 
 use node::clock::Clock;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, memory};
 use super::files::timed;
 use super::site::output_of;
-use crate::failure::{Context, Failure};
 
 /// A server on loopback, and shell commands that know it as `$SERVER`, and this program as `$REMUDA`.
 pub(super) struct Outside<'a> {

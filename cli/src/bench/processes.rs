@@ -4,9 +4,9 @@ use client::Client;
 use proto::description::{JobDescription, Program, Runtime};
 use proto::status::{JobState, TaskState};
 use proto::time::Duration;
+use terminal::failure::Failure;
 
 use super::noop::{Ran, new_job, timed_job};
-use crate::failure::Failure;
 
 /// Runs a job and returns its time. The program must exist on every worker and succeed.
 pub(super) fn job(

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
+use terminal::failure::{Context, Failure};
+
 use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync};
 use super::report::{Line, Printer};
 use super::speedup;
-use crate::failure::{Context, Failure};
 
 const MEASUREMENTS: &str = include_str!("python.py");
 

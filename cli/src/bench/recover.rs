@@ -16,13 +16,13 @@ use proto::ids::{BlockId, FileId, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use self::load::{Load, Moment, POLL_INTERVAL, TIMEOUT};
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
-use crate::commands::connect::OrFail;
 use crate::dev;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive

@@ -4,12 +4,12 @@
 use client::Client;
 use node::clock::Clock;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::Failure;
 
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
 use super::turns::interleaved;
-use crate::commands::connect::OrFail;
-use crate::failure::Failure;
 
 const ROUNDS: usize = 1_000;
 

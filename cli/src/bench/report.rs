@@ -3,9 +3,8 @@
 use proto::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
-
-use crate::failure::Failure;
-use crate::output;
+use terminal::failure::Failure;
+use terminal::output;
 
 /// One result, as it is printed.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]

@@ -2,13 +2,13 @@
 //! workers.
 
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{
     BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync, resident_memory,
 };
 use super::noop;
 use super::report::{Line, Printer, mib, ms, quantile};
-use crate::failure::{Context, Failure};
 
 /// One job size, with its number of rounds and its metric names.
 struct Size {

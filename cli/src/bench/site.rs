@@ -10,10 +10,10 @@ use node::clock::Clock;
 use proto::ids::{MachineId, NodeId};
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, ClusterRunner, Shape, this_program};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::identity::identity_of;
 
 pub(super) const STORAGE_NODES: u32 = 3;

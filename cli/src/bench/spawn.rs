@@ -5,11 +5,11 @@ use std::process::{Command, Stdio};
 
 use node::clock::Clock;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, Shape};
 use super::processes;
 use super::report::{Line, Printer, quantile};
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// A program that exits immediately.

@@ -1,10 +1,11 @@
 //! Measures how a job of sleeping tasks speeds up with more workers. This shows the overhead of
 //! dispatching, starting and reporting tasks.
 
+use terminal::failure::{Context, Failure};
+
 use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync};
 use super::processes;
 use super::report::{Line, Printer};
-use crate::failure::{Context, Failure};
 
 /// The number of tasks per job.
 const TASKS: u64 = 500;

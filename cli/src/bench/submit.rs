@@ -6,12 +6,12 @@ use node::clock::Clock;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, resident_memory};
 use super::noop::new_job;
 use super::report::{Line, Printer, mib, ms, quantile};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// The number of jobs of each size. The median is reported.
 const ROUNDS: usize = 9;

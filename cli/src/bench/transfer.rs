@@ -2,12 +2,12 @@
 
 use client::logic::jobs::JobSelector;
 use proto::status::Role;
+use terminal::connect::OrFail;
+use terminal::failure::Failure;
 
 use super::cluster::{BenchCluster, memory};
 use super::outside::Outside;
 use super::report::{Line, Printer, mib};
-use crate::commands::connect::OrFail;
-use crate::failure::Failure;
 
 const PRELUDE: &str = "export AWS_ACCESS_KEY_ID=bench AWS_SECRET_ACCESS_KEY=bench-secret
 export AWS_ENDPOINT_URL=http://$SERVER AWS_EC2_METADATA_DISABLED=true MINIO_UPDATE=off MINIO_BROWSER=off

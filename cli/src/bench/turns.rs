@@ -6,9 +6,9 @@
 use node::bare;
 use node::clock::Clock;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::report::quantile;
-use crate::failure::{Context, Failure};
 
 const TURNS: usize = 20;
 

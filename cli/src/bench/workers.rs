@@ -16,6 +16,8 @@ use proto::status::Role;
 use proto::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 use worker::stand_ins::LONG_FACTOR;
 
 use self::jobs::{TimerJob, share_in_use};
@@ -25,8 +27,6 @@ use super::idle::{cpu_time, pause};
 use super::latency::one_task;
 use super::report::{Line, Printer, ms, quantile};
 use super::site::{MASTER_KEY, Site, node_command};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Phase};
 
 const WORKERS: u32 = 1_000;

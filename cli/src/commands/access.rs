@@ -6,12 +6,12 @@ use proto::time::Duration;
 use remuda::admin;
 use remuda::blocking::Cluster;
 use remuda::view::{AccessKey, KeyState};
+use terminal::connect::{OrFail, cluster, connect};
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::{OrFail, cluster, connect};
-use crate::failure::Failure;
 use crate::flags::{Access, NewToken, Revoke, SetPerson};
-use crate::output::human::Table;
-use crate::output::{self, json};
 
 /// The fewest digits that select a key or a node to revoke.
 const DIGITS: usize = 8;

@@ -8,11 +8,11 @@ use std::time::UNIX_EPOCH;
 use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
 use remuda::view::{TaskUsage, UsageSummary};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
-use crate::failure::Failure;
 use crate::flags;
-use crate::output::{self, json};
 
 /// The number of output bytes buffered before printing.
 const PRINTED: usize = 64 << 10;

@@ -12,15 +12,16 @@ use proto::ids::LogIndex;
 use proto::messages::recovery::BackupQuery;
 use proto::name::PAUSED_KEY;
 use proto::time::Duration;
+use terminal::connect::{OrFail, connect};
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
+use terminal::output::progress::Progress;
 use transfer::backup::{Archive, Copied, Place, Tally};
 
 use super::backup_hold::with_hold;
 use super::backup_state::{SavedState, vault_of};
-use super::connect::{OrFail, connect};
-use crate::failure::{Context, Failure};
-use crate::flags::{BackupPlace, ClusterArgs};
-use crate::output;
-use crate::output::progress::Progress;
+use crate::flags::BackupPlace;
 
 /// The lock that lets backups with files take turns. One could delete packs that another counts on.
 const LOCK: &str = "remuda/backup";

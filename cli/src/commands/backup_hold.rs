@@ -5,9 +5,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use client::Client;
 use proto::messages::recovery::BackupHold;
 use proto::wire::WireUuid;
-
-use super::connect::OrFail;
-use crate::failure::{Context, Failure};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 /// Runs `work` under a hold. The masters must have data format 4.
 pub(super) fn with_hold<T>(

@@ -8,12 +8,12 @@ use master::backup_file::Backup;
 use node::display::format_bytes;
 use node::keys::{self, Credentials, KeyFile};
 use proto::access::key_of;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 use transfer::backup::{Archive, Place, Vault};
 
-use super::connect::OrFail;
-use crate::failure::{Context, Failure};
 use crate::flags::BackupPlace;
-use crate::output;
 
 /// The name of the state's file in the folder of a backup.
 const STATE_FILE: &str = "state";

@@ -4,12 +4,13 @@ use node::text::first_few;
 use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
 use remuda::view::{JobState, JobStatus};
+use terminal::connect::{OrFail, cluster};
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output;
 
-use super::connect::{OrFail, cluster};
 use super::jobs::show;
-use crate::failure::Failure;
-use crate::flags::{ChangeJob, Forget, OutputArgs, Priority};
-use crate::output;
+use crate::flags::{ChangeJob, Forget, Priority};
 
 /// Runs `remuda hold`.
 pub(super) fn hold(flags: &ChangeJob) -> Result<(), Failure> {

@@ -2,14 +2,14 @@
 
 use node::display::format_bytes;
 use remuda::view::{CheckOptions, DataCheck, DataState};
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::progress::Progress;
+use terminal::output::{self, json};
 
-use super::connect::cluster;
 use super::values::line;
-use crate::failure::Failure;
 use crate::flags::Check;
-use crate::output::human::Table;
-use crate::output::progress::Progress;
-use crate::output::{self, json};
 
 /// Runs `remuda check`.
 pub(super) fn run(flags: &Check) -> Result<(), Failure> {

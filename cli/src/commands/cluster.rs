@@ -8,12 +8,12 @@ use master::logic::replicated::access::LocalKeys;
 use node::config::Loaded;
 use proto::ids::ClusterId;
 use proto::status::Role;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::{backup, founders, masters, secure};
-use crate::failure::{Context, Failure};
 use crate::flags::Cluster;
 use crate::identity::identity_of;
-use crate::output;
 
 /// Runs `remuda cluster`.
 pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {

@@ -5,10 +5,10 @@
 use std::path::Path;
 
 use clap_complete::Shell;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
-use crate::failure::{Context, Failure};
 use crate::flags;
-use crate::output;
 
 /// Prints a script that completes commands and flags in a shell.
 pub(crate) fn print(shell: Shell) -> Result<(), Failure> {

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use node::config::{self, ConfigError, NodeConfig, Override};
 use serde::de::DeserializeOwned;
+use terminal::failure::Failure;
+use terminal::output;
 
-use crate::failure::Failure;
 use crate::flags::{Config, ConfigKind};
 use crate::identity::identity_of;
-use crate::output;
 
 /// Runs `remuda config`.
 pub(crate) fn run(flags: &Config) -> Result<(), Failure> {

@@ -5,10 +5,11 @@ use std::io::{self, ErrorKind, IsTerminal};
 use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
 use remuda::Uuid;
+use terminal::connect::cluster;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
-use super::connect::cluster;
-use crate::failure::{Context, Failure};
-use crate::{flags, output};
+use crate::flags;
 
 pub(super) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;

@@ -2,12 +2,11 @@
 
 use node::display::format_bytes;
 use remuda::view::{Owner, RingState, Storage};
-
-use super::connect::cluster;
-use crate::failure::Failure;
-use crate::flags::OutputArgs;
-use crate::output::human::Table;
-use crate::output::{self, json};
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
 /// Runs `remuda df`.
 pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {

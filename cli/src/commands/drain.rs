@@ -6,11 +6,11 @@ use node::stop::Stop;
 use proto::limits::NAME_BYTES;
 use remuda::admin::drain::{self, Until};
 use remuda::admin::nodes::described;
+use terminal::connect::{OrFail, connect};
+use terminal::failure::Failure;
+use terminal::output;
 
-use super::connect::{OrFail, connect};
-use crate::failure::Failure;
 use crate::flags::{DrainNodes, Workers};
-use crate::output;
 
 /// Runs `remuda nodes drain`.
 pub(super) fn drain(flags: &DrainNodes) -> Result<(), Failure> {

@@ -1,9 +1,8 @@
 //! `remuda submit --dry-run`: prints the job that would be submitted.
 
 use remuda::view::{Plan, ProgramOrigin};
-
-use crate::failure::Failure;
-use crate::output::{self, json};
+use terminal::failure::Failure;
+use terminal::output::{self, json};
 
 pub(super) fn print(plan: &Plan, as_json: bool) -> Result<(), Failure> {
     if as_json { json::print(plan) } else { output::print(&text(plan)) }

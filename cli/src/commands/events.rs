@@ -12,11 +12,11 @@ use node::display::utc;
 use node::stop::Stop;
 use remuda::ErrorKind;
 use remuda::view::{Event, EventFilter, plain_text};
+use terminal::connect::cluster;
+use terminal::failure::{Context, Failure};
+use terminal::output::{self, json};
 
-use super::connect::cluster;
-use crate::failure::{Context, Failure};
 use crate::flags::Events;
-use crate::output::{self, json};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

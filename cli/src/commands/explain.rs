@@ -1,11 +1,11 @@
 //! `remuda explain`: prints why a job or task is in its state, and what to do.
 
 use remuda::view::{Explanation, Reason, UnresponsiveNode};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
-use crate::failure::Failure;
 use crate::flags::Explain;
-use crate::output::{self, json};
 
 /// Runs `remuda explain`.
 pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use node::stop::Stop;
 use remuda::{Source, Upload};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::{Context, Failure};
+use terminal::output;
+use terminal::output::progress::{RemoteBar, TransferBar};
 use transfer::{ImageSource, Import, Location, S3Location, Transfers};
 
-use super::connect::{cluster, job_to_read};
 use super::jobs::kept_text;
-use crate::failure::{Context, Failure};
 use crate::flags::{Cat, Get, Put};
-use crate::output;
-use crate::output::progress::{RemoteBar, TransferBar};
 
 /// Returns true if `text` has the prefix of a source, as opposed to a plain name or local path.
 pub(super) fn is_source(text: &OsStr) -> bool {

@@ -6,11 +6,10 @@ use std::time::UNIX_EPOCH;
 use node::clock::time_of_day;
 use node::display::utc;
 use remuda::view::NodeUpdate;
-
-use super::connect::cluster;
-use crate::failure::Failure;
-use crate::flags::OutputArgs;
-use crate::output::{self, json};
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output::{self, json};
 
 /// Prints one line per update until interrupted. JSON output has every update; text output skips
 /// unchanged statuses.

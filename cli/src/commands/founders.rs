@@ -4,9 +4,8 @@ use master::founding::Founders;
 use node::keys::{Credentials, KeyFile, KeyPair};
 use proto::status::Role;
 use serde_json::json;
-
-use crate::failure::{Context, Failure};
-use crate::output::{self, json};
+use terminal::failure::{Context, Failure};
+use terminal::output::{self, json};
 
 /// The longest name of a release. The names of its pods must fit 63 characters.
 const NAME_BYTES: usize = 30;

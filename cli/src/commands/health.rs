@@ -1,12 +1,11 @@
 //! `remuda health`: prints one line per tier, and names the nodes that have trouble.
 
 use remuda::view::{Health, HealthState};
-
-use super::connect::cluster;
-use crate::failure::Failure;
-use crate::flags::OutputArgs;
-use crate::output::human::Table;
-use crate::output::{self, json};
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
 /// The most warnings, and the most nodes of each tier, that get a note.
 const NAMED: usize = 5;

@@ -12,12 +12,13 @@ use proto::status::{KeyRole, Role};
 use proto::time::Duration;
 use remuda::admin::keys::{self, DAY, accept, connect_as};
 use remuda::admin::masters;
+use terminal::connect::connect;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
 
-use super::connect::connect;
-use crate::failure::{Context, Failure};
-use crate::flags::{ClusterArgs, Invite, Join};
+use crate::flags::{Invite, Join};
 use crate::hosts::record::tasks_can_read_a_master;
-use crate::output;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

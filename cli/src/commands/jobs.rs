@@ -6,14 +6,14 @@ use proto::time::Duration;
 use remuda::ErrorKind;
 use remuda::blocking::Cluster;
 use remuda::view::{JobFilter, JobStatus};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::style::Stream;
+use terminal::output::{self, json, style};
 
-use super::connect::{cluster, job_to_read};
 use super::submit::Numbers;
-use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status};
-use crate::output::human::Table;
-use crate::output::style::Stream;
-use crate::output::{self, json, style};
 
 /// The number of jobs that are listed by default.
 const LISTED_JOBS: u32 = 100;

@@ -1,13 +1,13 @@
 //! `remuda kv`: reads and changes the values that the masters keep for users.
 
 use remuda::Transaction;
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::cluster;
 use super::values::{self, Capacity};
-use crate::failure::Failure;
 use crate::flags::{self, GetKey, Kv, ListKeys};
-use crate::output::human::Table;
-use crate::output::{self, json};
 
 const CAPACITY: Capacity = Capacity { place: "key", limit: Transaction::VALUE_BYTES };
 

@@ -9,10 +9,11 @@ use node::clock::Clock;
 use node::stop::Stop;
 use proto::time::Duration;
 use rustix::process::{self, Pid, Signal, WaitOptions};
+use terminal::connect::{OrFail, connect};
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
-use super::connect::{OrFail, connect};
-use crate::failure::{Context, Failure};
-use crate::{flags, output};
+use crate::flags;
 
 /// The longest delay in noticing a signal, the command's end, or the loss of the lock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

@@ -17,13 +17,13 @@ use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
 use remuda::view;
+use terminal::connect::{OrFail, cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::style::Stream;
+use terminal::output::{note, wrote};
 
-use super::connect::{OrFail, cluster, job_to_read};
 use super::waiting::summary;
-use crate::failure::Failure;
 use crate::flags::Logs;
-use crate::output::style::Stream;
-use crate::output::{note, wrote};
 
 /// How long to wait for news of a followed job before checking that a master still responds.
 const SILENCE: Duration = Duration::from_secs(5);

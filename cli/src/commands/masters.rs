@@ -1,12 +1,11 @@
 //! `remuda cluster masters` and `remuda cluster remove`: list and remove members of the Raft group.
 
 use remuda::admin::masters::{self, members, summaries};
-
-use super::connect::{OrFail, connect};
-use crate::failure::Failure;
-use crate::flags::ClusterArgs;
-use crate::output;
-use crate::output::human::Table;
+use terminal::connect::{OrFail, connect};
+use terminal::failure::Failure;
+use terminal::flags::ClusterArgs;
+use terminal::output;
+use terminal::output::human::Table;
 
 /// Runs `remuda cluster masters`.
 pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! Implements the commands, with one module per command or group of related commands.
 //!
 //! `run` passes the parsed flags to the matching module. Commands get their cluster from
-//! `connect.rs`, call the crate `remuda`, and print what it returns.
+//! the package `terminal`, call the crate `remuda`, and print what it returns.
 //! Commands return a `Failure`, which determines the exit code.
 
 mod access;
@@ -14,10 +14,9 @@ mod check;
 pub(crate) mod cluster;
 mod completion;
 mod config;
-pub(crate) mod connect;
 mod dashboard;
 mod df;
-pub(crate) mod doctor;
+mod doctor;
 mod drain;
 mod dry_run;
 mod events;

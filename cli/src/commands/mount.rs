@@ -10,11 +10,11 @@ use std::sync::Arc;
 use ::mount::{CacheError, MountConfig, MountError, MountingError, THREADS, Watchdog};
 use client::Client;
 use node::stop::Stop;
+use terminal::connect::{OrFail, connect};
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
-use super::connect::{OrFail, connect};
-use crate::failure::{Context, Failure};
 use crate::flags::Mount;
-use crate::output;
 
 /// The number of default cache folders, which limits the concurrent mounts without `--cache`.
 const CACHES: usize = 16;

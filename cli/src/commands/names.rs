@@ -3,13 +3,13 @@
 use remuda::Source;
 use remuda::blocking::Job;
 use remuda::view::{Entry, Name, NameKind};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
 use super::files::{is_source, job_of};
-use crate::failure::Failure;
 use crate::flags::{Ls, Rm};
-use crate::output::human::Table;
-use crate::output::{self, json};
 
 /// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {

@@ -3,12 +3,13 @@
 
 use proto::status::Role;
 use remuda::admin::nodes::{described, gone, named};
+use terminal::connect::{OrFail, cluster};
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::{OrFail, cluster};
-use crate::failure::Failure;
-use crate::flags::{ForgetNodes, NodeLog, OutputArgs};
-use crate::output::human::Table;
-use crate::output::{self, json};
+use crate::flags::{ForgetNodes, NodeLog};
 
 /// Lists the nodes.
 pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {

@@ -2,13 +2,13 @@
 
 use proto::access::with_key;
 use proto::status::Role;
+use remuda::admin::keys::connect_as;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
-use super::connect::OrFail;
 use super::serve::AnyTier;
-use crate::failure::{Context, Failure};
 use crate::flags::Probe;
 use crate::identity::identity_of;
-use remuda::admin::keys::connect_as;
 
 /// Fails unless the node is alive or ready. Only the second needs a master.
 pub(super) fn run(probe: Probe) -> Result<(), Failure> {

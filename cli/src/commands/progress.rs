@@ -1,8 +1,8 @@
 //! `remuda progress`: lets a task report its progress.
 
+use terminal::failure::{Context, Failure};
 use worker::progress::{Progress as Report, VARIABLE};
 
-use crate::failure::{Context, Failure};
 use crate::flags::Progress;
 
 /// Runs `remuda progress` inside a task. The worker reads the report on demand.

@@ -2,13 +2,13 @@
 
 use proto::limits::REGISTER_VALUE_BYTES;
 use proto::status::Role;
-
-use super::connect::{OrFail, cluster};
-use super::values::{self, Capacity};
-use crate::failure::Failure;
-use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
-use crate::output::{self, json};
 use remuda::admin::nodes::named;
+use terminal::connect::{OrFail, cluster};
+use terminal::failure::Failure;
+use terminal::output::{self, json};
+
+use super::values::{self, Capacity};
+use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 
 const CAPACITY: Capacity = Capacity { place: "register", limit: REGISTER_VALUE_BYTES };
 

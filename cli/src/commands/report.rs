@@ -3,12 +3,12 @@
 use node::display::{format_bytes, format_time, span};
 use proto::time::Duration;
 use remuda::view::{Distribution, Extreme, FailureGroup, Report, plain_text};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::{Context, Failure};
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
-use crate::failure::{Context, Failure};
 use crate::flags;
-use crate::output::human::Table;
-use crate::output::{self, json};
 
 pub(super) fn run(flags: &flags::Report) -> Result<(), Failure> {
     let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?;

@@ -2,13 +2,13 @@
 
 use remuda::Retry;
 use remuda::view::Retried;
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
 use super::submit::{limits, script, variables};
 use super::waiting::wait_for;
-use crate::failure::Failure;
 use crate::flags;
-use crate::output::{self, json};
 
 /// Submits the new job and prints its UUID on standard output.
 pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {

@@ -4,12 +4,11 @@ use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::Uuid;
 use remuda::view::RingNode;
-
-use super::connect::{OrFail, cluster};
-use crate::failure::Failure;
-use crate::flags::OutputArgs;
-use crate::output::human::Table;
-use crate::output::{self, json};
+use terminal::connect::{OrFail, cluster};
+use terminal::failure::Failure;
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
 /// Runs `remuda ring status`.
 pub(super) fn status(flags: &OutputArgs) -> Result<(), Failure> {

@@ -10,13 +10,13 @@ use proto::ids::RingVersion;
 use proto::status::RingAction;
 use remuda::admin::nodes::{described, of_storage};
 use remuda::admin::ring::RingChange;
+use terminal::connect::{OrFail, connect};
+use terminal::failure::{Context, Failure};
+use terminal::output;
+use terminal::output::progress::Progress;
 
-use super::connect::{OrFail, connect};
 use super::ring::{lacking, note_missing, status};
-use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
-use crate::output;
-use crate::output::progress::Progress;
 
 /// Runs `remuda ring`.
 pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {

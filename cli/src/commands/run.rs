@@ -1,11 +1,12 @@
 //! Runs the command that the flags select.
 
+use terminal::failure::Failure;
+
 use super::{
     access, accounting, change, check, cluster, completion, config, dashboard, df, doctor, drain,
     events, explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
     probe, progress, register, report, retry, ring_change, serve, submit, tasks, top,
 };
-use crate::failure::Failure;
 use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Tier, Token};
 use crate::{bench, dev, hosts, pool};
 

@@ -8,12 +8,13 @@ use node::display::span;
 use proto::secret::{MASKED_BYTES, VALUE_BYTES, check_name};
 use proto::time::Duration;
 use remuda::view::WorkerTrust;
+use terminal::connect::cluster;
+use terminal::failure::{Context, Failure};
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::cluster;
-use crate::failure::{Context, Failure};
-use crate::flags::{OutputArgs, Secret, SecretName, TrustWorkers};
-use crate::output::human::Table;
-use crate::output::{self, json};
+use crate::flags::{Secret, SecretName, TrustWorkers};
 
 /// Runs `remuda secret`.
 pub(super) fn run(flags: &Secret) -> Result<(), Failure> {

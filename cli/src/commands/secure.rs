@@ -3,12 +3,11 @@
 use std::io::IsTerminal;
 
 use remuda::admin::secure::Offers;
-
-use super::connect::connect;
-use crate::failure::{Context, Failure};
-use crate::flags::ClusterArgs;
-use crate::output;
-use crate::output::human::Table;
+use terminal::connect::connect;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
+use terminal::output::human::Table;
 
 /// Runs `remuda cluster secure`.
 pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failure> {

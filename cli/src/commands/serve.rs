@@ -15,11 +15,12 @@ use node::stop::Stop;
 use rustix::process::{Pid, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
 use worker::FolderLifetime;
 
-use crate::failure::{Context, Failure};
-use crate::flags::{ClusterArgs, Serve, Tier, VERSION};
-use crate::output;
+use crate::flags::{Serve, Tier, VERSION};
 pub(crate) use joining::admit;
 pub(super) use joining::lasting_data;
 use joining::{Entrance, TemporaryData, own_address, setting};
@@ -175,7 +176,7 @@ fn settings<C: DeserializeOwned>(
     let file = file.or(installed.as_deref());
     let mut entrance = Entrance::default();
     if flags.cluster.is_some() && tier != Tier::Gateway {
-        let found = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
+        let found = terminal::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
         let (masters, person) = resolve(found.addresses).context(|| "read your key".into())?;
         overrides.push(setting("masters", masters.join(",")));
         entrance.person = person;

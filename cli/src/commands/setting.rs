@@ -3,11 +3,12 @@
 use client::logic::jobs::Write;
 use master::logic::replicated::collections::{PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::merges::{MERGE_AT, MERGE_AT_KEY};
+use terminal::connect::{OrFail, connect};
+use terminal::failure::Failure;
+use terminal::flags::ClusterArgs;
+use terminal::output;
 
-use super::connect::{OrFail, connect};
-use crate::failure::Failure;
-use crate::flags::{ClusterArgs, Setting};
-use crate::output;
+use crate::flags::Setting;
 
 pub(super) fn run(
     setting: Setting,

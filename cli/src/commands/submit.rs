@@ -25,11 +25,11 @@ use self::draft::Planned;
 pub(super) use self::draft::{limits, variables};
 pub(super) use self::layers::script;
 use self::needed::Finder;
-use super::connect::OrFail;
-use crate::failure::Failure;
 use crate::flags::Submit;
-use crate::output::progress::TransferBar;
-use crate::output::{self, json};
+use terminal::connect::OrFail;
+use terminal::failure::Failure;
+use terminal::output::progress::TransferBar;
+use terminal::output::{self, json};
 
 /// Submits one job, or all jobs of a file, and prints their UUIDs on standard output.
 pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {

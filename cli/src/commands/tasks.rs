@@ -6,12 +6,12 @@ use node::clock::time_of_day;
 use node::text::first_few;
 use remuda::blocking::Job;
 use remuda::view::{TaskRun, TaskState};
+use terminal::connect::{cluster, job_to_read};
+use terminal::failure::Failure;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
-use super::connect::{cluster, job_to_read};
-use crate::failure::Failure;
 use crate::flags::Tasks;
-use crate::output::human::Table;
-use crate::output::{self, json};
 
 const STATES: [TaskState; 4] =
     [TaskState::Queued, TaskState::Done, TaskState::Failed, TaskState::Cancelled];

@@ -3,7 +3,7 @@
 //! A thread asks the cluster, so that keys work while the masters are slow.
 
 mod screen;
-mod terminal;
+mod window;
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -13,14 +13,14 @@ use crossterm::event::{self, KeyCode, KeyModifiers};
 use node::stop::Stop;
 use remuda::Uuid;
 use remuda::blocking::Cluster;
+use terminal::connect::cluster;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
 
 use self::screen::{Overview, Screen};
-use self::terminal::Terminal;
-use super::connect::cluster;
+use self::window::Terminal;
 use super::report;
-use crate::failure::{Context, Failure};
-use crate::flags::ClusterArgs;
-use crate::output;
 
 /// The pause between two looks at the cluster.
 const PAUSE: Duration = Duration::from_secs(1);

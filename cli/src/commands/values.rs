@@ -5,8 +5,8 @@ use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::failure::{Context, Failure};
-use crate::output;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 /// The limit of a value's length.
 #[derive(Clone, Copy, Debug)]

@@ -8,11 +8,10 @@ use node::stop::Stop;
 use proto::time::Duration;
 use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
-
-use super::connect::OrFail;
-use crate::failure::{Context, Failure};
-use crate::output;
-use crate::output::progress::Progress;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+use terminal::output;
+use terminal::output::progress::Progress;
 
 /// The maximum delay in noticing Ctrl-C during a wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

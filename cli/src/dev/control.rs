@@ -12,12 +12,12 @@ use std::path::Path;
 use node::clock::Clock;
 use proto::time::Duration;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
+use terminal::failure::{Context, Failure};
 
 use super::lock;
 use super::lookup::plan_of;
 use super::plan::Planned;
 use super::record::{self, Process};
-use crate::failure::{Context, Failure};
 
 const FILE: &str = "control";
 

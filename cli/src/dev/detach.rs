@@ -7,9 +7,10 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
+use terminal::output;
+
 use crate::flags::DevStart;
-use crate::output;
 
 const LOG: &str = "dev.log";
 

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
 
 /// Replaces a file atomically, so that readers never see a partial file.
 pub(super) fn replace(path: &Path, text: &str) -> Result<(), Failure> {

@@ -9,9 +9,9 @@ use master::logic::replicated::access::LocalKeys;
 use node::keys::{Credentials, KeyFile, KeyPair, NODE_FILE};
 use proto::access::{check_name, with_key};
 use proto::status::{KeyRole, Role};
+use terminal::failure::{Context, Failure};
 
 use super::plan::Plan;
-use crate::failure::{Context, Failure};
 
 const TIERS: [Role; 4] = [Role::Master, Role::Storage, Role::Balancer, Role::Worker];
 

@@ -11,9 +11,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use terminal::failure::{Context, Failure};
 
 use super::files::make_private;
-use crate::failure::{Context, Failure};
 
 /// The prefix of a socket folder's path. 16 hexadecimal digits follow it.
 const PREFIX: &str = "/tmp/remuda-";

@@ -9,8 +9,7 @@ use node::process::ProcessHandle;
 use proto::time::Duration;
 use rustix::fs::FlockOperation;
 use rustix::process::{Pid, Signal};
-
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
 
 const FILE: &str = "lock";
 

@@ -6,11 +6,11 @@ use client::Client;
 use node::keys::KEY_ENTRY;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use super::plan::Plan;
 use super::{keys, record, roster};
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// Returns the processes and leaders that a folder's cluster is missing.
 pub(crate) fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {

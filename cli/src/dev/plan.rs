@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use proto::status::Role;
 use serde::{Deserialize, Serialize};
+use terminal::failure::{Context, Failure};
 
 use super::files::replace;
 use super::listeners::Listeners;
-use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 
 const FILE: &str = "dev.toml";

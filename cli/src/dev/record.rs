@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use terminal::failure::{Context, Failure};
 
 use super::files::replace;
 use super::supervisor::Change;
-use crate::failure::{Context, Failure};
 
 const FILE: &str = "processes.json";
 

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use client::find::{ClusterLookup, common_registry};
 use proto::ids::ClusterId;
+use terminal::failure::{Context, Failure};
 
 use super::files::make_private;
-use crate::failure::{Context, Failure};
 
 /// Returns the folder of the links, which clients also search.
 pub(crate) fn folder() -> PathBuf {

@@ -13,6 +13,9 @@ use proto::access::without_key;
 use proto::ids::ClusterId;
 use proto::status::Role;
 use proto::time::Duration;
+use remuda::admin::masters;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::control::Requests;
 use super::files::replace;
@@ -26,11 +29,8 @@ use super::supervisor::{Change, Program, Report, Restart, STOP_TIMEOUT, Starter,
 use super::{detach, keys, lock, registry, roster};
 use crate::commands::cluster::InitResult;
 use crate::commands::{cluster, serve};
-use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
-use crate::output;
-use remuda::admin::masters;
 
 /// How long the processes of a killed supervisor may take to exit.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,15 +6,15 @@ use proto::ids::NodeId;
 use proto::status::Role;
 use proto::time::Duration;
 use serde::Serialize;
+use terminal::failure::Failure;
+use terminal::output;
+use terminal::output::human::Table;
 
 use super::lock;
 use super::lookup::{client_of, plan_of};
 use super::plan::{Plan, Planned};
 use super::record::{self, Process};
-use crate::failure::Failure;
 use crate::identity::identity_of;
-use crate::output;
-use crate::output::human::Table;
 
 /// How long to wait for a cluster that is electing a leader.
 const TIMEOUT: Duration = Duration::from_secs(2);

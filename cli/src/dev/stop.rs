@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use terminal::failure::Failure;
+
 use super::listeners::SocketFolder;
 use super::lock::Holder;
 use super::lookup::plan_of;
 use super::registry;
-use crate::failure::Failure;
 
 /// The timeout for the supervisor to exit. It stops four tiers in turn, each within 17 s.
 const TIMEOUT_SECONDS: u32 = 75;

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use proto::messages::owner::OwnerSet;
 use proto::time::Duration;
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::{duration_or_zero, number};
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::{duration_or_zero, number};
 
 /// `remuda invite`.
 #[derive(Debug, Args)]
@@ -98,7 +97,7 @@ pub(crate) struct SetPerson {
 }
 
 fn bytes_or_zero(text: &str) -> Result<u64, String> {
-    if text == "0" { Ok(0) } else { crate::quantity::bytes(text) }
+    if text == "0" { Ok(0) } else { terminal::quantity::bytes(text) }
 }
 
 /// The subcommands of `remuda token`.

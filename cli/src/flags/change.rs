@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use remuda::view::Cause;
+use terminal::flags::OutputArgs;
+use terminal::quantity::number;
 
+use super::Limits;
 use super::submit::local_path;
-use super::{Limits, OutputArgs};
-use crate::quantity::number;
 
 const REPAIR: &str = "Repair";
 

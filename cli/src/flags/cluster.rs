@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::number;
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::number;
 
 /// `remuda cluster`.
 #[derive(Debug, Subcommand)]

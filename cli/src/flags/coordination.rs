@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use proto::time::Duration;
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::duration_or_zero;
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::duration_or_zero;
 
 /// `remuda lock`.
 #[derive(Debug, Args)]

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use super::{ClusterArgs, OutputArgs};
+use terminal::flags::{ClusterArgs, OutputArgs};
 
 /// `remuda dashboard`.
 #[derive(Debug, Args)]

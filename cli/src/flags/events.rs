@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use remuda::view::EventKind;
-
-use super::OutputArgs;
-use crate::quantity::number;
+use terminal::flags::OutputArgs;
+use terminal::quantity::number;
 
 /// `remuda events`.
 #[derive(Debug, Args)]

@@ -4,8 +4,7 @@ use core::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::quantity::number;
+use terminal::quantity::number;
 
 /// `remuda up`.
 #[derive(Debug, Args)]

@@ -1,8 +1,7 @@
 //! The flags of `remuda logs` and `remuda progress`.
 
 use clap::Args;
-
-use super::ClusterArgs;
+use terminal::flags::ClusterArgs;
 
 /// `remuda logs`.
 #[derive(Debug, Args)]

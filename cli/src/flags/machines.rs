@@ -1,8 +1,7 @@
 //! The flags of `remuda nodes`, `remuda health` and `remuda doctor`.
 
 use clap::{Args, Subcommand};
-
-use super::{ClusterArgs, OutputArgs};
+use terminal::flags::{ClusterArgs, OutputArgs};
 
 /// `remuda nodes`.
 #[derive(Debug, Args)]

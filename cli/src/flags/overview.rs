@@ -7,9 +7,9 @@ use std::fmt::Write;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, Error, FromArgMatches};
+use terminal::output::style;
 
 use super::Flags;
-use crate::output::style;
 
 /// All visible commands, grouped by purpose.
 const GROUPS: &[(&str, &[&str])] = &[

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use proto::time::Duration;
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::{bytes, duration, number};
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::{bytes, duration, number};
 
 /// `remuda pool`.
 #[derive(Debug, Args)]
@@ -83,7 +82,7 @@ pub(crate) enum PoolCommand {
 
 /// Parses a resource. A label has no amount.
 fn resource(text: &str) -> Result<(String, Option<u64>), String> {
-    let (name, amount) = crate::quantity::resource(text)?;
+    let (name, amount) = terminal::quantity::resource(text)?;
     if !proto::description::is_resource_name(&name) {
         return Err("a name has letters, digits and - _ . /".into());
     }

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use proto::time::Duration;
-
-use super::OutputArgs;
-use crate::quantity::{duration, register};
+use terminal::flags::OutputArgs;
+use terminal::quantity::{duration, register};
 
 /// The subcommands of `remuda register`.
 #[derive(Debug, Subcommand)]

@@ -1,9 +1,8 @@
 //! The flags of `remuda ring`.
 
 use clap::{Args, Subcommand};
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::number;
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::number;
 
 /// `remuda ring`.
 #[derive(Debug, Subcommand)]

@@ -1,8 +1,7 @@
 //! The flags of `remuda secret`.
 
 use clap::{Args, Subcommand};
-
-use super::{ClusterArgs, OutputArgs};
+use terminal::flags::{ClusterArgs, OutputArgs};
 
 /// The subcommands of `remuda secret`.
 #[derive(Debug, Subcommand)]

@@ -8,9 +8,8 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use proto::ids::JobId;
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::time::Duration;
-
-use super::OutputArgs;
-use crate::quantity::{self, number};
+use terminal::flags::OutputArgs;
+use terminal::quantity::{self, number};
 
 const TASKS: &str = "Tasks";
 const FILES: &str = "Program and files";

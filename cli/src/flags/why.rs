@@ -2,9 +2,8 @@
 
 use clap::Args;
 use proto::limits::TASKS_PER_JOB;
-
-use super::{ClusterArgs, OutputArgs};
-use crate::quantity::number;
+use terminal::flags::{ClusterArgs, OutputArgs};
+use terminal::quantity::number;
 
 /// `remuda explain`.
 #[derive(Debug, Args)]

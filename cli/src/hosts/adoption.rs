@@ -12,13 +12,13 @@ use node::stop::Stop;
 use proto::access::key_of;
 use proto::ids::ClusterId;
 use proto::status::Role;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::record::{Files, Host, Record};
 use super::requests::{Place, TIERS};
 use super::settling::{Admin, is_at};
 use super::ssh::{Ssh, for_all};
-use crate::failure::{Context, Failure};
-use crate::output;
 
 /// Describes the folder whose nodes know one of the masters. Its name is the first admin's choice.
 const SCRIPT: &str = r#"

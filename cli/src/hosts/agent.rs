@@ -6,14 +6,14 @@ use master::logic::replicated::access::LocalKeys;
 use node::config::NodeConfig;
 use node::keys::{Credentials, NODE_FILE};
 use proto::status::Role;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::machine::config_of;
 use super::requests::{Entrance, MARK, Place, Reply, Request, TIERS, own_digest};
 use super::service;
 use crate::commands::{cluster, serve};
 use crate::dev::lock::is_held;
-use crate::failure::{Context, Failure};
-use crate::output;
 
 /// Runs `remuda host`.
 pub(crate) fn run() -> Result<(), Failure> {

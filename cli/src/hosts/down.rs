@@ -1,15 +1,15 @@
 //! `remuda down`: stops the hosts of a cluster, and deletes their folders.
 
 use node::stop::Stop;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::adoption;
 use super::record::{EXTENSION, Files, Host, Record};
 use super::requests::Request;
 use super::settling::Admin;
 use super::ssh::{Ssh, for_all};
-use crate::failure::{Context, Failure};
 use crate::flags::Down;
-use crate::output;
 
 /// Stops a host. It touches only a folder of this cluster, and fails if the supervisor still runs.
 /// The configurations name the cluster too, in case the file `cluster` is damaged.

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use node::stop::Stop;
 use proto::status::Role;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use crate::commands::serve::{end_with, end_with_folder};
 use crate::dev::lock::Lock;
 use crate::dev::supervisor::{Change, Program, Restart, STOP_TIMEOUT, Supervisor};
-use crate::failure::{Context, Failure};
 use crate::flags::Serve;
-use crate::output;
 
 /// The tiers in the order of their stages: the last stops first.
 const STAGES: [Role; 5] =

@@ -10,9 +10,9 @@ use proto::ids::ClusterId;
 use proto::status::Role;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+use terminal::failure::{Context, Failure};
 
 use super::requests::Place;
-use crate::failure::{Context, Failure};
 
 /// The balancers of a cluster: one group.
 pub(super) const BALANCERS: usize = 2;

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use proto::status::Role;
 use serde::{Deserialize, Serialize};
-
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
 
 /// The tiers of a host, in the order of their ports.
 pub(super) const TIERS: [Role; 4] = [Role::Master, Role::Balancer, Role::Storage, Role::Worker];

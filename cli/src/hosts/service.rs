@@ -13,11 +13,11 @@ use node::clock::Clock;
 use node::stop::Stop;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
 
 use super::requests::TIERS;
 use crate::child;
 use crate::dev::lock::{Holder, is_held};
-use crate::failure::{Context, Failure};
 
 /// The time for stopping four tiers in turn.
 const STOP_SECONDS: u32 = 75;

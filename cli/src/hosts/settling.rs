@@ -18,15 +18,15 @@ use remuda::admin::ring::RingChange;
 use remuda::admin::{keys, masters, nodes};
 use remuda::blocking::Cluster;
 use remuda::view::{HealthState, KeyState};
+use terminal::connect::{OrFail, cluster};
+use terminal::failure::Failure;
+use terminal::flags::ClusterArgs;
+use terminal::output;
 
 use super::record::Host;
 use super::requests::{Entrance, Reply, Request, TIERS};
 use super::ssh::Ssh;
 use crate::child;
-use crate::commands::connect::{OrFail, cluster};
-use crate::failure::Failure;
-use crate::flags::ClusterArgs;
-use crate::output;
 
 /// The reason of a drain for a restart. A later run resumes such workers.
 const DRAIN_REASON: &str = "remuda up";

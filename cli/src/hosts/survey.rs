@@ -7,12 +7,12 @@ use std::process::Command;
 use node::stop::Stop;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::failure::Failure;
 
 use super::record::{Host, Record};
 use super::requests::{Place, Reply, Request, own_digest};
 use super::ssh::{Ssh, for_all};
 use crate::child;
-use crate::failure::Failure;
 use crate::flags::Up;
 
 /// The most hosts of a cluster. More are a task for a configuration tool.

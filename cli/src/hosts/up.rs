@@ -8,6 +8,9 @@ use node::stop::Stop;
 use proto::access::with_key;
 use proto::status::Role;
 use proto::time::Duration;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
+use terminal::output;
 
 use super::record::{BALANCERS, Files, Host, Record, assign_tiers};
 use super::requests::{Entrance, Reply, Request};
@@ -15,10 +18,7 @@ use super::settling::{Admin, errors_of, is_at};
 use super::ssh::{Ssh, for_all};
 use super::survey::{Python, Survey, Surveyed, named};
 use super::{adoption, down};
-use crate::commands::doctor;
-use crate::failure::{Context, Failure};
-use crate::flags::{ClusterArgs, Doctor, OutputArgs, Up};
-use crate::output;
+use crate::flags::Up;
 
 /// How long a run waits for a healthy cluster: after each restart, and at its end.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -405,10 +405,8 @@ impl Run {
     /// Runs the doctor, and says what the cluster lacks.
     fn conclude(self, python: &Python) -> Result<(), Failure> {
         let cluster_args = ClusterArgs { cluster: Some(self.files.key.display().to_string()) };
-        let diagnosis = doctor::run(&Doctor {
-            local: false,
-            listing: OutputArgs { json: false, cluster_args },
-        });
+        let diagnosis = terminal::connect::cluster(&cluster_args)
+            .and_then(|it| terminal::diagnosis::print(&it.diagnose()?, false));
         let first = self.record.hosts.first().map_or("", |it| &it.name);
         output::notes(match self.record.hosts.len() {
             _ if self.record.is_partial => None,

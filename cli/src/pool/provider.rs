@@ -6,11 +6,11 @@ use std::process::Command;
 
 use node::stop::Stop;
 use proto::time::Duration;
+use terminal::failure::Failure;
 
 use super::logic::decisions::Listed;
 use super::logic::size::WorkerSize;
 use crate::child;
-use crate::failure::Failure;
 
 /// Returns the script of a built-in provider.
 pub(super) fn built_in(name: &str) -> Option<&'static str> {

@@ -9,17 +9,18 @@ use node::stop::Stop;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use remuda::view;
+use terminal::connect::{OrFail, cluster, find};
+use terminal::failure::{Context, Failure};
+use terminal::flags::OutputArgs;
+use terminal::output::human::Table;
+use terminal::output::{self, json};
 
 use super::logic::decisions::{Leaving, Limits, Pool, Step};
 use super::logic::size::WorkerSize;
 use super::provider::{self, Provider};
 use super::start_script::{Template, template};
 use crate::child::last_lines;
-use crate::commands::connect::{OrFail, cluster, find};
-use crate::failure::{Context, Failure};
-use crate::flags::{self, OutputArgs, PoolCommand};
-use crate::output::human::Table;
-use crate::output::{self, json};
+use crate::flags::{self, PoolCommand};
 
 /// The interval between questions to the masters.
 const INTERVAL: Duration = Duration::from_secs(2);

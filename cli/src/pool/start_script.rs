@@ -2,9 +2,9 @@
 
 use node::keys::Credentials;
 use node::text::quoted;
+use terminal::failure::{Context, Failure};
 
 use super::logic::size::WorkerSize;
-use crate::failure::{Context, Failure};
 use crate::flags::Pool;
 
 /// Returns the script of all allocations.

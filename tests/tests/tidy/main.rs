@@ -28,11 +28,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client"]),
-    ("cli", EVERY_TIER),
-    ("cluster-tests", EVERY_TIER),
+    ("terminal", &["proto", "node", "client", "remuda", "transfer"]),
+    ("cli", EVERY_CRATE),
+    ("cluster-tests", EVERY_CRATE),
 ];
 
-const EVERY_TIER: &[&str] = &[
+const EVERY_CRATE: &[&str] = &[
     "proto",
     "node",
     "fake-disk",
@@ -46,6 +47,7 @@ const EVERY_TIER: &[&str] = &[
     "transfer",
     "mount",
     "worker",
+    "terminal",
 ];
 
 /// Third-party crates, and the only workspace crates that may use them.
@@ -55,7 +57,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("zmq", &["node", "cluster-tests"]),
     ("zmq-sys", &["node"]),
     ("fuser", &["mount"]),
-    ("clap", &["cli", "cluster-tests"]),
+    ("clap", &["terminal", "cli", "cluster-tests"]),
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),
@@ -212,16 +214,6 @@ fn every_crate_inherits_what_the_workspace_sets() {
         }
     }
     none("a crate that does not inherit from the workspace", found);
-}
-
-#[test]
-fn flags_are_parsed_in_programs_only() {
-    let found = rust_files()
-        .iter()
-        .filter(|file| !file.path.starts_with("cli/") && !file.path.contains("/src/bin/"))
-        .flat_map(|file| file.uses_of(&["clap"]))
-        .collect();
-    none("clap outside cli and bin/", found);
 }
 
 #[test]

@@ -11,11 +11,11 @@ use proto::description::{JobDescription, Program, Runtime};
 use proto::ids::JobId;
 use proto::status::TaskState;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 
 use crate::bench::cluster::BenchCluster;
 use crate::bench::noop::new_job;
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// More tasks than can run in the hours that any number of kills takes.
 const TASKS: u64 = 10_000_000;

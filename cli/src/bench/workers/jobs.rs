@@ -9,11 +9,11 @@ use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::{JobId, TaskIndex};
 use proto::status::JobState;
 use proto::time::Duration;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
 use worker::stand_ins::LONG_FROM;
 
 use super::super::noop::new_job;
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
 
 /// The bytes that each task prints.
 const OUTPUT_BYTES: u32 = 100;

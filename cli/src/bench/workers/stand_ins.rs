@@ -9,16 +9,16 @@ use proto::ids::NodeId;
 use proto::messages::access::AccessJoin;
 use proto::status::Role;
 use proto::time::Duration;
+use remuda::admin::keys::connect_as;
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 use worker::stand_ins::StandIns;
 
 use super::super::cluster::Shape;
 use super::super::site::{Site, node_command, yield_to_servers};
-use crate::commands::connect::OrFail;
 use crate::commands::serve::end_with;
-use crate::failure::{Context, Failure};
 use crate::flags::Bench;
-use crate::output;
-use remuda::admin::keys::connect_as;
 
 /// The descriptors of one stand-in: two for each of seven sockets, its waker, and a caller's.
 const DESCRIPTORS: u64 = 18;

@@ -13,8 +13,7 @@ use node::keys::NODE_FILE;
 use node::logic::network::Dismissal;
 use node::text::quoted;
 use proto::status::Role;
-
-use crate::failure::{Context, Failure};
+use terminal::failure::{Context, Failure};
 
 /// Returns the path of the marker. A master's is removed with its log, which it must not use again.
 fn marker(data: &Path, tier: Role) -> PathBuf {

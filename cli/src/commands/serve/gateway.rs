@@ -4,12 +4,11 @@ use gateway::Gateway;
 use gateway::config::Config;
 use node::keys::{KEY_ENTRY, NODE_FILE};
 use node::stop::Stop;
-use remuda::blocking::Cluster;
-
-use crate::commands::connect::find;
-use crate::failure::{Context, Failure};
-use crate::flags::ClusterArgs;
 use remuda::admin::keys::TIMEOUT;
+use remuda::blocking::Cluster;
+use terminal::connect::find;
+use terminal::failure::{Context, Failure};
+use terminal::flags::ClusterArgs;
 
 /// `named` is the value of `--cluster`.
 pub(super) fn run(config: &Config, named: Option<&str>, stop: &Stop) -> Result<(), Failure> {

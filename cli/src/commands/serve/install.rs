@@ -10,9 +10,8 @@ use proto::status::Role;
 use proto::time::Duration;
 use rustix::fs::Mode;
 use serde::Serialize;
-
-use crate::failure::{Context, Failure};
-use crate::output;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 /// The program that the units start.
 const PROGRAM: &str = "/usr/local/bin/remuda";

@@ -9,12 +9,12 @@ use node::keys::{self, Credentials};
 use proto::access::{key_of, without_key};
 use proto::messages::access::AccessJoin;
 use proto::status::Role;
-use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
-
-use crate::commands::connect::OrFail;
-use crate::failure::{Context, Failure};
-use crate::identity::identity_of;
 use remuda::admin::keys::{accept, connect_as};
+use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+
+use crate::identity::identity_of;
 
 /// The way of a node into its cluster.
 #[derive(Debug, Default)]

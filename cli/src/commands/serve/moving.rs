@@ -9,9 +9,9 @@ use std::time::Duration;
 use node::network::listen_once;
 use node::stop::Stop;
 use proto::access::without_key;
+use terminal::failure::Failure;
 
 use super::joining::route_to;
-use crate::failure::Failure;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -4,8 +4,7 @@ use std::ops::Range;
 
 use proto::description::Array;
 use proto::limits::TASKS_PER_JOB;
-
-use crate::failure::Failure;
+use terminal::failure::Failure;
 
 /// The maximum number of separate runs in a list. They must fit into a job description.
 const RUNS: u64 = 400_000;

@@ -10,6 +10,7 @@ use proto::description::{ALL_CPUS, Noop, STDIN_INPUT};
 use proto::ids::JobId;
 use proto::time::Duration;
 use remuda::{CheckedCommand, Command, Input, Limits, Source};
+use terminal::failure::{Context, Failure};
 use transfer::{ImageSource, Import};
 
 use super::array::Numbers;
@@ -18,7 +19,6 @@ use super::layers::{claim_input, read_all, standard_input};
 use super::needed::Finder;
 use super::{inputs, notes};
 use crate::commands::files::is_source;
-use crate::failure::{Context, Failure};
 use crate::flags::{self, Submit};
 
 /// The maximum size of a list read from standard input or a pipe.
@@ -279,7 +279,7 @@ fn set_software(
                 let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some()
                     || std::path::Path::new("/proc/driver/nvidia").exists();
                 if !sees_cuda && flags.limits.resources.iter().any(|it| it.0 == "gpu") {
-                    crate::output::note(
+                    terminal::output::note(
                         "this machine has no NVIDIA driver, so conda may choose builds without \
                          CUDA; set CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6",
                     );

@@ -6,13 +6,13 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use node::text;
+use terminal::failure::Failure;
 use toml::{Table, Value};
 
 use super::draft::Planned;
 use super::layers::standard_input;
 use super::needed::Finder;
 use super::{draft, layers};
-use crate::failure::Failure;
 use crate::flags::Submit;
 
 /// The maximum size of the file.

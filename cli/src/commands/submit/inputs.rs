@@ -5,10 +5,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use node::text::{is_url, tidy_path};
 use remuda::{Input, Source};
+use terminal::failure::Failure;
 use transfer::Location;
 
 use crate::commands::files::{is_source, url_of};
-use crate::failure::Failure;
 
 /// The origin of one input.
 #[derive(Debug, PartialEq, Eq)]

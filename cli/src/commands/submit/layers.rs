@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, FromArgMatches};
 use node::text;
+use terminal::failure::{Context, Failure};
+use terminal::output;
 
 use super::inputs;
-use crate::failure::{Context, Failure};
 use crate::flags::{Limits, Submit};
-use crate::output;
 
 /// The maximum size of a script that is read into memory.
 const SCRIPT_BYTES: u64 = 16 << 20;

@@ -4,12 +4,13 @@
 use proto::ids::{FileId, JobId};
 use remuda::blocking::Cluster;
 use remuda::{Source, Uuid};
+use terminal::connect::cluster;
+use terminal::failure::Failure;
+use terminal::flags::ClusterArgs;
+use terminal::output::progress::RemoteBar;
 use transfer::{Import, Transfers};
 
-use crate::commands::connect::cluster;
-use crate::failure::Failure;
-use crate::flags::{ClusterArgs, Submit};
-use crate::output::progress::RemoteBar;
+use crate::flags::Submit;
 
 /// The base of placeholder UUIDs. Until a job from a file is submitted, or an import is done, its UUID
 /// is this plus its position.

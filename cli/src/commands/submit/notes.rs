@@ -4,13 +4,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use client::{CheckedDraft, LinesFrom, Tasks};
+use node::display::format_bytes;
 use proto::description::WORKDIR_INPUT;
+use terminal::connect::OrFail;
+use terminal::failure::Failure;
 
 use super::layers::start_of;
-use crate::commands::connect::OrFail;
-use crate::failure::Failure;
 use crate::flags::Submit;
-use node::display::format_bytes;
 
 /// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;

@@ -5,9 +5,9 @@ use proto::time::Duration;
 use remuda::Uuid;
 use remuda::blocking::Cluster;
 use remuda::view::{Health, HealthState, JobSearch, JobState, JobStatus, plain_text};
+use terminal::output::human::Table;
 
-use super::terminal::Size;
-use crate::output::human::Table;
+use super::window::Size;
 
 const COLUMNS: [&str; 8] =
     ["JOB", "STATE", "PROGRESS", "TASKS", "FAILED", "RUNNING", "TIME", "OWNER"];

@@ -13,18 +13,18 @@ use crate::flags::ClusterArgs;
 use crate::output;
 
 /// Connects to the selected cluster.
-pub(crate) fn cluster(place: &ClusterArgs) -> Result<Cluster, Failure> {
+pub fn cluster(place: &ClusterArgs) -> Result<Cluster, Failure> {
     node::log::show_notes(output::note);
     Ok(Cluster::at(find(place)?.addresses)?.with_timeout(TIMEOUT.to_std()))
 }
 
 /// Returns a client of the selected cluster, for the requests that crate `remuda` does not have.
-pub(crate) fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
+pub fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
     Ok(cluster(place)?.client().with_replicas(0))
 }
 
 /// Locates the selected cluster without contacting it.
-pub(crate) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
+pub fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
     let around = ClusterLookup::of_process(place.cluster.clone());
     let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
     let note_if_unnamed = |found: &ClusterAddresses| {
@@ -45,7 +45,7 @@ pub(crate) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
 }
 
 /// An extension trait that converts client errors to failures.
-pub(crate) trait OrFail<T> {
+pub trait OrFail<T> {
     /// Converts the error to a failure with an exit code.
     fn or_fail(self) -> Result<T, Failure>;
 }
@@ -57,7 +57,7 @@ impl<T> OrFail<T> for Result<T, ClientError> {
 }
 
 /// Finds a job whose tasks are to be shown, and says so if it is only a retry.
-pub(super) fn job_to_read(cluster: &Cluster, text: &str) -> Result<Job, Failure> {
+pub fn job_to_read(cluster: &Cluster, text: &str) -> Result<Job, Failure> {
     let job = cluster.job(text)?;
     crate::output::notes(job.part_note()?);
     Ok(job)

@@ -8,7 +8,7 @@ use clap::builder::styling::{AnsiColor, Style, Styles};
 
 /// An output stream that may support colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stream {
+pub enum Stream {
     /// Standard output.
     Output,
     /// Standard error.
@@ -26,7 +26,7 @@ impl Stream {
     }
 
     /// Applies a style to the text if the stream supports colours.
-    pub(crate) fn paint(self, style: Style, text: &str) -> String {
+    pub fn paint(self, style: Style, text: &str) -> String {
         if self.has_colour() { format!("{style}{text}{style:#}") } else { text.to_owned() }
     }
 }
@@ -37,7 +37,7 @@ fn wants_colour(is_terminal: bool, no_color: Option<&OsStr>, term: Option<&OsStr
 }
 
 /// Returns the styles for help and usage errors.
-pub(crate) fn help() -> Styles {
+pub fn help() -> Styles {
     Styles::styled()
         .header(AnsiColor::Green.on_default().bold())
         .usage(AnsiColor::Green.on_default().bold())
@@ -49,22 +49,22 @@ pub(crate) fn help() -> Styles {
 }
 
 /// Returns the style of the `error:` label.
-pub(crate) fn error() -> Style {
+pub fn error() -> Style {
     AnsiColor::Red.on_default().bold()
 }
 
 /// Returns the style of the `hint:` label.
-pub(crate) fn hint() -> Style {
+pub fn hint() -> Style {
     AnsiColor::Cyan.on_default().bold()
 }
 
 /// Returns the style of the `note:` label.
-pub(crate) fn note() -> Style {
+pub fn note() -> Style {
     AnsiColor::Yellow.on_default().bold()
 }
 
 /// Returns the style for the state of a job, task or tier. Other words get no style.
-pub(crate) fn state(word: &str) -> Style {
+pub fn state(word: &str) -> Style {
     match word {
         "done" | "ok" => AnsiColor::Green.on_default(),
         "running" => AnsiColor::Blue.on_default(),

@@ -7,12 +7,12 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use node::units::scaled;
-pub(crate) use node::units::{bytes, duration};
+pub use node::units::{bytes, duration};
 use proto::time::Duration;
 
 /// Returns a parser for whole numbers in `range`. A nonempty `note`, such as the default, is
 /// appended to its error message.
-pub(crate) fn number<T>(
+pub fn number<T>(
     range: RangeInclusive<T>,
     note: &'static str,
 ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static
@@ -30,7 +30,7 @@ where
 }
 
 /// Parses the address of a register, such as `7` or `0x1f`.
-pub(crate) fn register(text: &str) -> Result<u64, String> {
+pub fn register(text: &str) -> Result<u64, String> {
     let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
     // The standard library would also accept a sign.
     let is_number = digits.bytes().all(|it| it.is_ascii_hexdigit());
@@ -39,7 +39,7 @@ pub(crate) fn register(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a named resource with its amount: `gpu=2`, or `a100` for an amount of 1.
-pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
+pub fn resource(text: &str) -> Result<(String, u64), String> {
     let (name, amount) = text.split_once('=').unwrap_or((text, "1"));
     let amount = amount.parse::<u32>().ok().filter(|amount| *amount > 0);
     let amount = amount.ok_or("the amount is a whole number from 1 on, as in gpu=1")?;
@@ -47,7 +47,7 @@ pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
 }
 
 /// Parses a limit on running tasks: `matlab=5` for a named limit, or `5` for the job itself.
-pub(crate) fn limit(text: &str) -> Result<(String, u64), String> {
+pub fn limit(text: &str) -> Result<(String, u64), String> {
     let (name, most) = text.split_once('=').unwrap_or(("", text));
     let most = most
         .parse()
@@ -58,12 +58,12 @@ pub(crate) fn limit(text: &str) -> Result<(String, u64), String> {
 }
 
 /// Parses a duration that may be 0.
-pub(crate) fn duration_or_zero(text: &str) -> Result<Duration, String> {
+pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
     if ["0", "0s", "0ms"].contains(&text) { Ok(Duration::ZERO) } else { duration(text) }
 }
 
 /// Parses a number of CPUs, such as `2`, `0.5` or `all`, into thousandths.
-pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
+pub fn cpu_milli(text: &str) -> Result<u32, String> {
     if text == "all" {
         return Ok(proto::description::ALL_CPUS);
     }
@@ -73,6 +73,18 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
         Ok(0) => Err("a task takes at least a thousandth of a CPU: 0.001".to_owned()),
         Ok(milli) => Ok(milli),
         Err(_) => Err(wrong.to_owned()),
+    }
+}
+
+/// Parses the number of masters of a local cluster.
+pub fn odd_masters(text: &str) -> Result<u32, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        "5" => Ok(5),
+        _ => Err("use 1, 3 or 5 masters: an even number tolerates no more failures than \
+                one fewer"
+            .into()),
     }
 }
 

@@ -8,7 +8,7 @@ use super::style;
 pub(super) static IS_LINE_OPEN: AtomicBool = AtomicBool::new(false);
 
 /// Terminates an unfinished line of task output, so that Remuda's messages start on a new line.
-pub(crate) fn end_line() {
+pub fn end_line() {
     if IS_LINE_OPEN.swap(false, Ordering::Relaxed) {
         // Ignore a closed standard error.
         let _ = writeln!(std::io::stderr());
@@ -16,7 +16,7 @@ pub(crate) fn end_line() {
 }
 
 /// Prints a note on standard error.
-pub(crate) fn note(text: &str) {
+pub fn note(text: &str) {
     end_line();
     // Ignore a closed standard error.
     let label = style::Stream::Error.paint(style::note(), "note:");
@@ -24,6 +24,6 @@ pub(crate) fn note(text: &str) {
 }
 
 /// Prints several notes.
-pub(crate) fn notes(texts: impl IntoIterator<Item: AsRef<str>>) {
+pub fn notes(texts: impl IntoIterator<Item: AsRef<str>>) {
     texts.into_iter().for_each(|text| note(text.as_ref()));
 }

@@ -9,12 +9,12 @@ use super::style;
 use crate::failure::{Context, Failure};
 
 /// Writes text to standard output and flushes it.
-pub(crate) fn print(text: &str) -> Result<(), Failure> {
+pub fn print(text: &str) -> Result<(), Failure> {
     print_bytes(text.as_bytes())
 }
 
 /// Writes bytes to standard output and flushes them.
-pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     stdout
         .write_all(bytes)
@@ -25,7 +25,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Records if these bytes leave an unfinished line on the stream that receives notes.
-pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
+pub fn wrote(stream: style::Stream, bytes: &[u8]) {
     static IS_ONE_PLACE: LazyLock<bool> = LazyLock::new(|| {
         let place = |stream| rustix::fs::fstat(stream).map(|it| (it.st_dev, it.st_ino));
         place(rustix::stdio::stdout()) == place(rustix::stdio::stderr())
@@ -38,7 +38,7 @@ pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
 }
 
 /// Lets a stop signal end this process with success, between two lines of output.
-pub(crate) fn end_on_signals() -> Result<(), Failure> {
+pub fn end_on_signals() -> Result<(), Failure> {
     node::stop::Stop::on_signals().context(|| "watch for signals".into())?.on_request(|| {
         let _whole_lines = std::io::stdout().lock();
         std::process::exit(0);

@@ -16,27 +16,27 @@ const TASKS: &str = "[{bar:40}] {percent:>3} %  {pos} of {len} tasks ({rate}){ms
 
 /// A progress bar on the last line of a terminal. It is cleared on drop.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
     /// Creates a bar for the tasks of a job.
-    pub(crate) fn tasks(whole: u64) -> Progress {
+    pub fn tasks(whole: u64) -> Progress {
         Progress::new(ProgressBar::new(whole), TASKS)
     }
 
     /// Creates a bar for the blocks of storage nodes. The total is set later.
-    pub(crate) fn blocks() -> Progress {
+    pub fn blocks() -> Progress {
         Progress::new(ProgressBar::new(0), BLOCKS)
     }
 
     /// Creates a line for a walk over blocks, whose total is known only at its end.
-    pub(crate) fn walk() -> Progress {
+    pub fn walk() -> Progress {
         Progress::new(ProgressBar::no_length(), WALK)
     }
 
-    pub(crate) fn show_walk(&self, block_count: u64, byte_count: u64) {
+    pub fn show_walk(&self, block_count: u64, byte_count: u64) {
         if self.is_visible() {
             self.bar.set_message(block_count.to_string());
             self.bar.set_position(byte_count);
@@ -59,19 +59,19 @@ impl Progress {
     }
 
     /// Returns true if the bar is visible. Otherwise callers need not query the progress.
-    pub(crate) fn is_visible(&self) -> bool {
+    pub fn is_visible(&self) -> bool {
         !self.bar.is_hidden()
     }
 
     /// Shows the number of finished blocks, their total, and the bytes moved.
-    pub(crate) fn show_blocks(&mut self, done: u64, whole: u64, moved: &str) {
+    pub fn show_blocks(&mut self, done: u64, whole: u64, moved: &str) {
         self.bar.set_message(format!(", {moved} moved"));
         self.bar.set_length(whole);
         self.bar.set_position(done);
     }
 
     /// Shows the numbers of finished, failed and running tasks.
-    pub(crate) fn show_tasks(&mut self, ended: u64, failed: u64, running: u64) {
+    pub fn show_tasks(&mut self, ended: u64, failed: u64, running: u64) {
         let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
         self.bar.set_message(format!("{failed}, {running} running"));
         self.bar.set_position(ended);
@@ -80,13 +80,13 @@ impl Progress {
 
 /// The bar of an upload or download. It appears for a folder or a large file.
 #[derive(Debug, Default)]
-pub(crate) struct TransferBar(Option<Progress>);
+pub struct TransferBar(Option<Progress>);
 
 impl TransferBar {
     /// A rough estimate of one second of transfer.
     const LARGE_BYTES: u64 = 64 << 20;
 
-    pub(crate) fn show(&mut self, so_far: Transferred) {
+    pub fn show(&mut self, so_far: Transferred) {
         let progress = match so_far.total_bytes {
             Some(..=TransferBar::LARGE_BYTES) => return,
             Some(whole) => {
@@ -103,7 +103,7 @@ impl TransferBar {
 
 /// The bar of a transfer that workers carry out.
 #[derive(Debug, Default)]
-pub(crate) struct RemoteBar(Option<Progress>);
+pub struct RemoteBar(Option<Progress>);
 
 impl transfer::Watcher for RemoteBar {
     fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64) {

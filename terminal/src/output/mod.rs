@@ -4,12 +4,12 @@
 //! colour, but all output is readable without colour. Writing never panics; a closed pipe ends the
 //! command quietly.
 
-pub(crate) mod human;
-pub(crate) mod json;
+pub mod human;
+pub mod json;
 mod notes;
-pub(crate) mod progress;
+pub mod progress;
 mod stdout;
-pub(crate) mod style;
+pub mod style;
 
-pub(crate) use self::notes::{end_line, note, notes};
-pub(crate) use self::stdout::{end_on_signals, print, print_bytes, wrote};
+pub use self::notes::{end_line, note, notes};
+pub use self::stdout::{end_on_signals, print, print_bytes, wrote};

@@ -5,11 +5,11 @@ use serde::Serialize;
 use crate::failure::{Context, Failure};
 
 /// Prints a value as one line of JSON.
-pub(crate) fn print(value: &impl Serialize) -> Result<(), Failure> {
+pub fn print(value: &impl Serialize) -> Result<(), Failure> {
     super::print(&(text(value)? + "\n"))
 }
 
 /// Formats a value as JSON.
-pub(crate) fn text(value: &impl Serialize) -> Result<String, Failure> {
+pub fn text(value: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(value).context(|| "write JSON".into())
 }

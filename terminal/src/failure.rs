@@ -15,7 +15,7 @@ use crate::output::style::{self, Stream};
 
 /// The exit code of a command that ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// The reader of standard output closed the pipe.
     ReaderGone = 0,
     /// The job or the command failed.
@@ -30,7 +30,7 @@ pub(crate) enum Exit {
 
 /// A command that did not succeed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     exit: Exit,
     text: String,
     hint: Option<String>,
@@ -40,36 +40,36 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Creates a failure of the job or the command.
-    pub(crate) fn failed(text: impl Into<String>) -> Failure {
+    pub fn failed(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Failed, text: text.into(), hint: None, signal: None }
     }
 
     /// Creates a failure for a wrong command line or configuration.
-    pub(crate) fn usage(text: impl Into<String>) -> Failure {
+    pub fn usage(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Usage, ..Failure::failed(text) }
     }
 
     /// Creates a failure for a cluster in which no master responds.
-    pub(crate) fn unreachable(text: impl Into<String>) -> Failure {
+    pub fn unreachable(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Unreachable, ..Failure::failed(text) }
     }
 
     /// Creates a failure without a message for an interrupted wait. The caller explains how to
     /// continue.
-    pub(crate) fn interrupted(stop: &Stop) -> Failure {
+    pub fn interrupted(stop: &Stop) -> Failure {
         Failure { exit: Exit::Interrupted, signal: stop.signal(), ..Failure::failed("") }
     }
 
-    pub(crate) fn is_unreachable(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         self.exit == Exit::Unreachable
     }
 
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         &self.text
     }
 
     /// Creates a failure for an error in writing to standard output.
-    pub(crate) fn output(error: &io::Error) -> Failure {
+    pub fn output(error: &io::Error) -> Failure {
         let exit = match error.kind() {
             io::ErrorKind::BrokenPipe => Exit::ReaderGone,
             _ => Exit::Failed,
@@ -79,7 +79,7 @@ impl Failure {
 
     /// Creates a failure without a message, for an error that was already reported, for example by
     /// a child process.
-    pub(crate) fn said(code: Option<i32>) -> Failure {
+    pub fn said(code: Option<i32>) -> Failure {
         let exit = match code {
             Some(2) => Exit::Usage,
             Some(3) => Exit::Unreachable,
@@ -89,17 +89,17 @@ impl Failure {
     }
 
     /// Adds a hint on how to fix the problem.
-    pub(crate) fn hint(self, hint: impl Into<String>) -> Failure {
+    pub fn hint(self, hint: impl Into<String>) -> Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
 
     /// Prefixes the message with the location of the error.
-    pub(crate) fn within(self, place: &str) -> Failure {
+    pub fn within(self, place: &str) -> Failure {
         Failure { text: format!("{place}: {}", self.text), ..self }
     }
 
     /// Prints the failure on standard error and returns its exit code.
-    pub(crate) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         if self.exit != Exit::ReaderGone && !self.text.is_empty() {
             crate::output::end_line();
             let mut stderr = io::stderr().lock();
@@ -144,7 +144,7 @@ impl From<remuda::Error> for Failure {
 }
 
 /// An extension trait that adds the attempted action to an error.
-pub(crate) trait Context<T> {
+pub trait Context<T> {
     /// Converts an error to a failure whose message begins with "cannot" and the action.
     fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }

@@ -8,23 +8,23 @@ const STATE: &str = "STATE";
 
 /// A table with a header row.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// Creates an empty table with these columns.
-    pub(crate) fn new(head: &[&str]) -> Table {
+    pub fn new(head: &[&str]) -> Table {
         Table { rows: vec![head.iter().map(|cell| cell.to_uppercase()).collect()] }
     }
 
     /// Adds a row; an empty cell is shown as `-`.
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
+    pub fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
     }
 
     /// Removes the columns from `first` on in which no row has a value.
-    pub(crate) fn without_empty_from(mut self, first: usize) -> Table {
+    pub fn without_empty_from(mut self, first: usize) -> Table {
         for column in (first..self.rows[0].len()).rev() {
             if self.rows[1..].iter().all(|row| row[column].is_empty()) {
                 self.rows.iter_mut().for_each(|row| _ = row.remove(column));
@@ -34,7 +34,7 @@ impl Table {
     }
 
     /// Formats the table as lines of text.
-    pub(crate) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(column));
