@@ -1,4 +1,4 @@
-"""Keeps zarr from reading a folder that a worker does not see.
+"""Keeps zarr from using a folder that a worker does not see.
 
 zarr takes a missing file for a chunk of zeros, and makes the folders that it lacks when it writes.
 """
@@ -13,54 +13,73 @@ from typing import Any
 from ._errors import ClusterError
 from ._reducers import Reduction
 
-# The stores of zarr 3 and 2, each with its attribute for the folder.
-_ATTRIBUTES = {"LocalStore": "root", "DirectoryStore": "path", "NestedDirectoryStore": "path"}
+# The stores of zarr 3 and 2, each with the attribute through which it reaches its files.
+_WAYS = {
+    "LocalStore": "root",
+    "FsspecStore": "fs",
+    "DirectoryStore": "path",
+    "NestedDirectoryStore": "path",
+    "FSStore": "map",
+}
 
 
 def is_store(kind: type) -> bool:
-    return kind.__name__ in _ATTRIBUTES and kind.__module__.startswith("zarr.")
+    return kind.__name__ in _WAYS and kind.__module__.startswith("zarr.")
 
 
-def reduction(store: Any) -> Reduction | Any:
+def reduction(store: Any) -> Any:
     """Pickles a store so that it fails on a machine without its folder, if this machine has it."""
-    attribute = _ATTRIBUTES[type(store).__name__]
-    folder = getattr(store, attribute, None)
-    if isinstance(folder, _UnseenFolder) or not folder or not os.path.isdir(folder):
+    folder = getattr(store, "root", None) or store.path
+    if isinstance(folder, _Guard):
+        folder = folder.way
+    system = getattr(store, "fs", None)
+    is_local = system is None or "file" in getattr(system, "sync_fs", system).protocol
+    if not is_local or not os.path.isdir(folder):
         return NotImplemented
-    return _rebuilt, (pickle.dumps(store, 5), attribute)
+    return _rebuilt, (pickle.dumps(store, 5), os.fspath(folder))
 
 
-def _rebuilt(pickled: bytes, attribute: str) -> Any:
+def _rebuilt(pickled: bytes, folder: str) -> Any:
     store = pickle.loads(pickled)
-    if not os.path.isdir(folder := getattr(store, attribute)):
-        setattr(store, attribute, _UnseenFolder(folder))
+    if not os.path.isdir(folder):
+        name = _WAYS[type(store).__name__]
+        setattr(store, name, _Guard(getattr(store, name), folder))
     return store
 
 
-class _UnseenFolder:
+class _Guard:
     """Fails only when it is used: a dataset that is loaded into memory still holds its store."""
 
-    def __init__(self, path: Any) -> None:
-        self._path = path
+    def __init__(self, way: Any, folder: str) -> None:
+        self.way, self._folder = way, folder
 
-    def _seen(self) -> Any:
+    def _checked(self) -> Any:
         # A relative path may exist once the call has entered its working folder.
-        if not os.path.isdir(self._path):
+        if not os.path.isdir(self._folder):
             raise ClusterError(
-                f"this worker does not see the zarr folder {self._path}. Give an absolute path on "
-                "a shared file system or a URL, or load the array in the script"
+                f"this worker does not see the zarr folder {self._folder}. Give an absolute path "
+                "on a shared file system or a URL, or load the array in the script"
             )
-        return self._path
-
-    def __fspath__(self) -> str:
-        return str(self._seen())
-
-    def __truediv__(self, key: str) -> Any:
-        return self._seen() / key
+        return self.way
 
     def __getattr__(self, name: str) -> Any:
-        is_harmless = name.startswith("_") or name == "as_posix"
-        return getattr(self._path if is_harmless else self._seen(), name)
+        only_describes = name.startswith("__") or name in ("as_posix", "protocol", "sync_fs")
+        return getattr(self.way if only_describes else self._checked(), name)
+
+    def __fspath__(self) -> str:
+        return str(self._checked())
+
+    def __truediv__(self, key: str) -> Any:
+        return self._checked() / key
+
+    def __getitem__(self, key: str) -> Any:
+        return self._checked()[key]
+
+    def __setitem__(self, key: str, value: object) -> None:
+        self._checked()[key] = value
+
+    def __contains__(self, key: str) -> bool:
+        return key in self._checked()
 
     def __reduce__(self) -> Reduction:
-        return copy.copy, (self._path,)
+        return copy.copy, (self.way,)
