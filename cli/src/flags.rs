@@ -8,11 +8,9 @@ mod cluster;
 mod coordination;
 mod dashboard;
 mod events;
-mod hosts;
 mod live;
 mod machines;
 mod overview;
-mod pool;
 mod register;
 mod ring;
 mod secret;
@@ -23,8 +21,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use launch::flags::{Dev, Down, Pool, Serve, Up};
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
-use proto::status::Role;
 
 pub(crate) use self::access::{
     Access, AccessCommand, Invite, Join, NewToken, Revoke, SetPerson, Token,
@@ -34,13 +32,11 @@ pub(crate) use self::cluster::{BackupPlace, Check, Cluster, Setting};
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
 pub(crate) use self::events::Events;
-pub(crate) use self::hosts::{Down, Up};
 pub(crate) use self::live::{Logs, Progress};
 pub(crate) use self::machines::{
     Doctor, DrainNodes, ForgetNodes, Health, NodeLog, Nodes, NodesCommand, Probe, Workers,
 };
 pub(crate) use self::overview::{command, parse};
-pub(crate) use self::pool::{Pool, PoolCommand};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
 pub(crate) use self::secret::{Secret, SecretName, TrustWorkers};
@@ -441,78 +437,6 @@ pub(crate) struct Bench {
     pub(crate) kills: u32,
 }
 
-/// The tiers that can be served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Tier {
-    /// Owns jobs, results, names and membership
-    Master,
-    /// Dispatches tasks to workers
-    Balancer,
-    /// Executes tasks
-    Worker,
-    /// Keeps the blocks of files
-    Storage,
-    /// Serves the dashboard, the HTTP interface and metrics to the holders of tokens
-    Gateway,
-    /// Runs one node for each TIER.toml in the folder of --config
-    Machine,
-}
-
-impl Tier {
-    /// Returns the role of the tier's nodes. A machine is not a node, so it counts as a client.
-    pub(crate) fn role(self) -> Role {
-        match self {
-            Tier::Master => Role::Master,
-            Tier::Balancer => Role::Balancer,
-            Tier::Worker => Role::Worker,
-            Tier::Storage => Role::Storage,
-            Tier::Gateway => Role::Gateway,
-            Tier::Machine => Role::Client,
-        }
-    }
-}
-
-/// `remuda serve`.
-#[derive(Debug, Args)]
-pub(crate) struct Serve {
-    /// The tier
-    pub(crate) tier: Tier,
-    /// Configuration file; environment variables REMUDA_<TABLE>_<KEY> override it
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Join this cluster: its name, its file or its masters' addresses. A worker or a gateway then
-    /// needs no configuration file
-    #[arg(long, value_name = "CLUSTER")]
-    pub(crate) cluster: Option<String>,
-    /// A worker is gone by then: 4h, or 2027-01-31T18:00:00Z [default: the end of its Slurm or PBS job]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) until: Option<String>,
-    /// A worker leaves after this long without a task, such as 10m [default: never]
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) idle_timeout: Option<String>,
-    /// A worker is temporary, also as root, and is named HOST.TOKEN; a pool finds it by that
-    #[arg(long, value_name = "TOKEN", conflicts_with = "install")]
-    pub(crate) allocation: Option<String>,
-    /// Keep trying while no master answers a node that has to join
-    #[arg(long, conflicts_with = "install")]
-    pub(crate) wait: bool,
-    /// A gateway accepts the token in this file, and creates it if it is missing
-    #[arg(long, value_name = "FILE", conflicts_with = "install")]
-    pub(crate) token_file: Option<String>,
-    /// Print the effective configuration with the origin of each value, and exit
-    #[arg(long)]
-    pub(crate) show_config: bool,
-    /// Install the node as a systemd service that starts at boot, instead of running it; needs root
-    #[arg(long, conflicts_with_all = ["show_config", "cluster", "until", "idle_timeout"])]
-    pub(crate) install: bool,
-    /// Allow listening without keys on an address that other machines can reach
-    #[arg(long)]
-    pub(crate) insecure: bool,
-    /// End when this process ends, which must be the one that started this one
-    #[arg(long, value_name = "PID", hide = true)]
-    pub(crate) parent: Option<u32>,
-}
-
 /// `remuda config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -587,111 +511,6 @@ pub(crate) struct Completion {
 pub(crate) struct Man {
     /// Folder to write the pages to; created if missing
     pub(crate) dir: PathBuf,
-}
-
-/// `remuda dev`.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Dev {
-    #[command(subcommand)]
-    pub(crate) command: Option<DevCommand>,
-    #[command(flatten)]
-    pub(crate) start: DevStart,
-}
-
-/// How a local cluster is started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(crate) struct DevStart {
-    /// Masters: 1, 3 or 5 [default: 3]
-    #[arg(long, value_name = "N", value_parser = odd_masters)]
-    pub(crate) masters: Option<u32>,
-    /// Number of balancers; every two form a group [default: 2]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
-    pub(crate) balancers: Option<u32>,
-    /// Storage nodes [default: 3]
-    #[arg(long, value_name = "N", value_parser = number(1u32..=64, "default: 3"))]
-    pub(crate) storage: Option<u32>,
-    /// Workers [default: 2]
-    #[arg(long, value_name = "N", value_parser = number(0u32..=256, "default: 2"))]
-    pub(crate) workers: Option<u32>,
-    /// Slots per worker [default: CPU cores divided by the number of workers]
-    #[arg(long, value_name = "N")]
-    #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
-    pub(crate) slots: Option<u32>,
-    /// How tasks get their inputs: mount (or one kind of mount: erofs, plain), or materialise to
-    /// copy them first [default: auto]
-    #[arg(long, value_name = "WAY")]
-    #[arg(value_parser = ["auto", "mount", "erofs", "plain", "materialise"])]
-    pub(crate) inputs: Option<String>,
-    /// Give the nodes machines of their own, as if they were on several: `together` for each storage node
-    /// with the worker of the same number, `apart` for each node alone
-    #[arg(long, value_name = "WAY", hide = true, value_parser = ["together", "apart"])]
-    pub(crate) machines: Option<String>,
-    #[command(flatten)]
-    pub(crate) folder: DevFolder,
-    /// Listen on loopback ports from PORT on, two for each process, in place of Unix sockets. Every user
-    /// of this machine can then run programs as you, unless the cluster is closed
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) tcp: Option<u16>,
-    /// Be the servers for workers elsewhere: listen on this host name or address with --tcp, and run no
-    /// tasks of users here
-    #[arg(long, value_name = "HOST", hide = true, requires_all = ["tcp", "closed"])]
-    #[arg(conflicts_with = "detach")]
-    pub(crate) head: Option<String>,
-    /// Give a new cluster keys, and make you its admin
-    #[arg(long)]
-    pub(crate) closed: bool,
-    /// Give tasks all your environment variables
-    #[arg(long)]
-    pub(crate) inherit_env: bool,
-    /// Return when the cluster is ready, and keep it running in the background
-    #[arg(long)]
-    pub(crate) detach: bool,
-    /// Do not restart processes that die
-    #[arg(long)]
-    pub(crate) no_restart: bool,
-    /// Become a session of its own; how `--detach` starts the process that stays
-    #[arg(long, hide = true, conflicts_with = "detach")]
-    pub(crate) detached: bool,
-    /// End when this process ends, which must be the one that started this one
-    #[arg(long, value_name = "PID", hide = true)]
-    pub(crate) parent: Option<u32>,
-}
-
-/// Where a local cluster lives.
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub(crate) struct DevFolder {
-    /// Data folder of the cluster
-    #[arg(long, value_name = "DIR", default_value = ".remuda")]
-    pub(crate) dir: PathBuf,
-}
-
-impl Default for DevFolder {
-    fn default() -> DevFolder {
-        DevFolder { dir: ".remuda".into() }
-    }
-}
-
-/// The subcommands for a running local cluster.
-#[derive(Debug, Subcommand)]
-pub(crate) enum DevCommand {
-    /// Stop the cluster; jobs and files are kept
-    Stop(DevFolder),
-    /// Start one process that is not running
-    Start {
-        /// Its name, as `remuda dev status` shows it
-        node: String,
-        #[command(flatten)]
-        folder: DevFolder,
-    },
-    /// List its processes
-    Status {
-        #[command(flatten)]
-        folder: DevFolder,
-        /// Print one JSON array
-        #[arg(long)]
-        json: bool,
-    },
 }
 
 /// The version and the commit that it was built from.

@@ -110,7 +110,7 @@ fn page() -> String {
         "One object. If the key does not exist, the command prints nothing and exits with 1.",
     );
     page.add::<view::Value>("kv list", "An array of objects, in the order of the keys.");
-    page.add::<crate::dev::status::ProcessJson>(
+    page.add::<launch::dev::ProcessJson>(
         "dev status",
         "An array of objects, one for each process of a local cluster.",
     );

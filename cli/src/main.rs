@@ -5,16 +5,11 @@
 
 mod allocator;
 mod bench;
-mod child;
 mod commands;
-mod dev;
 mod flags;
-mod hosts;
-mod identity;
 #[cfg(test)]
 mod json_page;
 mod keyboard;
-mod pool;
 
 use std::process::ExitCode;
 

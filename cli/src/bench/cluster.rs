@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use client::Client;
+use launch::dev;
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::time::Duration;
@@ -15,7 +16,6 @@ use terminal::failure::{Context, Failure};
 
 use super::disk;
 use super::report::{Line, Printer, ms};
-use crate::dev;
 use crate::flags::Bench;
 
 /// The default parent of the cluster's folder. Unlike /tmp, it is conventionally on a disk.

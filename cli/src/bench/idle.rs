@@ -2,6 +2,7 @@
 //! log.
 
 use client::logic::jobs::{JobSelector, Submission};
+use launch::dev;
 use node::clock::Clock;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::LogIndex;
@@ -13,7 +14,6 @@ use terminal::failure::{Context, Failure};
 use super::cluster::BenchCluster;
 use super::noop::new_job;
 use super::report::{Line, Printer};
-use crate::dev;
 
 /// The time allowed for the activity after a start and a job: registrations, accounting and leases.
 const SETTLE: Duration = Duration::from_secs(5);

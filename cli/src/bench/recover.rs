@@ -11,6 +11,7 @@ mod load;
 use std::collections::BTreeMap;
 
 use client::Client;
+use launch::dev;
 use node::clock::Clock;
 use proto::ids::{BlockId, FileId, NodeId};
 use proto::status::Role;
@@ -22,7 +23,6 @@ use terminal::failure::{Context, Failure};
 use self::load::{Load, Moment, POLL_INTERVAL, TIMEOUT};
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
-use crate::dev;
 use crate::flags::Bench;
 
 /// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive

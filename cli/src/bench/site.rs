@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use client::Client;
+use launch::identity::identity_of;
 use node::bare;
 use node::clock::Clock;
 use proto::ids::{MachineId, NodeId};
@@ -14,7 +15,6 @@ use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
 use super::cluster::{BenchCluster, ClusterRunner, Shape, this_program};
-use crate::identity::identity_of;
 
 pub(super) const STORAGE_NODES: u32 = 3;
 

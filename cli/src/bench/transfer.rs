@@ -69,7 +69,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 fn peak_memory(cluster: &BenchCluster, outside: &Outside<'_>) -> Result<[u64; 3], Failure> {
     let (own, _) = outside.peak_memory(r#"exec "$REMUDA" put s3://bench/memory/ memory"#)?;
     let (client, mut peaks) = (cluster.client(), [own, 0, 0]);
-    for (_, pid) in crate::dev::running(cluster.folder(), Role::Worker)? {
+    for (_, pid) in launch::dev::running(cluster.folder(), Role::Worker)? {
         peaks[1] = peaks[1].max(memory(pid, "VmHWM:")?);
     }
     let job = client.status(JobSelector::Text("last".into())).or_fail()?;

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use launch::identity::identity_of;
 use node::config::{self, ConfigError, NodeConfig, Override};
 use serde::de::DeserializeOwned;
 use terminal::failure::Failure;
 use terminal::output;
 
 use crate::flags::{Config, ConfigKind};
-use crate::identity::identity_of;
 
 /// Runs `remuda config`.
 pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
@@ -59,7 +59,7 @@ fn check<C: DeserializeOwned>(
         [&node.listen, &node.telemetry].into_iter().filter(|_| !is_closed).filter_map(|address| {
             node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
         });
-    Ok(exposed.chain(super::cluster::loopback_warning(node)).collect())
+    Ok(exposed.chain(launch::founding::loopback_warning(node)).collect())
 }
 
 /// Loads a tier's file, or fails with all of its errors.
@@ -71,7 +71,7 @@ fn load<C: DeserializeOwned>(file: &Path, node: fn(&C) -> &NodeConfig) -> Result
         return Ok(invited.settings);
     }
     fail_on_errors(file, &config::check::<C>(file))?;
-    Ok(super::serve::load_file::<C>(file)?.settings)
+    Ok(launch::serve::load_file::<C>(file)?.settings)
 }
 
 /// Fails with a list of all errors, if there are any.

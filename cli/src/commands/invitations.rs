@@ -4,6 +4,7 @@ use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use launch::hosts::tasks_can_read_a_master;
 use node::display::span;
 use node::keys::Credentials;
 use proto::access::check_name;
@@ -18,7 +19,6 @@ use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use crate::flags::{Invite, Join};
-use crate::hosts::record::tasks_can_read_a_master;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

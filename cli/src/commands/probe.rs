@@ -1,18 +1,18 @@
 //! `remuda health --node`: checks the one node that the variables of this process describe.
 
+use launch::identity::identity_of;
+use launch::serve::AnyTier;
 use proto::access::with_key;
 use proto::status::Role;
 use remuda::admin::keys::connect_as;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
-use super::serve::AnyTier;
 use crate::flags::Probe;
-use crate::identity::identity_of;
 
 /// Fails unless the node is alive or ready. Only the second needs a master.
 pub(super) fn run(probe: Probe) -> Result<(), Failure> {
-    let AnyTier { node: settings } = super::serve::load(None, &[])?.settings;
+    let AnyTier { node: settings } = launch::serve::load(None, &[])?.settings;
     let credentials =
         node::daemon::credentials(&settings).context(|| "read the node's key".into())?;
     let (Some(credentials), Some(identity)) = (credentials, identity_of(&settings.data)) else {

@@ -1,14 +1,16 @@
 //! Runs the command that the flags select.
 
+use launch::flags::{DevCommand, Tier};
+use launch::{dev, hosts, pool, serve};
 use terminal::failure::Failure;
 
 use super::{
     access, accounting, change, check, cluster, completion, config, dashboard, df, doctor, drain,
     events, explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
-    probe, progress, register, report, retry, ring_change, serve, submit, tasks, top,
+    probe, progress, register, report, retry, ring_change, submit, tasks, top,
 };
-use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand, Tier, Token};
-use crate::{bench, dev, hosts, pool};
+use crate::bench;
+use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
 /// Runs the command selected on the command line.
 pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
@@ -80,7 +82,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Host => hosts::agent::run(),
         Command::Pool(flags) => pool::run(&flags),
         Command::Serve(flags) if flags.tier == Tier::Machine => hosts::machine::run(&flags),
-        Command::Serve(flags) => serve::run(&flags),
+        Command::Serve(flags) => serve::run(&flags, VERSION),
         Command::Invite(flags) => invitations::invite(&flags),
         Command::Join(flags) => invitations::join(&flags),
         Command::Access(flags) => match &flags.command {

@@ -29,6 +29,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client"]),
     ("terminal", &["proto", "node", "client", "remuda", "transfer"]),
+    (
+        "launch",
+        &[
+            "proto", "node", "master", "balancer", "storage", "client", "remuda", "gateway",
+            "worker", "terminal",
+        ],
+    ),
     ("cli", EVERY_CRATE),
     ("cluster-tests", EVERY_CRATE),
 ];
@@ -48,6 +55,7 @@ const EVERY_CRATE: &[&str] = &[
     "mount",
     "worker",
     "terminal",
+    "launch",
 ];
 
 /// Third-party crates, and the only workspace crates that may use them.
@@ -57,7 +65,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("zmq", &["node", "cluster-tests"]),
     ("zmq-sys", &["node"]),
     ("fuser", &["mount"]),
-    ("clap", &["terminal", "cli", "cluster-tests"]),
+    ("clap", &["terminal", "launch", "cli", "cluster-tests"]),
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 
 use client::Client;
+use launch::serve::end_with;
 use node::keys::{Credentials, KeyPair};
 use proto::ids::NodeId;
 use proto::messages::access::AccessJoin;
@@ -17,7 +18,6 @@ use worker::stand_ins::StandIns;
 
 use super::super::cluster::Shape;
 use super::super::site::{Site, node_command, yield_to_servers};
-use crate::commands::serve::end_with;
 use crate::flags::Bench;
 
 /// The descriptors of one stand-in: two for each of seven sockets, its waker, and a caller's.

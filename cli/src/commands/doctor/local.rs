@@ -2,14 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use launch::serve::lasting_data;
 use node::checks::{self, Finding};
 use node::keys::{Credentials, KEY_ENTRY};
 use proto::status::Role;
 use terminal::connect::find;
 use terminal::failure::{Context, Failure};
 use terminal::flags::ClusterArgs;
-
-use crate::commands::serve::lasting_data;
 
 /// Checks this machine. If an invitation or a cluster is given, also connects to its masters.
 pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {

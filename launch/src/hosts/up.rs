@@ -35,7 +35,7 @@ struct Run {
 }
 
 /// Runs `remuda up`.
-pub(crate) fn run(flags: &Up) -> Result<(), Failure> {
+pub fn run(flags: &Up) -> Result<(), Failure> {
     let (named, python) = (named(flags)?, Python::find());
     let mut run = Run::open(flags, &named)?;
     let names = run.names(named, flags.remove.as_deref())?;

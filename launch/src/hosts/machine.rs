@@ -9,10 +9,10 @@ use proto::status::Role;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
-use crate::commands::serve::{end_with, end_with_folder};
 use crate::dev::lock::Lock;
 use crate::dev::supervisor::{Change, Program, Restart, STOP_TIMEOUT, Supervisor};
 use crate::flags::Serve;
+use crate::serve::{end_with, end_with_folder};
 
 /// The tiers in the order of their stages: the last stops first.
 const STAGES: [Role; 5] =
@@ -23,7 +23,7 @@ pub(super) fn config_of(folder: &Path, tier: Role) -> PathBuf {
 }
 
 /// Runs `remuda serve machine`.
-pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
+pub fn run(flags: &Serve) -> Result<(), Failure> {
     let usage = |text: &str| {
         Failure::usage(text).hint(
             "give --config a folder with any of master.toml, storage.toml, balancer.toml, \

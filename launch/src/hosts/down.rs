@@ -28,7 +28,7 @@ while [ -n "$kept" ] && [ "$folder" != "$kept" ] && { [ ! -e "$folder" ] || rmdi
 done"#;
 
 /// Runs `remuda down`.
-pub(crate) fn run(flags: &Down) -> Result<(), Failure> {
+pub fn run(flags: &Down) -> Result<(), Failure> {
     let files = Files::open(flags.cluster.as_deref())?;
     let may_adopt = files.key.exists() && !flags.hosts.is_empty();
     let mut record = files.read()?.or(may_adopt.then(Record::default)).ok_or_else(|| {

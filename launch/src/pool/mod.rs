@@ -9,4 +9,4 @@ mod provider;
 mod service;
 mod start_script;
 
-pub(crate) use self::service::run;
+pub use self::service::run;

@@ -8,17 +8,17 @@ use proto::ids::{ClusterId, Incarnation, NodeId};
 
 /// The identity stored in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FolderIdentity {
-    pub(crate) node: NodeId,
+pub struct FolderIdentity {
+    pub node: NodeId,
     /// The node's cluster, or `None` before it has joined one.
-    pub(crate) cluster: Option<ClusterId>,
+    pub cluster: Option<ClusterId>,
     /// The number of times that the node was started.
-    pub(crate) incarnation: Incarnation,
+    pub incarnation: Incarnation,
 }
 
 /// Reads the identity of a data folder. Returns `None` if the folder is missing or still being
 /// created.
-pub(crate) fn identity_of(folder: &Path) -> Option<FolderIdentity> {
+pub fn identity_of(folder: &Path) -> Option<FolderIdentity> {
     let text = std::fs::read_to_string(folder.join("identity")).ok()?;
     let table: toml::Table = text.parse().ok()?;
     let text = |key: &str| table.get(key)?.as_str();

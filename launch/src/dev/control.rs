@@ -59,7 +59,7 @@ impl Requests {
 }
 
 /// Runs `remuda dev start`, which restarts a dead process of a running cluster.
-pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
+pub fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
     let plan = plan_of(folder)?;
     if !plan.processes.iter().any(|planned| planned.name() == name) {
         let names: Vec<String> = plan.processes.iter().map(Planned::name).collect();

@@ -12,11 +12,11 @@ use terminal::output;
 use super::machine::config_of;
 use super::requests::{Entrance, MARK, Place, Reply, Request, TIERS, own_digest};
 use super::service;
-use crate::commands::{cluster, serve};
 use crate::dev::lock::is_held;
+use crate::{founding, serve};
 
 /// Runs `remuda host`.
-pub(crate) fn run() -> Result<(), Failure> {
+pub fn run() -> Result<(), Failure> {
     let request =
         serde_json::from_reader(std::io::stdin()).context(|| "read the request".into())?;
     let program = std::env::current_exe().context(|| "find this program".into())?;
@@ -133,7 +133,7 @@ fn enter(folder: &Path, tier: Role, entrance: Entrance) -> Result<(), Failure> {
         Entrance::Founding { admin, admin_name } => {
             let admin = admin.parse().context(|| "read the admin's key".into())?;
             let keys = LocalKeys { admin, admin_name, invitations: Vec::new() };
-            cluster::found(&config, Some(&keys)).map(drop)
+            founding::found(&config, Some(&keys)).map(drop)
         }
         Entrance::Invitation(text) => {
             let serve::AnyTier { node } = serve::load_file(&config)?.settings;

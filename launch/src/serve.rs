@@ -20,9 +20,9 @@ use terminal::flags::ClusterArgs;
 use terminal::output;
 use worker::FolderLifetime;
 
-use crate::flags::{Serve, Tier, VERSION};
-pub(crate) use joining::admit;
-pub(super) use joining::lasting_data;
+use crate::flags::{Serve, Tier};
+pub use joining::admit;
+pub use joining::lasting_data;
 use joining::{Entrance, TemporaryData, own_address, setting};
 
 /// The pause between the attempts of `--wait`.
@@ -30,12 +30,12 @@ const JOIN_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The part of a configuration that all tiers have.
 #[derive(serde::Deserialize)]
-pub(crate) struct AnyTier {
-    pub(crate) node: NodeConfig,
+pub struct AnyTier {
+    pub node: NodeConfig,
 }
 
 /// Runs a node of the tier selected by the flags.
-pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
+pub fn run(flags: &Serve, version: &str) -> Result<(), Failure> {
     if let Some(parent) = flags.parent {
         end_with(parent)?;
     }
@@ -46,27 +46,32 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
     match flags.tier {
         Tier::Master => serve(
             flags,
+            version,
             |it: &master::Config| &it.node,
             |it, stop, _| master::run(it, stop).context(failed),
         ),
         Tier::Balancer => serve(
             flags,
+            version,
             |it: &balancer::config::Config| &it.node,
             |it, stop, _| balancer::run(it, stop).context(failed),
         ),
         Tier::Worker => serve(
             flags,
+            version,
             |it: &worker::config::Config| &it.node,
             |it, stop, stay| worker::run_as(it, stay, &stop).context(failed),
         ),
         Tier::Storage => serve(
             flags,
+            version,
             |it: &storage::config::Config| &it.node,
             |it, stop, _| storage::run(it, stop).context(failed),
         ),
         Tier::Machine => Err(Failure::usage("a machine is not a node")),
         Tier::Gateway => serve(
             flags,
+            version,
             |it: &::gateway::config::Config| &it.node,
             |it, stop, _| gateway::run(&it, flags.cluster.as_deref(), &stop),
         ),
@@ -75,6 +80,7 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
 
 fn serve<C: DeserializeOwned + Serialize>(
     flags: &Serve,
+    version: &str,
     node: fn(&C) -> &NodeConfig,
     run: impl FnOnce(C, Stop, FolderLifetime) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -102,7 +108,7 @@ fn serve<C: DeserializeOwned + Serialize>(
     }
     with_retries(flags, || entrance.enter(settings, tier))?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    tracing::info!(%tier, version = VERSION, "starting");
+    tracing::info!(%tier, version, "starting");
     let log_file = settings.log_file.is_some();
     end_with_folder(&settings.data, stop.clone());
     let has_moved = moving::watch(&settings.listen, entrance.routed_to.clone(), stop.clone());
@@ -240,7 +246,7 @@ pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
 }
 
 /// Loads a tier's settings from the file, the environment and the flags.
-pub(crate) fn load<C: DeserializeOwned>(
+pub fn load<C: DeserializeOwned>(
     file: Option<&Path>,
     overrides: &[Override],
 ) -> Result<Loaded<C>, Failure> {
@@ -256,13 +262,13 @@ pub(crate) fn load<C: DeserializeOwned>(
 }
 
 /// Loads a tier's settings from a file only.
-pub(crate) fn load_file<C: DeserializeOwned>(file: &Path) -> Result<Loaded<C>, Failure> {
+pub fn load_file<C: DeserializeOwned>(file: &Path) -> Result<Loaded<C>, Failure> {
     node::config::load(Some(file), &[], &[])
         .map_err(|error| Failure::usage(node::log::chain(&error)))
 }
 
 /// Asks the kernel to send SIGTERM to this process when its parent exits.
-pub(crate) fn end_with(parent: u32) -> Result<(), Failure> {
+pub fn end_with(parent: u32) -> Result<(), Failure> {
     let failed = || "watch the process that started this one".into();
     rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).context(failed)?;
     // The parent may have exited before the call above.

@@ -32,7 +32,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 const NAME_BYTES: usize = 30;
 
 /// Runs `remuda pool`.
-pub(crate) fn run(flags: &flags::Pool) -> Result<(), Failure> {
+pub fn run(flags: &flags::Pool) -> Result<(), Failure> {
     match &flags.command {
         Some(PoolCommand::List(flags)) => list(flags),
         Some(PoolCommand::Show { provider }) => {

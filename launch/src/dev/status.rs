@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One process, as it is printed.
 #[derive(Debug, Serialize, schemars::JsonSchema)]
-pub(crate) struct ProcessJson {
+pub struct ProcessJson {
     /// The name of its folder inside the cluster's folder.
     pub(super) name: String,
     /// The kind of its node.
@@ -44,7 +44,7 @@ pub(crate) struct ProcessJson {
 }
 
 /// Lists the processes of a folder's cluster.
-pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
+pub fn status(folder: &Path, json: bool) -> Result<(), Failure> {
     let plan = plan_of(folder)?;
     let runs = lock::is_held(folder);
     let processes = if runs { record::read(folder) } else { Vec::new() };
@@ -92,12 +92,12 @@ fn leaders(plan: &Plan, folder: &Path) -> Result<Option<Vec<NodeId>>, Failure> {
 }
 
 /// Returns the PID of the cluster's leading master.
-pub(crate) fn leader_pid(folder: &Path) -> Result<u32, Failure> {
+pub fn leader_pid(folder: &Path) -> Result<u32, Failure> {
     Ok(leading(folder, Role::Master)?.1)
 }
 
 /// Returns the name and PID of the process that leads a tier.
-pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failure> {
+pub fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failure> {
     let leaders = leaders(&plan_of(folder)?, folder)?.unwrap_or_default();
     for (name, pid) in running(folder, tier)? {
         if leaders.contains(&node(folder, &name)?) {
@@ -108,7 +108,7 @@ pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failur
 }
 
 /// Returns the names and PIDs of a tier's running processes.
-pub(crate) fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, Failure> {
+pub fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, Failure> {
     let plan = plan_of(folder)?;
     let names: Vec<String> = plan.of(tier).map(Planned::name).collect();
     let processes = record::read(folder).into_iter();
@@ -117,7 +117,7 @@ pub(crate) fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, F
 }
 
 /// Returns the node UUID of a process.
-pub(crate) fn node(folder: &Path, name: &str) -> Result<NodeId, Failure> {
+pub fn node(folder: &Path, name: &str) -> Result<NodeId, Failure> {
     let identity = identity_of(&folder.join(name));
     let unknown = || Failure::failed(format!("{name} has no data folder"));
     Ok(identity.ok_or_else(unknown)?.node)

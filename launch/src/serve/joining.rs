@@ -82,12 +82,12 @@ fn refuse_other_cluster(
 }
 
 /// Like [`Entrance::enter`], with only the invitation in the settings.
-pub(crate) fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
+pub fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
     Entrance::default().enter(settings, tier)
 }
 
 /// Returns the default data folder of an invited node.
-pub(in crate::commands) fn lasting_data(tier: Role) -> Result<PathBuf, Failure> {
+pub fn lasting_data(tier: Role) -> Result<PathBuf, Failure> {
     let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
     let own = path("XDG_STATE_HOME").or_else(|| {
         let is_root = rustix::process::geteuid().is_root();

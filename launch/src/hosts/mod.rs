@@ -7,13 +7,15 @@
 //! is that supervisor.
 
 mod adoption;
-pub(crate) mod agent;
-pub(crate) mod down;
-pub(crate) mod machine;
-pub(crate) mod record;
+pub mod agent;
+pub mod down;
+pub mod machine;
+mod record;
 mod requests;
 mod service;
 mod settling;
 mod ssh;
 mod survey;
-pub(crate) mod up;
+pub mod up;
+
+pub use self::record::tasks_can_read_a_master;

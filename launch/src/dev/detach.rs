@@ -97,16 +97,19 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::flags::{Command, Flags};
+    use crate::flags::Dev;
+
+    #[derive(Parser)]
+    enum Flags {
+        Dev(Dev),
+    }
 
     #[test]
     fn the_supervisor_gets_the_flags_of_the_caller() {
         let line = "remuda dev --detach --masters 1 --storage 2 --slots 4 --inputs mount \
                     --no-restart --closed --inherit-env --dir a/b";
         let parse = |arguments: Vec<OsString>| {
-            let Command::Dev(flags) = Flags::try_parse_from(arguments).unwrap().command else {
-                panic!("another command");
-            };
+            let Flags::Dev(flags) = Flags::try_parse_from(arguments).unwrap();
             flags.start
         };
         let asked = parse(line.split(' ').map(OsString::from).collect());

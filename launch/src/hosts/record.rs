@@ -134,7 +134,7 @@ fn read(key: &Path) -> Result<Option<Record>, Failure> {
 }
 
 /// Returns true if `remuda up` made the cluster of this key file, and tasks run as a master's user.
-pub(crate) fn tasks_can_read_a_master(key: &Path) -> bool {
+pub fn tasks_can_read_a_master(key: &Path) -> bool {
     let is_exposed = |it: &Host| !it.is_root && it.tiers.contains(&Role::Master);
     read(key).ok().flatten().is_some_and(|record| record.hosts.iter().any(is_exposed))
 }

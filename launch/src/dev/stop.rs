@@ -13,7 +13,7 @@ use super::registry;
 const TIMEOUT_SECONDS: u32 = 75;
 
 /// Stops the cluster of a folder. Succeeds if the cluster is not running.
-pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
+pub fn stop(folder: &Path) -> Result<(), Failure> {
     if !folder.join("lock").exists()
         && let Some((_entry, pid)) = resolved(folder).and_then(|it| registry::find_common(&it))
     {

@@ -158,11 +158,11 @@ fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
 /// Returns the shipped unit of a tier, adapted to the folders in which it writes.
 fn unit_text(tier: Role, data: &str, log_folder: Option<&str>) -> String {
     let shipped = match tier {
-        Role::Master => include_str!("../../../../deploy/systemd/remuda-master.service"),
-        Role::Balancer => include_str!("../../../../deploy/systemd/remuda-balancer.service"),
-        Role::Storage => include_str!("../../../../deploy/systemd/remuda-storage.service"),
-        Role::Gateway => include_str!("../../../../deploy/systemd/remuda-gateway.service"),
-        _ => include_str!("../../../../deploy/systemd/remuda-worker.service"),
+        Role::Master => include_str!("../../../deploy/systemd/remuda-master.service"),
+        Role::Balancer => include_str!("../../../deploy/systemd/remuda-balancer.service"),
+        Role::Storage => include_str!("../../../deploy/systemd/remuda-storage.service"),
+        Role::Gateway => include_str!("../../../deploy/systemd/remuda-gateway.service"),
+        _ => include_str!("../../../deploy/systemd/remuda-worker.service"),
     };
     let usual = format!("/var/lib/remuda/{tier}");
     let mut unit = shipped.to_owned();

@@ -27,10 +27,10 @@ use super::record::{self, Record};
 use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, STOP_TIMEOUT, Starter, Supervisor};
 use super::{detach, keys, lock, registry, roster};
-use crate::commands::cluster::InitResult;
-use crate::commands::{cluster, serve};
 use crate::flags::DevStart;
+use crate::founding::InitResult;
 use crate::identity::identity_of;
+use crate::{founding, serve};
 
 /// How long the processes of a killed supervisor may take to exit.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,7 +48,7 @@ const FAILED_STARTS: u64 = 3;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Starts the cluster that the flags describe.
-pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
+pub fn start(flags: &DevStart) -> Result<(), Failure> {
     if flags.detach {
         return detach::detach(flags);
     }
@@ -234,7 +234,7 @@ fn ensure_cluster(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
     }
     let config = write_config(folder, plan, first, None)?;
     let first_keys = plan.closed.then(|| keys::first_keys(folder)).transpose()?;
-    match cluster::found(&config, first_keys.as_ref())? {
+    match founding::found(&config, first_keys.as_ref())? {
         InitResult::Now(cluster) | InitResult::Before(cluster) => Ok(cluster),
     }
 }

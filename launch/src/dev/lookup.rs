@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::{keys, record, roster};
 
 /// Returns the processes and leaders that a folder's cluster is missing.
-pub(crate) fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {
+pub fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {
     let nodes = client.nodes().or_fail()?;
     Ok(roster::lacks(&plan_of(folder)?, folder, &nodes))
 }
@@ -45,6 +45,6 @@ pub(super) fn client_of(plan: &Plan, folder: &Path, timeout: Duration) -> Result
 }
 
 /// Returns true if a process is running, according to the supervisor's record.
-pub(crate) fn is_running(folder: &Path, name: &str) -> bool {
+pub fn is_running(folder: &Path, name: &str) -> bool {
     record::read(folder).iter().any(|it| it.name == name && it.pid.is_some())
 }
