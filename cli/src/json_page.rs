@@ -114,7 +114,7 @@ fn page() -> String {
         "dev status",
         "An array of objects, one for each process of a local cluster.",
     );
-    page.add::<crate::bench::report::Line>("bench", "One object a line, one for each figure.");
+    page.add::<bench::Line>("bench", "One object a line, one for each figure.");
     page.text
 }
 

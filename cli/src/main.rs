@@ -4,7 +4,6 @@
 //! `commands` for the implementations.
 
 mod allocator;
-mod bench;
 mod commands;
 mod flags;
 #[cfg(test)]

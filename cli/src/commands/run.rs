@@ -9,7 +9,6 @@ use super::{
     events, explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
     probe, progress, register, report, retry, ring_change, submit, tasks, top,
 };
-use crate::bench;
 use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
 /// Runs the command selected on the command line.

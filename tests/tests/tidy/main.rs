@@ -32,10 +32,20 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "launch",
         &[
-            "proto", "node", "master", "balancer", "storage", "client", "remuda", "gateway",
-            "worker", "terminal",
+            "proto",
+            "node",
+            "consensus",
+            "master",
+            "balancer",
+            "storage",
+            "client",
+            "remuda",
+            "gateway",
+            "worker",
+            "terminal",
         ],
     ),
+    ("bench", &["proto", "node", "client", "remuda", "worker", "terminal", "launch"]),
     ("cli", EVERY_CRATE),
     ("cluster-tests", EVERY_CRATE),
 ];
@@ -56,6 +66,7 @@ const EVERY_CRATE: &[&str] = &[
     "worker",
     "terminal",
     "launch",
+    "bench",
 ];
 
 /// Third-party crates, and the only workspace crates that may use them.
@@ -65,7 +76,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("zmq", &["node", "cluster-tests"]),
     ("zmq-sys", &["node"]),
     ("fuser", &["mount"]),
-    ("clap", &["terminal", "launch", "cli", "cluster-tests"]),
+    ("clap", &["terminal", "launch", "bench", "cli", "cluster-tests"]),
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),
@@ -231,9 +242,7 @@ fn tiers_speak_zeromq_and_nothing_else() {
         .filter(|file| !file.path.starts_with("tests/"))
         // It resolves host names, and tries ports for `remuda doctor`.
         .filter(|file| file.path != "node/src/network/resolver.rs")
-        .filter(|file| {
-            !["gateway/src/server.rs", "cli/src/bench/gateway.rs"].contains(&&*file.path)
-        })
+        .filter(|file| !["gateway/src/server.rs", "bench/src/gateway.rs"].contains(&&*file.path))
         .flat_map(|file| file.uses_of(&["std::net", "tokio::net"]))
         .collect();
     none("a socket of its own", found);

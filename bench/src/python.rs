@@ -11,7 +11,7 @@ use super::speedup;
 
 const MEASUREMENTS: &str = include_str!("python.py");
 
-const QUERY_JOB: &str = include_str!("../../../python/examples/query.py");
+const QUERY_JOB: &str = include_str!("../../python/examples/query.py");
 
 const CALLS: u64 = 1_000_000;
 

@@ -1,7 +1,7 @@
 //! `remuda bench`: benchmarks a whole cluster on this machine.
 //!
 //! `cluster.rs` starts a real cluster as `remuda dev` does, with its folder on a real disk. Most
-//! other modules implement one benchmark each, and this module prints their results. If possible, a
+//! other modules implement one benchmark each, and `report.rs` prints their results. If possible, a
 //! result is shown next to a limit measured in the same run. A run with wrong results fails and
 //! prints no number.
 
@@ -12,6 +12,7 @@ mod dependencies;
 mod disk;
 mod figures;
 mod files;
+mod flags;
 mod gateway;
 mod hot;
 mod idle;
@@ -27,7 +28,7 @@ mod processes;
 mod python;
 mod recover;
 mod registers;
-pub(crate) mod report;
+mod report;
 mod scale;
 mod site;
 mod spawn;
@@ -37,4 +38,6 @@ mod transfer;
 mod turns;
 mod workers;
 
-pub(crate) use self::figures::run;
+pub use self::figures::run;
+pub use self::flags::Bench;
+pub use self::report::Line;

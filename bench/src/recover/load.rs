@@ -14,8 +14,8 @@ use proto::time::Duration;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
-use crate::bench::cluster::BenchCluster;
-use crate::bench::noop::new_job;
+use crate::cluster::BenchCluster;
+use crate::noop::new_job;
 
 /// More tasks than can run in the hours that any number of kills takes.
 const TASKS: u64 = 10_000_000;

@@ -69,7 +69,7 @@ impl Herd {
 }
 
 /// Runs the stand-ins of one process until it is killed. Prints their lag twice a second.
-pub(in crate::bench) fn serve(master: &str, flags: &Bench) -> Result<(), Failure> {
+pub(crate) fn serve(master: &str, flags: &Bench) -> Result<(), Failure> {
     flags.parent.map(end_with).transpose()?;
     let failed = || "run the workers".into();
     yield_to_servers()?;

@@ -8,7 +8,7 @@ use terminal::output;
 
 /// One result, as it is printed.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
-pub(crate) struct Line {
+pub struct Line {
     /// The name of the benchmark.
     pub(super) bench: &'static str,
     /// The name of the figure.

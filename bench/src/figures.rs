@@ -33,7 +33,7 @@ const REPLICATION: [u32; 3] = [1, 5, MASTERS];
 const PROCESS_WORKERS: u32 = 256;
 
 /// Runs the selected benchmarks, each on a new cluster.
-pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
+pub fn run(flags: &Bench) -> Result<(), Failure> {
     if flags.figure == Figure::Workers {
         node::descriptors::raise().context(|| "raise the limit of open files".into())?;
     } else if flags.closed || !flags.phases.is_empty() || flags.workers > Some(PROCESS_WORKERS) {
