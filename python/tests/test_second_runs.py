@@ -96,3 +96,21 @@ def test_an_unfinished_line_of_c_stays_with_its_call(client):
     job = client.options(echo=False).map(work, range(100))
     printed = [job.output(n).stdout.decode() for n in range(100)]
     assert printed == [str(n) if n % 3 else "" for n in range(100)]
+
+
+def test_what_a_call_does_to_its_streams_leaves_later_calls_alone(client):
+    def work(n):
+        import io
+        import sys
+
+        sys.stderr.write(f"<{n}>")
+        print(n)
+        if n % 3 == 0:
+            time.sleep(0.001)
+            os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        if n % 10 == 1:
+            sys.stderr = io.TextIOWrapper(sys.stderr.buffer)
+
+    job = client.options(echo=False).map(work, range(30))
+    printed = [(it.stdout.decode(), it.stderr.decode()) for it in map(job.output, range(30))]
+    assert printed == [(f"{n}\n", f"<{n}>") for n in range(30)]

@@ -97,6 +97,16 @@ impl TaskFolder {
         })
     }
 
+    /// Adds an empty file that the task may write, and returns its path.
+    pub(super) fn add_file(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.path.join(name);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        if let Some(TaskUser { uid, gid }) = self.user {
+            std::os::unix::fs::fchown(file, Some(uid), Some(gid))?;
+        }
+        Ok(path)
+    }
+
     /// Renames the folder for reuse by another task. Removes it if that fails.
     pub(super) fn hand_on(mut self, tasks: &Path, task: &Task<'_>) -> io::Result<TaskFolder> {
         let path = path_of(tasks, task);

@@ -194,7 +194,9 @@ class Agent:
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
         unwritten, printed = self._unwritten.poll, self._printed
-        flush, flush_c, write, lock = sys.stdout.flush, self._flush_c, os.write, self._lock
+        flush, flush_errors, flush_c = sys.stdout.flush, sys.stderr.flush, self._flush_c
+        write, lock = os.write, self._lock
+        self._restore_streams()
         self._reset_peak()
         self._cpu = cpu_ns()
         began = monotonic_ns()
@@ -219,9 +221,12 @@ class Agent:
             flush_c()
             try:
                 flush()
+                flush_errors()
             except (OSError, ValueError):
-                # The call closed its standard output.
+                # The call closed one of its streams.
                 is_spent = True
+            if wall > BRIEF_NS:
+                self._restore_streams()
             is_plain = type(result) is bytes and not (is_spent or self.has_outputs)
             if is_plain and not (unwritten(0) or printed[0]):
                 with lock:
@@ -238,6 +243,11 @@ class Agent:
                 result = None
                 self._reset_peak()
             began = monotonic_ns()
+
+    def _restore_streams(self) -> None:
+        """Takes back a `dup2`, by which calls silence libraries."""
+        os.dup2(self._pipes[0], 1)
+        os.dup2(self._pipes[1], 2)
 
     def _reset_peak(self) -> None:
         """Keeps the memory that earlier calls have freed out of the next call's peak."""
@@ -306,9 +316,9 @@ class Agent:
         self.has_outputs = False
         if self._printed[0]:
             os.pwrite(self._mark, b"\0", 0)
-        for number, (pipe, file) in enumerate(zip(self._pipes, self._files), 1):
+        for file in self._files:
             os.ftruncate(file, 0)
-            os.dup2(pipe, number)
+        self._restore_streams()
         os.fchdir(self._scratch)
         os.makedirs(self.outputs, exist_ok=True)
         for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):

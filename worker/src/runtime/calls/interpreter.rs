@@ -83,8 +83,9 @@ impl Interpreter {
         let mut variables = shared_environment(&made, context, software.as_ref());
         variables.extend(environment.variables());
         let mut command = command_in(&made, program.to_owned(), variables);
-        command.print_mark = Some(agent.with_file_name("printed").into_os_string().into_vec());
+        let mark = made.add_file("printed");
         let folder = Folder(Some(made));
+        command.print_mark = Some(mark?.into_os_string().into_vec());
         fs::write(&agent, AGENT)?;
         fs::set_permissions(&agent, Permissions::from_mode(0o644))?;
         let mut arguments: Vec<PathBuf> = vec![
