@@ -725,6 +725,7 @@ mod tests {
                 peak_memory_bytes,
                 left_no_processes,
                 stdout_error: None,
+                is_cut_short: false,
             }
         };
         let refused = Answer::NotStarted { id: 7, reason: String::new(), blame: wire::Blame::Task };

@@ -174,6 +174,17 @@ fn a_notice_reaches_the_user_once_with_its_number_of_tasks() {
 }
 
 #[test]
+fn output_through_another_process_is_whole_or_has_a_notice() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        "run --array 1-4 -- bash -c 'exec > >(sleep 0.1; tee /dev/null); seq 1000' 2>said | wc -l
+         grep -c killed said || true",
+        "4000\n0\n",
+    );
+    cluster.says("submit -- bash -c 'seq 9 > >(sleep 100; cat)'", 0, "output may be incomplete");
+}
+
+#[test]
 fn shared_results_have_an_ordered_list_and_no_task_changes_them() {
     let cluster = Cluster::small();
     cluster.prints(

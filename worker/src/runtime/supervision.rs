@@ -28,6 +28,9 @@ pub(super) const EXIT_KILLED: i32 = -9;
 /// memory is the machine's fault.
 const START_BYTES: u64 = 8 << 20;
 
+const CUT_SHORT: &str = "processes that the task had left running were killed, so their output may be \
+                         incomplete: end the script with `wait`, or stop them";
+
 /// The result of a process.
 pub(super) struct Ended {
     pub(super) ending: Ending,
@@ -122,6 +125,7 @@ impl<'a> Supervision<'a> {
                     peak_memory_bytes,
                     left_no_processes,
                     stdout_error,
+                    is_cut_short,
                     ..
                 }) => {
                     if let Some(error) = stdout_error.map(std::io::Error::from_raw_os_error) {
@@ -129,6 +133,9 @@ impl<'a> Supervision<'a> {
                             return Err(RunError::Machine(Cause::OutputFailed, error));
                         }
                         self.has_outgrown_disk = true;
+                    }
+                    if is_cut_short && exit_code == 0 {
+                        folder.explain(CUT_SHORT)?;
                     }
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);

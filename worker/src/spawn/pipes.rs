@@ -14,13 +14,43 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::ptr::null_mut;
 
+use node::clock::Clock;
+use proto::time::Duration;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::ioctl_fionread;
 
+/// The time for which other processes of a task may go on printing after it has ended.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+
+const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+
+/// Copies what the remaining processes of a task print, such as `tee` in `exec > >(tee log)`. Returns
+/// false if one of them still has a stream open after [`LAST_WORDS`].
+pub(super) fn await_closing(pipes: &mut [StreamPipe; 2]) -> io::Result<bool> {
+    pipes.iter_mut().for_each(|it| it.writer = None);
+    let (clock, mut open) = (Clock::start(), Vec::from_iter(pipes));
+    while !open.is_empty() && clock.now().0 < LAST_WORDS.0 {
+        let mut polled =
+            Vec::from_iter(open.iter().map(|it| PollFd::new(&it.reader, PollFlags::IN)));
+        match poll(&mut polled, Some(&LOOK)) {
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let found = Vec::from_iter(polled.iter().map(PollFd::revents));
+        for (pipe, _) in open.iter_mut().zip(&found).filter(|it| it.1.contains(PollFlags::IN)) {
+            pipe.drain()?;
+        }
+        let mut found = found.into_iter();
+        open.retain(|_| found.next().is_some_and(|it| !it.contains(PollFlags::HUP)));
+    }
+    Ok(open.is_empty())
+}
+
 pub(super) struct StreamPipe {
     reader: PipeReader,
-    /// It stays open, so that the reader is only ready if there are bytes.
-    writer: PipeWriter,
+    /// It stays open while the process runs, so that the reader is only ready if there are bytes.
+    writer: Option<PipeWriter>,
     file: File,
     mark: Option<File>,
     /// The number of the first error by which bytes were lost.
@@ -36,7 +66,7 @@ impl StreamPipe {
         let (file, mark) = (open(path)?, mark.map(open).transpose()?);
         mark.iter().try_for_each(|it| it.write_all_at(&[0], 0))?;
         let (reader, writer) = io::pipe()?;
-        Ok(StreamPipe { reader, writer, file, mark, error: None })
+        Ok(StreamPipe { reader, writer: Some(writer), file, mark, error: None })
     }
 
     pub(super) fn reader(&self) -> BorrowedFd<'_> {
@@ -44,7 +74,7 @@ impl StreamPipe {
     }
 
     pub(super) fn writer(&self) -> BorrowedFd<'_> {
-        self.writer.as_fd()
+        self.writer.as_ref().expect("the process has not ended").as_fd()
     }
 
     /// Copies the bytes that are in the pipe now, but no later ones: a process may print without end.

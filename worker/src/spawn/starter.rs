@@ -5,6 +5,7 @@
 //! them. Its standard input is a socket to the worker. When the socket closes, however the worker
 //! ended, the helper kills its processes and exits.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -27,7 +28,7 @@ use rustix::process::{
 };
 
 use super::launch::launch;
-use super::pipes::StreamPipe;
+use super::pipes::{StreamPipe, await_closing};
 use super::processes;
 use super::programs::look_up;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
@@ -100,6 +101,10 @@ struct Child {
     ending: OwnedFd,
     /// Standard output and standard error.
     pipes: [StreamPipe; 2],
+    /// False for an interpreter, and for a task that is being stopped.
+    may_have_last_words: Cell<bool>,
+    /// True if other processes still had its streams open when they were killed.
+    is_cut_short: bool,
 }
 
 struct Usage {
@@ -117,7 +122,16 @@ impl Child {
         self.pipes[0].error
     }
 
+    /// Lets the other processes finish their output, after the leader has exited by itself.
+    fn await_last_words(&mut self) -> io::Result<()> {
+        if self.may_have_last_words.replace(false) {
+            self.is_cut_short = !await_closing(&mut self.pipes)?;
+        }
+        Ok(())
+    }
+
     fn kill(&self) {
+        self.may_have_last_words.set(false);
         // The group may contain only the unreaped leader.
         let _ = kill_process_group(self.pid, Signal::KILL);
         // The leader may have moved to another group. Its process ID is valid until it is reaped.
@@ -264,6 +278,7 @@ impl Helper {
                     Request::Terminate { id } => {
                         for child in self.child.iter().filter(|it| it.id == id) {
                             self.is_terminating = self.is_reaper;
+                            child.may_have_last_words.set(false);
                             // The group may be empty. A stopped process must be resumed to handle
                             // SIGTERM.
                             let _ = kill_process_group(child.pid, Signal::TERM);
@@ -345,7 +360,8 @@ impl Helper {
             std::thread::sleep(if self.child.is_some() { WAIT_PAUSE } else { Duration::ZERO });
             return Ok(());
         }
-        let Some(child) = self.child.take() else { return Ok(()) };
+        let Some(mut child) = self.child.take() else { return Ok(()) };
+        child.await_last_words()?;
         // Kill the rest of the group. The unreaped leader keeps the group's ID valid.
         child.kill();
         let usage = wait_killing(child.pid)?;
@@ -354,6 +370,7 @@ impl Helper {
 
     fn ended(&mut self, mut child: Child, usage: &Usage) -> io::Result<()> {
         self.is_terminating = false;
+        child.await_last_words()?;
         let left_no_processes = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
         child.drain_pipes()?;
@@ -365,6 +382,7 @@ impl Helper {
             peak_memory_bytes,
             left_no_processes,
             stdout_error,
+            is_cut_short: child.is_cut_short,
         })
     }
 
@@ -491,11 +509,14 @@ fn start(
         pid_file?.write_all(processes::pid_file(pid, first).as_bytes())?;
         node::process::exit_of_child(pid)
     };
-    marked().map(|ending| Child { id, pid, ending, pipes }).inspect_err(|_: &io::Error| {
-        // A process that cannot be found or watched must not run.
-        let _ = kill_process_group(pid, Signal::KILL);
-        let _ = wait(pid);
-    })
+    let may_have_last_words = Cell::new(mark.is_none());
+    marked()
+        .map(|ending| Child { id, pid, ending, pipes, may_have_last_words, is_cut_short: false })
+        .inspect_err(|_: &io::Error| {
+            // A process that cannot be found or watched must not run.
+            let _ = kill_process_group(pid, Signal::KILL);
+            let _ = wait(pid);
+        })
 }
 
 /// Returns the culprit of a failed start. A full disk or too many processes of other tasks are not
