@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Callable, TypeVar
 
+from . import _zarr
 from ._future import Future
 from ._notebook import Daemon
 
@@ -32,23 +33,23 @@ def is_local(function: object, args: tuple[Any, ...]) -> bool:
 def _is_local_step(key: str, task: object, data: dict[Any, Any]) -> bool:
     if _FOLDER_KEY.match(key) or any(map(_is_folder, data.values())):
         return True
-    if targets := list(_targets(task, data)):
-        # The copy of any other target would swallow what a worker writes to it.
-        return any(type(it).__module__.partition(".")[0] != "zarr" for it in targets)
+    if stores := list(_stores(task, data)):
+        # The copy of a target in memory would swallow what a worker writes, and that of a lock is void.
+        return any(lock or not _zarr.is_outside_process(target) for target, lock in stores)
     # Older versions of Dask build their steps in another way.
     return bool(_STORE_KEY.search(key))
 
 
-def _targets(task: Any, scope: dict[Any, Any]) -> Iterator[object]:
-    """Yields the arrays that a step fills, also if Dask has fused it with others."""
+def _stores(task: Any, scope: dict[Any, Any]) -> Iterator[tuple[object, object]]:
+    """Yields the arrays that a step fills with their locks, also if Dask has fused it with others."""
     name = getattr(getattr(task, "func", None), "__name__", "")
     if name == "load_store_chunk":
-        yield _value(task.args[1], scope)
+        yield _value(task.args[1], scope), task.kwargs.get("lock", True)
     elif name == "_execute_subgraph":
         steps, _, names, *values = task.args
         inner = {**steps, **{key: _value(it, scope) for key, it in zip(names, values)}}
         for step in steps.values():
-            yield from _targets(step, inner)
+            yield from _stores(step, inner)
 
 
 def _value(node: Any, scope: dict[Any, Any]) -> object:

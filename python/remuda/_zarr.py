@@ -27,14 +27,25 @@ def is_store(kind: type) -> bool:
     return kind.__name__ in _WAYS and kind.__module__.startswith("zarr.")
 
 
+def is_outside_process(array: Any) -> bool:
+    """True for an array of zarr whose chunks are in a folder or behind a URL."""
+    store = array.store if type(array).__module__.startswith("zarr.") else None
+    return (is_store(type(store)) and not _has(store, "memory")) or type(store).__name__ == "ObjectStore"
+
+
+def _has(store: Any, protocol: str) -> bool:
+    system = getattr(store, "fs", None)
+    return system is not None and protocol in getattr(system, "sync_fs", system).protocol
+
+
 def reduction(store: Any) -> Any:
     """Pickles a store so that it fails on a machine without its folder, if this machine has it."""
     folder = getattr(store, "root", None) or store.path
     if isinstance(folder, _Guard):
         folder = folder.way
-    system = getattr(store, "fs", None)
-    is_local = system is None or "file" in getattr(system, "sync_fs", system).protocol
-    if not is_local or not os.path.isdir(folder):
+    if _has(store, "memory"):
+        folder = f"memory:/{folder}"
+    elif (hasattr(store, "fs") and not _has(store, "file")) or not os.path.isdir(folder):
         return NotImplemented
     return _rebuilt, (pickle.dumps(store, 5), os.fspath(folder))
 

@@ -96,6 +96,13 @@ def test_a_zarr_folder_that_workers_do_not_see_is_an_error_and_not_zeros(apart):
                 step.compute(scheduler=executor)
         array.store(out := numpy.zeros(3), scheduler=executor)
         assert list(out) == [2, 3, 4]
+        import zarr
+        for target in (zarr.zeros(3), zarr.open("memory://a", mode="w", shape=3, dtype="i8")):
+            array.store(target, lock=False, scheduler=executor)
+            assert list(target[:]) == [2, 3, 4]
+        one_chunk = zarr.open(HERE + "/locked", mode="w", shape=400, chunks=400, dtype="i8")
+        dask.array.ones(400, chunks=10).store(one_chunk, scheduler=executor)
+        assert one_chunk[:].sum() == 400
         loaded = xarray.open_zarr(HERE + "/data").load()
         assert client.submit(lambda it: it, loaded).result().v.sum() == 6
     """)
