@@ -8,6 +8,7 @@ stand for everything else.
 from __future__ import annotations
 
 import collections
+import contextvars
 import copyreg
 import enum
 import hashlib
@@ -144,6 +145,8 @@ class Digester:
             return self.form((value.fget, value.fset, value.fdel))
         if isinstance(value, enum.Enum):
             return self.form((kind, value.name, value.value))
+        if kind is contextvars.ContextVar and value in contextvars.copy_context():
+            return self.form((kind, value.name, value.get()))
         if _draws.is_generator(kind) and (module := _draws.module_of_global(value)):
             return module
         if kind is getattr(sys.modules.get("numpy"), "ndarray", None):
@@ -166,9 +169,11 @@ class Digester:
         if self._lock_count > lock_count:
             self.has_machinery |= _essence.is_of_library(kind)
         elif is_first and len(self.unstable) == unstable and self.size - size < _TRIED_BYTES:
-            size, again = self.size, self._reduced(value, False)
+            size, again = self.size, encoded(self._reduced(value, False))
+            # The first look may fill an object's caches, in the same way in each process.
+            if again != encoded(form) and again != encoded(self._reduced(value, False)):
+                self.unstable.append(kind.__qualname__)
             self.size = size
-            self.unstable += [kind.__qualname__] * (encoded(again) != encoded(form))
         return form
 
     def _reduced(self, value: Any, is_first: bool) -> object:

@@ -167,6 +167,24 @@ def test_a_dead_proxy_in_a_local_module_stops_nothing(apart):
     assert apart.run("import kit; print(*client.map(kit.one, [0]))") == "1"
 
 
+def test_changed_globals_that_hide_their_values_give_a_warning(apart):
+    module = """
+        import contextvars
+        class Lazy:
+            cache = None
+            def __getstate__(self):
+                state, self.cache = dict(vars(self)), 0
+                return state
+        scale, lazy = contextvars.ContextVar("scale", default=1), Lazy()
+        def one(): return 1
+    """
+    apart.write({"hidden.py": module})
+    apart.run("import hidden; client.submit(hidden.one).result()")
+    assert apart.stderr == ""
+    apart.run("import hidden; hidden.scale.set(5); hidden.lazy.a = 1; client.submit(hidden.one).result()")
+    assert "hidden.scale, hidden.lazy" in apart.stderr
+
+
 def test_a_subprocess_has_the_packages_and_their_commands(apart):
     with zipfile.ZipFile(apart.folder / "greet-1-py3-none-any.whl", "w") as wheel:
         wheel.writestr("greet.py", "def main(): print('hello')")
