@@ -107,10 +107,19 @@ impl Run {
     /// Checks the hosts, copies the program, and records the hosts with their tiers.
     fn check(&mut self, names: &[String], flags: &Up, python: &Python) -> Result<(), Failure> {
         let is_founding = self.record.hosts.is_empty();
-        let refuse = |errors: &mut Vec<String>| match errors.is_empty() || !is_founding {
-            true => Ok(()),
-            false => Err(Failure::failed(std::mem::take(errors).join("\n"))
-                .hint("no host was changed; repair these or leave them out")),
+        let needs_successor =
+            self.leaving(flags).is_some_and(|it| it.tiers.contains(&Role::Master));
+        let refuse = |errors: &mut Vec<String>| {
+            let lacks_successor = needs_successor && names.len() < 3 + errors.len();
+            match !errors.is_empty() && (is_founding || lacks_successor) {
+                false => Ok(()),
+                true => Err(Failure::failed(std::mem::take(errors).join("\n")).hint(
+                    match is_founding {
+                        true => "no host was changed; repair these or leave them out",
+                        false => "no host was removed, because three must remain for the masters",
+                    },
+                )),
+            }
         };
         let (hosts, errors) = Survey::new(&self.ssh, &self.record, &self.files.name, python)?
             .probe(names, &flags.lost_disk);
@@ -158,7 +167,10 @@ impl Run {
     fn assign_tiers(&mut self, flags: &Up, balancer_count: usize) -> Result<(), Failure> {
         let staying =
             self.record.hosts.iter_mut().filter(|it| Some(&it.name) != flags.remove.as_ref());
-        assign_tiers(&mut staying.collect::<Vec<_>>(), balancer_count, self.record.is_partial);
+        let mut staying = Vec::from_iter(staying);
+        // A host that has failed its checks is the last to get another tier.
+        staying.sort_by_key(|host| self.hosts.iter().all(|it| it.host.name != host.name));
+        assign_tiers(&mut staying, balancer_count, self.record.is_partial);
         for it in &mut self.hosts {
             it.host = self.record.host(&it.host.name)?.clone();
         }
@@ -227,7 +239,8 @@ impl Run {
             self.run_tiers(&admin, Vec::new(), false)?;
             self.remember_keys()?;
         }
-        if self.errors.is_empty() && !admin.await_voters(self.record.master_count())? {
+        // After an interrupted removal, the fourth master is a successor that waits.
+        if self.errors.is_empty() && !admin.await_voters(self.record.master_count().min(3))? {
             self.errors.push("not all masters vote: see `remuda cluster masters`".into());
         }
         if self.errors.is_empty() && !admin.await_health(HEALTH_TIMEOUT)? {
@@ -292,6 +305,9 @@ impl Run {
         // The name may lead to the host's successor by now, so the key decides.
         let storage = admin.storage_of(host, &state)?;
         if let Some(node) = storage {
+            output::notes(
+                self.errors.iter().map(|it| format!("{it}; moving files may wait for it")),
+            );
             let started = if state.is_running { Ok(()) } else { ask(Request::Start).map(drop) };
             started.and_then(|()| admin.hand_over(&self.ssh, host, &state, node)).map_err(
                 |it| {

@@ -232,7 +232,7 @@ impl Pool {
 
     /// Takes the result of [`Step::ReadLog`].
     pub(crate) fn read_log(&mut self, lines: &str) {
-        if let Some(failure) = self.failure.as_mut().filter(|_| !lines.is_empty()) {
+        if let Some(failure) = self.failure.as_mut().filter(|it| !it.ends_with(lines)) {
             *failure += &format!(": {lines}");
         }
     }
