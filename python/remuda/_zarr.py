@@ -30,7 +30,9 @@ def is_store(kind: type) -> bool:
 def is_outside_process(array: Any) -> bool:
     """True for an array of zarr whose chunks are in a folder or behind a URL."""
     store = array.store if type(array).__module__.startswith("zarr.") else None
-    return (is_store(type(store)) and not _has(store, "memory")) or type(store).__name__ == "ObjectStore"
+    return (is_store(type(store)) and not _has(store, "memory")) or type(
+        store
+    ).__name__ == "ObjectStore"
 
 
 def _has(store: Any, protocol: str) -> bool:

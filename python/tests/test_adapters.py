@@ -181,7 +181,9 @@ def test_changed_globals_that_hide_their_values_give_a_warning(apart):
     apart.write({"hidden.py": module})
     apart.run("import hidden; client.submit(hidden.one).result()")
     assert apart.stderr == ""
-    apart.run("import hidden; hidden.scale.set(5); hidden.lazy.a = 1; client.submit(hidden.one).result()")
+    apart.run(
+        "import hidden; hidden.scale.set(5); hidden.lazy.a = 1; client.submit(hidden.one).result()"
+    )
     assert "hidden.scale, hidden.lazy" in apart.stderr
 
 

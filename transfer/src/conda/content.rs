@@ -1,15 +1,21 @@
 //! Reads the YAML of a conda environment, and the lines of pip in it.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use saphyr_parser::{Event, Parser, ScanError};
 
 /// The options of pip that name another list.
 const LISTS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
 
+/// The number of texts from which aliases are left out. They could multiply a short file without end.
+const TEXTS: usize = 100_000;
+
 /// The texts of an environment's file.
 #[derive(Debug, Default)]
 pub(super) struct Content {
     /// The names and values of the section `variables:`.
-    pub(super) variables: Vec<(String, String)>,
+    pub(super) variables: BTreeMap<String, String>,
     /// All other texts, each on a line. Those of pip are among them.
     pub(super) lines: String,
 }
@@ -24,33 +30,15 @@ pub(super) enum Named {
 }
 
 impl Content {
+    /// Reads the first document, as micromamba does.
     pub(super) fn of_yaml(text: &str) -> Result<Content, ScanError> {
-        let (mut content, mut of_variables) = (Content::default(), Vec::new());
-        let (mut depth, mut section, mut anchors) = (0, String::new(), Vec::new());
-        for event in Parser::new_from_str(text) {
-            let text = match event?.0 {
-                Event::MappingStart(..) | Event::SequenceStart(..) => {
-                    depth += 1;
-                    continue;
-                }
-                Event::MappingEnd | Event::SequenceEnd => {
-                    depth -= 1;
-                    continue;
-                }
-                Event::Scalar(text, _, anchor, _) => {
-                    anchors.extend((anchor != 0).then(|| (anchor, text.to_string())));
-                    text.into_owned()
-                }
-                Event::Alias(anchor) => anchors
-                    .iter()
-                    .find(|it| it.0 == anchor)
-                    .map(|it| it.1.clone())
-                    .unwrap_or_default(),
-                _ => continue,
-            };
+        let texts =
+            texts_of(text).or_else(|it| texts_of(&with_indented_brackets(text)).or(Err(it)))?;
+        let (mut content, mut of_variables, mut section) = (Content::default(), Vec::new(), "");
+        for (depth, text) in &texts {
             match depth {
                 0 | 1 => section = text,
-                2 if section == "variables" => of_variables.push(text),
+                2 if section == "variables" => of_variables.push(text.clone()),
                 _ => content.lines += &format!("{text}\n"),
             }
         }
@@ -58,6 +46,49 @@ impl Content {
         content.variables = pairs.map(|it| (it[0].clone(), it[1].clone())).collect();
         Ok(content)
     }
+}
+
+/// Returns each text of the first document with its depth. An alias repeats the texts of its anchor.
+fn texts_of(yaml: &str) -> Result<Vec<(usize, String)>, ScanError> {
+    // An anchor has its depth and its texts. An open node has its anchor and its first text.
+    let (mut texts, mut anchors, mut open) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for event in Parser::new_from_str(yaml) {
+        let (anchor, first) = match event?.0 {
+            Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => {
+                open.push((anchor, texts.len()));
+                continue;
+            }
+            Event::MappingEnd | Event::SequenceEnd => open.pop().unwrap_or_default(),
+            Event::Scalar(text, _, anchor, _) => {
+                texts.push((open.len(), text.into_owned()));
+                (anchor, texts.len() - 1)
+            }
+            Event::Alias(anchor) if texts.len() < TEXTS => {
+                let (depth, range): (usize, Range<usize>) =
+                    anchors.get(&anchor).cloned().unwrap_or_default();
+                let moved = |it: &(usize, String)| (it.0 - depth + open.len(), it.1.clone());
+                texts.extend(Vec::from_iter(texts[range].iter().map(moved)));
+                continue;
+            }
+            Event::DocumentEnd => break,
+            _ => continue,
+        };
+        anchors.insert(anchor, (open.len(), first..texts.len()));
+    }
+    Ok(texts)
+}
+
+/// Indents the lines between brackets. YAML demands that, and micromamba does not.
+fn with_indented_brackets(yaml: &str) -> String {
+    let mut depth = 0;
+    let indented = yaml.lines().map(|line| {
+        let indent = if depth > 0 { 32 } else { 0 };
+        let code = line.split('#').next().unwrap_or_default();
+        depth += code.matches(['[', '{']).count();
+        depth = depth.saturating_sub(code.matches([']', '}']).count());
+        format!("{:indent$}{line}\n", "")
+    });
+    indented.collect()
 }
 
 /// Returns what the lines of a list name, as pip reads them.

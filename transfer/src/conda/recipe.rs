@@ -17,8 +17,8 @@ pub(super) struct Recipe {
     pub(super) file: PathBuf,
     /// The content, with the line ends of Unix.
     pub(super) text: String,
-    variables: Vec<(String, String)>,
-    /// The digests of requirements, wheels and archives, by their real paths.
+    variables: BTreeMap<String, String>,
+    /// The digests of requirements, wheels, archives and local channels, by their real paths.
     named: BTreeMap<PathBuf, FileId>,
 }
 
@@ -78,7 +78,24 @@ impl Recipe {
                     if is_archive && path.is_file() {
                         self.add(&path)?;
                     }
+                    self.add_channel(&name)?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the indexes of a channel, if the name is that of a local one.
+    fn add_channel(&mut self, name: &str) -> Result<()> {
+        if !name.starts_with(['.', '/']) && !name.starts_with("file:") {
+            return Ok(());
+        }
+        for folder in [path_from(&self.file, name), name.into()] {
+            let platforms = folder.read_dir().into_iter().flatten().flatten();
+            for index in
+                platforms.map(|it| it.path().join("repodata.json")).filter(|it| it.is_file())
+            {
+                self.add(&index)?;
             }
         }
         Ok(())
@@ -163,6 +180,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let read = || Recipe::read(&folder.path().join("e.yml"));
+        std::fs::create_dir_all(folder.path().join("own/noarch")).unwrap();
         write("inner", "");
         write("outer", "-r outer\r\n--constraint=inner");
         write("long", "# C:\\\n-r \\\n  my\\ list");
@@ -178,6 +196,8 @@ mod tests {
             ("- ./my code.tar.gz; os_name == 'posix'", "my code.tar.gz"),
             ("- b @ file:b.zip#egg=b --hash=1", "b.zip"),
             ("- ./a.whl[extra]", "a.whl"),
+            ("- pip: [\n-r inner\n]\n---\n[", "inner"),
+            ("- a\nchannels: [./own]", "own/noarch/repodata.json"),
         ] {
             write("e.yml", &format!("dependencies:\n{text}"));
             let keys = ["1", "2", "1"].map(|it| (write(name, it), read().unwrap().key()));
@@ -194,11 +214,11 @@ mod tests {
 
     #[test]
     fn variables_keep_their_case() {
-        let text = "variables: {path: &a a, 'b': 1, B: '1',\n  c: *a, C: 2}\nname: x";
+        let text = "x: &all {path: &a a, 'b': 1, B: '1',\nc: *a, C: 2}\nvariables: *all\nname: x";
         let variables = Content::of_yaml(text).unwrap().variables;
         let recipe =
             Recipe { file: PathBuf::new(), text: text.into(), variables, named: BTreeMap::new() };
         let found = ["PATH", "B", "NAME", "C"].map(|it| recipe.spellings_of(it).ok());
-        assert_eq!(found, [Some(vec!["path"]), Some(vec!["b", "B"]), Some(vec!["NAME"]), None]);
+        assert_eq!(found, [Some(vec!["path"]), Some(vec!["B", "b"]), Some(vec!["NAME"]), None]);
     }
 }
