@@ -304,6 +304,7 @@ def test_a_redirected_pull_goes_on_with_a_new_token_after_a_break(site):
     parts = {"config": configuration([content]), "layers": content}
     named = {key: {"digest": digest(it), "size": len(it)} for key, it in parts.items()}
     blobs = {digest(it): it for it in parts.values()}
+    named["layers"]["mediaType"] = "application/vnd.oci.image.layer.v1.tar"
     blobs["1"] = json.dumps({**named, "layers": [named["layers"]]}).encode()
 
     def registry(request):
@@ -320,7 +321,8 @@ def test_a_redirected_pull_goes_on_with_a_new_token_after_a_break(site):
 
     url = site.serve(registry)
     front = site.serve(lambda it: it.reply(307, Location=url + it.path)).replace("https", "docker")
-    assert site.run(f"remuda cat $(remuda put --image {front}/a:1)/a | wc -c") == "9999"
+    site.run(f"remuda put --image {front}/a:1 pulled")
+    assert site.run("remuda cat name:pulled/a | wc -c") == "9999"
     assert "expired" in tokens[:-1]
 
 

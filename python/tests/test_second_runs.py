@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -101,7 +102,6 @@ def test_an_unfinished_line_of_c_stays_with_its_call(client):
 def test_what_a_call_does_to_its_streams_leaves_later_calls_alone(client):
     def work(n):
         import io
-        import sys
 
         sys.stderr.write(f"<{n}>")
         print(n)

@@ -88,14 +88,8 @@ fn the_bank_simulation_keeps_every_invariant() {
 #[test]
 fn the_pipeline_simulation_keeps_every_invariant() {
     let world = World::Pipeline;
-    // Few seeds make a storage node refuse an offer. These include some of them.
-    let seeds = 31..31 + PIPELINE_SEEDS;
-    let (summary, failures) = run_while(
-        world,
-        seeds.start,
-        |seed| seeds.contains(&seed),
-        |seed| world.run(seed, Print::Nothing),
-    );
+    let (summary, failures) =
+        run_while(world, 1, |seed| seed <= PIPELINE_SEEDS, |seed| world.run(seed, Print::Nothing));
     println!("{summary}");
     for failure in &failures {
         println!("{failure}");
@@ -106,8 +100,9 @@ fn the_pipeline_simulation_keeps_every_invariant() {
         "duplicate requests",
         // A full disk makes a storage node refuse, not stop.
         "stopped by a disk",
-        // The world of folders collects garbage.
+        // The world of folders collects garbage, and its nodes refuse blocks that may be garbage.
         "unused blocks deleted",
+        "offers refused",
         // All candidate nodes would have to be full at once, which a separate scenario covers.
         "files refused",
         // Only about one seed in 200 repairs a block, so the disk corruption scenario covers this.
@@ -124,7 +119,7 @@ fn garbage_collection_spares_a_named_folder_while_nodes_are_away_in_turn() {
     let (summary, failures) =
         run_while(world, 1, |seed| seed <= 30, |seed| world.run(seed, Print::Nothing));
     assert!(failures.is_empty(), "{}", failures[0]);
-    for happening in ["unused blocks deleted", "silent nodes removed"] {
+    for happening in ["unused blocks deleted", "silent nodes removed", "offers refused"] {
         assert!(!summary.missing().contains(&happening), "{summary}");
     }
 }
