@@ -1,8 +1,9 @@
 //! Checks how the files of a crate depend on each other. Tests and re-exports do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
-use crate::source::{Source, functions, has_word, imports};
+use crate::source::{Import, Source, functions, has_word, imports};
 use crate::{none, rust_files};
 
 /// The path of a module, beginning with its crate's folder.
@@ -11,10 +12,13 @@ type Module = Vec<String>;
 /// The files that each file uses.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
+static GRAPH: LazyLock<Graph> = LazyLock::new(|| graph(&rust_files()));
+
 /// A file's code without its inline tests.
 struct File<'a> {
     path: &'a str,
     code: &'a str,
+    imports: Vec<Import>,
 }
 
 fn module_of(path: &str) -> Option<Module> {
@@ -37,7 +41,7 @@ fn resolve(files: &BTreeMap<Module, File<'_>>, from: &Module, path: &str) -> Opt
             }
             _ if position == 0 => return None,
             _ => {
-                let mut imported = imports(files.get(&module)?.code).into_iter();
+                let mut imported = files.get(&module)?.imports.iter();
                 return match imported.find(|it| it.name == part && it.path != part) {
                     Some(import) => resolve(files, &module, &import.path),
                     None => Some(module),
@@ -75,7 +79,10 @@ fn graph(sources: &[Source]) -> Graph {
         .iter()
         .filter_map(|source| {
             let code = source.code.split("mod tests {").next()?;
-            Some((module_of(&source.path)?, File { path: &source.path, code }))
+            Some((
+                module_of(&source.path)?,
+                File { path: &source.path, code, imports: imports(code) },
+            ))
         })
         .collect();
     let used_by = |module: &Module, file: &File<'_>| {
@@ -118,21 +125,20 @@ fn edges_in_logic(graph: &Graph) -> Vec<String> {
 
 #[test]
 fn the_replicated_state_imports_nothing_else_of_the_master() {
-    let (graph, folder) = (graph(&rust_files()), "master/src/logic/replicated/");
+    let (graph, folder) = (&*GRAPH, "master/src/logic/replicated/");
     assert!(graph.keys().any(|file| file.starts_with(folder)), "the folder is not found");
-    none("an import into the replicated state", imports_out_of(&graph, folder));
+    none("an import into the replicated state", imports_out_of(graph, folder));
 }
 
 #[test]
 fn files_do_not_import_each_other_in_circles() {
-    let graph = graph(&rust_files());
-    assert!(graph.values().map(BTreeSet::len).sum::<usize>() > 1_000, "imports are not found");
-    none("a circle; move the shared item to a file that both may import", circles(&graph));
+    assert!(GRAPH.values().map(BTreeSet::len).sum::<usize>() > 1_000, "imports are not found");
+    none("a circle; move the shared item to a file that both may import", circles(&GRAPH));
 }
 
 #[test]
 fn logic_imports_nothing_from_the_edges() {
-    none("logic that imports from outside logic/", edges_in_logic(&graph(&rust_files())));
+    none("logic that imports from outside logic/", edges_in_logic(&GRAPH));
 }
 
 #[test]

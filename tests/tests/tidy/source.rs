@@ -7,8 +7,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 /// A text file that git tracks or would track.
+#[derive(Clone)]
 pub(crate) struct Source {
     /// The path relative to the repository, separated by `/`.
     pub(crate) path: String,
@@ -60,8 +62,13 @@ pub(crate) fn root() -> PathBuf {
     tests.parent().expect("the tests are a folder of the workspace").to_owned()
 }
 
-/// Reads every text file that is tracked, or untracked and not ignored.
+/// Returns every text file that is tracked, or untracked and not ignored.
 pub(crate) fn tree() -> Vec<Source> {
+    static TREE: LazyLock<Vec<Source>> = LazyLock::new(read_tree);
+    TREE.clone()
+}
+
+fn read_tree() -> Vec<Source> {
     let output = Command::new("git")
         .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         .current_dir(root())
