@@ -203,6 +203,7 @@ mod tests {
             let keys = ["1", "2", "1"].map(|it| (write(name, it), read().unwrap().key()));
             assert!(keys[0] != keys[1] && keys[0] == keys[2], "{text}");
         }
+        write("e.yml", "dependencies:\n- ./a.whl");
         let url = Url::from_directory_path(folder.path()).unwrap();
         assert!(read().unwrap().check_source(&format!("{url}a.whl")).is_ok());
         assert!(read().unwrap().check_source(url.as_str()).is_err());

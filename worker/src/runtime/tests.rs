@@ -321,7 +321,8 @@ fn processes_left_in_the_group_die_with_the_leader() {
     let fixture = Fixture::new();
     let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}", child.display());
-    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
+    // The child still had the streams open, so the task gets a notice.
+    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::OutputFailed));
     expect_end(&line_of(&child));
 }
 
@@ -334,7 +335,8 @@ fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
          while ! [ -s {child} ]; do sleep 0.01; done",
         child = child.display()
     );
-    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
+    // The child still had the streams open, so the task gets a notice.
+    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::OutputFailed));
     expect_end(&line_of(&child));
 }
 
