@@ -16,6 +16,7 @@ use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::{list, old_outputs, placeholders, table};
+use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
 use crate::whole::program_in_place;
 
@@ -146,7 +147,7 @@ pub struct CheckedDraft {
     pub(super) lines: Option<LineIndex>,
     task_count: u64,
     pub(super) extras: Extras,
-    notes: Vec<String>,
+    notes: Notes,
 }
 
 impl CheckedDraft {
@@ -159,6 +160,12 @@ impl CheckedDraft {
     /// Returns warnings for the user about likely mistakes in the lines or the program.
     #[must_use]
     pub fn notes(&self) -> &[String] {
+        self.notes.texts()
+    }
+
+    /// Returns the same warnings with their kinds.
+    #[must_use]
+    pub fn notes_with_kinds(&self) -> &Notes {
         &self.notes
     }
 
@@ -257,7 +264,8 @@ impl Draft {
         trial.check_replicas()?;
         trial.validate()?;
         extras.options.validate(&trial)?;
-        let mut notes = check_work(&self.work)?;
+        let mut notes = Notes::default();
+        notes.add(NoteKind::Program, check_work(&self.work, &extras.labels.program)?);
         for input in &self.inputs {
             if input.entry.contains("{line}") && !matches!(self.tasks, Tasks::EachLine(_)) {
                 return Err(DraftError::NoLineForInput { name: input.name.clone() });
@@ -273,22 +281,23 @@ impl Draft {
         let mut names = vec!["index".to_owned()];
         let lines = self.read_lines(&trial, &mut extras, &mut names, &mut notes)?;
         extras.options.fills_outputs = placeholders::are_in_outputs(&trial, &names);
-        notes.extend(placeholders::unfilled(&trial, &extras.options, &names));
+        notes.add(NoteKind::Tasks, placeholders::unfilled(&trial, &extras.options, &names));
         let workdir = self.inputs.iter().find_map(|it| match &it.from {
             InputFrom::Local(folder) if it.name == WORKDIR_INPUT => Some(folder.as_path()),
             _ => None,
         });
-        notes.extend(old_outputs::note(&trial.outputs, &extras.options, workdir));
+        notes.add(NoteKind::Files, old_outputs::note(&trial.outputs, &extras.options, workdir));
         extras.labels.workdir = workdir.and_then(full_path);
         extras.labels.program_in_place = program_in_place(&trial.runtime, &extras.options.start);
         if let Work::Command { program: DraftProgram::Local(path), .. } = &self.work {
             extras.labels.program = path.display().to_string();
         }
         if let bytes @ 1..TINY_MEMORY_BYTES = self.settings.memory_bytes {
-            notes.push(format!(
+            let text = format!(
                 "the memory limit is {bytes} bytes, in which hardly any program starts; a number \
                  without a unit means bytes, and megabytes are written as {bytes}M"
-            ));
+            );
+            notes.add(NoteKind::Limits, [text]);
         }
         let mut task_count = match (&self.tasks, &lines) {
             (Tasks::Array { count, .. }, _) => *count,
@@ -335,7 +344,7 @@ impl Draft {
         trial: &JobDescription,
         extras: &mut Extras,
         names: &mut Vec<String>,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> Result<Option<LineIndex>, DraftError> {
         let Tasks::EachLine(from) = &mut self.tasks else { return Ok(None) };
         let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
@@ -351,7 +360,7 @@ impl Draft {
             list::read(given)?
         };
         *from = list.from;
-        notes.extend(list.notes);
+        notes.add(NoteKind::Tasks, list.notes);
         Ok(Some(list.index))
     }
 
@@ -391,11 +400,12 @@ impl Draft {
     }
 }
 
-pub(super) fn check_work(work: &Work) -> Result<Vec<String>, DraftError> {
+pub(super) fn check_work(work: &Work, script_name: &str) -> Result<Vec<String>, DraftError> {
     match work {
         Work::Command { program: DraftProgram::Local(path), .. } => check_program(path),
         Work::Command { program: DraftProgram::Script(script), .. } => {
-            let notes = check_script(script, "SCRIPT")?;
+            let name = if script_name.is_empty() { "SCRIPT" } else { script_name };
+            let notes = check_script(script, name)?;
             if script.starts_with(b"#!") { Ok(notes) } else { Err(DraftError::NoInterpreter) }
         }
         Work::Command { .. } | Work::Noop(_) => Ok(Vec::new()),

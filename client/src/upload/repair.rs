@@ -67,7 +67,7 @@ impl Client {
                 notes.push(format!("the program had {} arguments, and now gets none", old.len()));
             }
             let work = Work::Command { program, arguments };
-            notes.extend(check_work(&work)?);
+            notes.extend(check_work(&work, "")?);
             (draft.description.runtime, draft.script) = self.runtime(work)?;
         }
         let RetryDraft { description, options, labels, .. } = draft;
