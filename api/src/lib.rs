@@ -71,6 +71,8 @@ mod feed;
 mod job;
 mod limits;
 mod lock;
+#[doc(hidden)]
+pub mod remote;
 mod results;
 mod retry;
 mod source;

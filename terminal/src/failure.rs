@@ -118,13 +118,9 @@ impl Failure {
     }
 }
 
-impl From<transfer::Error> for Failure {
-    fn from(error: transfer::Error) -> Failure {
-        match error {
-            transfer::Error::Invalid(text) => Failure::usage(text),
-            transfer::Error::Failed(text) => Failure::failed(text),
-            transfer::Error::Cluster(error) => error.into(),
-        }
+impl From<remuda::remote::Error> for Failure {
+    fn from(error: remuda::remote::Error) -> Failure {
+        remuda::Error::from(error).into()
     }
 }
 

@@ -12,13 +12,12 @@ use std::task::{Context, Poll};
 use hyper::body::{Body, Bytes, Frame, SizeHint};
 use node::display::span;
 use proto::time::Duration;
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::order::CHANGED;
 use tokio::runtime::Runtime;
 
-use crate::error::{Error, Result, fail};
 use crate::meter::Meter;
 use crate::patience::{HAS_ANSWERED, Passing, Setback, TIMEOUT};
-
-pub(crate) const CHANGED: &str = "it changed during the transfer: run the command again";
 
 /// The most bytes of an error's body that are read.
 pub(crate) const ERROR_BYTES: u64 = 16 << 10;
@@ -39,7 +38,8 @@ fn open() -> Result<(reqwest::Client, Runtime)> {
         .tls_backend_preconfigured(trust::SETTINGS.clone())
         .user_agent(concat!("remuda/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none());
-    Ok((builder.build()?, tokio::runtime::Builder::new_current_thread().enable_all().build()?))
+    let client = builder.build().map_err(|it| Error::caused_by(&it))?;
+    Ok((client, tokio::runtime::Builder::new_current_thread().enable_all().build()?))
 }
 
 /// Waits for a step of a request, as long as it sets `has_moved` in each timeout.

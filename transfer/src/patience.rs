@@ -8,8 +8,9 @@ use node::clock::Clock;
 use node::display::span;
 use proto::description::TRANSFER_TIMEOUT_VARIABLE;
 use proto::time::Duration;
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::order::KNOWN_VARIABLE;
 
-use crate::error::{Error, Result, fail};
 use crate::meter;
 
 /// The longest silence of a server. A request that makes progress may take any time.
@@ -26,9 +27,6 @@ const FIRST_TRIES: u32 = 3;
 
 /// The longest `Retry-After` that is obeyed.
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
-
-/// The variable that tells a task that its server has answered an earlier one.
-pub(crate) const KNOWN_VARIABLE: &str = "_REMUDA_SERVER_IS_KNOWN";
 
 pub(crate) static HAS_ANSWERED: AtomicBool = AtomicBool::new(false);
 

@@ -17,14 +17,13 @@ use object_store::{
     RetryConfig,
 };
 use proto::description::MACHINE_CREDENTIALS_VARIABLE;
+use remuda::remote::credentials::{self, ENDPOINT, KEY_ID, SECRET_KEY, Settings, VIRTUAL_HOSTS};
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::location::{S3Location, check_key};
+use remuda::remote::order::{CHANGED, Listing, Object, Part, Piece, Upload, quoted};
 
-pub(crate) use self::connector::quoted;
 use self::connector::{Connector, Destination, IsTruncated};
-use crate::credentials::{self, ENDPOINT, KEY_ID, SECRET_KEY, Settings, VIRTUAL_HOSTS};
-use crate::error::{Error, Result, fail};
-use crate::http::{CHANGED, words_of};
-use crate::location::{S3Location, path_of};
-use crate::order::{Listing, Object, Part, Piece, Upload};
+use crate::http::words_of;
 use crate::patience::{Passing, Setback, persist_with};
 
 /// The metadata of a multipart object that names its stored file.
@@ -97,7 +96,11 @@ impl Bucket {
         key: &str,
         mut request: impl AsyncFnMut(&AmazonS3, &Path) -> object_store::Result<T>,
     ) -> Result<T> {
-        let (path, region) = (path_of(key)?, &self.connector.0.region);
+        check_key(key)?;
+        let (path, region) = (
+            Path::parse(key).map_err(|it| Error::Invalid(it.to_string()))?,
+            &self.connector.0.region,
+        );
         persist_with(progress, || {
             loop {
                 let before = region.get();

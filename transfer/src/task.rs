@@ -6,19 +6,21 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use remuda::blocking::Cluster;
+use remuda::remote::credentials::{self, KEY_ID, SECRET_KEY, TOKEN};
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::export::gather;
+use remuda::remote::image::manifest;
+use remuda::remote::location::{Location, S3Location};
+use remuda::remote::order::{
+    ANSWER, CHANGED, EXIT_NOT_REFUSED, INPUT, Identity, NOTE, OBJECTS, ORDER, Order, Part, Piece,
+    Upload,
+};
 use serde::Serialize;
 
-use crate::credentials::{self, KEY_ID, SECRET_KEY, TOKEN};
-use crate::error::{Error, Result, fail};
-use crate::export::gather;
-use crate::http::{CHANGED, WAS_REFUSED};
-use crate::image::registry::Registry;
-use crate::image::{layer, manifest};
-use crate::location::{Location, S3Location};
+use crate::http::WAS_REFUSED;
+use crate::layer;
 use crate::meter::Meter;
-use crate::order::{
-    ANSWER, EXIT_NOT_REFUSED, INPUT, Identity, NOTE, OBJECTS, ORDER, Order, Part, Piece, Upload,
-};
+use crate::registry::Registry;
 use crate::s3::Bucket;
 use crate::web::{Download, Resource};
 

@@ -5,13 +5,13 @@ use std::io::Seek;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::hashing::Sha256;
+use remuda::remote::order::{CHANGED, Listing, Object, Piece};
 use url::{Origin, Url};
 
-use crate::error::{Error, Result, fail};
-use crate::hashing::Sha256;
-use crate::http::{self, CHANGED, Response};
+use crate::http::{self, Response};
 use crate::meter::Meter;
-use crate::order::{Listing, Object, Piece};
 use crate::patience::{Setback, persist, persist_with};
 
 const REDIRECTS: usize = 10;
@@ -41,7 +41,8 @@ pub(crate) fn follow(
             .chain((!cookie.is_empty()).then_some(("cookie", &*cookie)));
         let request = hyper::Request::builder().method(method).uri(url.as_str());
         let request = all.fold(request, |to, it| to.header(it.0, it.1));
-        let response = http::send(request.body(Default::default()).map_err(Error::from)?)?;
+        let response =
+            http::send(request.body(Default::default()).map_err(|it| Error::caused_by(&it))?)?;
         let given = response.0.headers();
         let Some(next) = given.get("location").filter(|_| response.0.status().is_redirection())
         else {

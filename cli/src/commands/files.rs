@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use node::stop::Stop;
+use remuda::remote::{ImageSource, Import, Location, S3Location, Transfers};
 use remuda::{Source, Upload};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::{Context, Failure};
 use terminal::output;
 use terminal::output::progress::{RemoteBar, TransferBar};
-use transfer::{ImageSource, Import, Location, S3Location, Transfers};
 
 use super::jobs::kept_text;
 use crate::flags::{Cat, Get, Put};

@@ -40,14 +40,14 @@ fn set(
     check_name(name).map_err(Failure::usage)?;
     let cluster = cluster(cluster_args)?;
     let value = match from_environment {
-        true if name.starts_with("s3://") => transfer::credentials::of_environment()?.into(),
+        true if name.starts_with("s3://") => remuda::remote::credentials::of_environment()?.into(),
         true => std::env::var_os(name)
             .ok_or_else(|| Failure::usage(format!("there is no variable {name}")))?
             .into_encoded_bytes(),
         false if io::stdin().is_terminal() => typed(name)?,
         false => piped()?,
     };
-    transfer::credentials::check(name, &value)?;
+    remuda::remote::credentials::check(name, &value)?;
     cluster.set_secret(name, &value)?;
     if value.trim_ascii().len() < MASKED_BYTES {
         output::note("this value is too short to be hidden in the output of tasks");

@@ -105,7 +105,7 @@ impl TransferBar {
 #[derive(Debug, Default)]
 pub struct RemoteBar(Option<Progress>);
 
-impl transfer::Watcher for RemoteBar {
+impl remuda::remote::Watcher for RemoteBar {
     fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64) {
         self.0.take_if(|it| it.bar.length() != Some(total_bytes));
         let template = if total_bytes == 0 { "{spinner}" } else { BYTES };

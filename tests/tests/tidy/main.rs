@@ -28,7 +28,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client"]),
-    ("terminal", &["proto", "node", "client", "remuda", "transfer"]),
+    ("terminal", &["proto", "node", "client", "remuda"]),
     (
         "launch",
         &[

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::digest::{Digest, verify};
 use proto::ids::BlockId;
 use proto::status::BlockKind;
+use remuda::remote::error::{Result, fail};
 use serde::{Deserialize, Serialize};
 
 use super::place::Place;
-use crate::error::{Result, fail};
 
 const MAGIC: &[u8] = b"RmdPack\x01";
 

@@ -8,9 +8,9 @@ use client::logic::transfer::SourceBlock;
 use client::{Client, Depth};
 use proto::ids::BlockId;
 use proto::keepers::Keepers;
+use remuda::remote::error::{Error, Result};
 
 use super::archive::{Archive, Entry};
-use crate::error::{Error, Result};
 
 /// The limits of the blocks in flight.
 const WINDOW_BLOCKS: usize = 1_024;

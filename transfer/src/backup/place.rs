@@ -5,8 +5,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use remuda::remote::error::{Error, Result};
+
 use super::vault::{BLOCKS, Vault};
-use crate::error::{Error, Result};
 
 #[derive(Clone, Copy)]
 pub enum Place<'a> {

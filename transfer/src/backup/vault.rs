@@ -8,14 +8,13 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use remuda::remote::credentials;
+use remuda::remote::error::{Error, Result, fail};
+use remuda::remote::location::S3Location;
+use remuda::remote::order::{CHANGED, Object, Part, cut};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::pbkdf2;
 
-use crate::credentials;
-use crate::error::{Error, Result, fail};
-use crate::http::CHANGED;
-use crate::location::S3Location;
-use crate::order::{Object, Part, cut};
 use crate::s3::Bucket;
 
 const MAGIC: &[u8] = b"RmdSeal\x01";

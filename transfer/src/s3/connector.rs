@@ -14,11 +14,11 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use remuda::remote::error::fail;
+use remuda::remote::order::{CHANGED, Object, quoted};
 
-use crate::error::fail;
-use crate::http::{self, CHANGED, ERROR_BYTES, Response, field};
+use crate::http::{self, ERROR_BYTES, Response, field};
 use crate::meter::Meter;
-use crate::order::Object;
 use crate::patience::Setback;
 
 /// The longest response that is not an object.
@@ -130,9 +130,4 @@ impl Findings {
         response.encoding_note().map(|it| self.note.get_or_init(|| format!("{key}: {it}")));
         response.save(&mut &*to.file, length.unwrap_or(0), &Meter::default())
     }
-}
-
-/// Returns an ETag in quotes. Some servers leave them out in listings.
-pub(crate) fn quoted(tag: &str) -> String {
-    format!("\"{}\"", tag.trim_matches('"'))
 }

@@ -322,7 +322,10 @@ fn processes_left_in_the_group_die_with_the_leader() {
     let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}", child.display());
     // The child still had the streams open, so the task gets a notice.
-    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::OutputFailed));
+    assert_eq!(
+        how(&fixture.execute(&shell(&script), 0)),
+        (TaskState::Done, 0, Cause::OutputFailed)
+    );
     expect_end(&line_of(&child));
 }
 
@@ -336,7 +339,10 @@ fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
         child = child.display()
     );
     // The child still had the streams open, so the task gets a notice.
-    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::OutputFailed));
+    assert_eq!(
+        how(&fixture.execute(&shell(&script), 0)),
+        (TaskState::Done, 0, Cause::OutputFailed)
+    );
     expect_end(&line_of(&child));
 }
 

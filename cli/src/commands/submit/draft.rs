@@ -9,9 +9,9 @@ use std::path::Path;
 use proto::description::{ALL_CPUS, Noop, STDIN_INPUT};
 use proto::ids::JobId;
 use proto::time::Duration;
+use remuda::remote::{ImageSource, Import};
 use remuda::{CheckedCommand, Command, Input, Limits, Source};
 use terminal::failure::{Context, Failure};
-use transfer::{ImageSource, Import};
 
 use super::array::Numbers;
 use super::inputs::Origin;

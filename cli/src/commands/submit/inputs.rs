@@ -4,9 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use node::text::{is_url, tidy_path};
+use remuda::remote::Location;
 use remuda::{Input, Source};
 use terminal::failure::Failure;
-use transfer::Location;
 
 use crate::commands::files::{is_source, url_of};
 

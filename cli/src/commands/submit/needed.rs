@@ -3,12 +3,12 @@
 
 use proto::ids::{FileId, JobId};
 use remuda::blocking::Cluster;
+use remuda::remote::{Import, Transfers};
 use remuda::{Source, Uuid};
 use terminal::connect::cluster;
 use terminal::failure::Failure;
 use terminal::flags::ClusterArgs;
 use terminal::output::progress::RemoteBar;
-use transfer::{Import, Transfers};
 
 use crate::flags::Submit;
 

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use base64::Engine;
 
 use self::profile::Profile;
-use crate::error::{Error, Result};
+use crate::remote::error::{Error, Result};
 
-pub(crate) const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
-pub(crate) const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
-pub(crate) const TOKEN: &str = "AWS_SESSION_TOKEN";
-pub(crate) const ENDPOINT: &str = "AWS_ENDPOINT_URL";
-pub(crate) const REGION: &str = "AWS_REGION";
-pub(crate) const VIRTUAL_HOSTS: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
+pub const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+pub const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+pub const TOKEN: &str = "AWS_SESSION_TOKEN";
+pub const ENDPOINT: &str = "AWS_ENDPOINT_URL";
+pub const REGION: &str = "AWS_REGION";
+pub const VIRTUAL_HOSTS: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
 const PAYER: &str = "AWS_REQUEST_PAYER";
 const ENCRYPTION: &str = "AWS_SERVER_SIDE_ENCRYPTION";
 const ENCRYPTION_KEY: &str = "AWS_SSE_KMS_KEY_ID";
@@ -50,7 +50,7 @@ const NAMES: [(&str, &str); 12] = [
     (ENCRYPTION_KEY, ENCRYPTION_KEY),
 ];
 
-pub(crate) type Settings = BTreeMap<&'static str, String>;
+pub type Settings = BTreeMap<&'static str, String>;
 
 /// Checks the value of a secret, if its name is a URL.
 pub fn check(name: &str, value: &[u8]) -> Result<()> {
@@ -88,7 +88,7 @@ pub fn of_environment() -> Result<String> {
     Ok(found.iter().map(|(name, value)| format!("{name}={value}\n")).collect())
 }
 
-pub(crate) fn has_endpoint_in_profile() -> bool {
+pub fn has_endpoint_in_profile() -> bool {
     settings_of(&Profile::read()).contains_key(ENDPOINT)
 }
 
@@ -110,13 +110,13 @@ fn setting<'a>(name: &str, value: &'a str) -> Option<(&'static str, &'a str)> {
     }
 }
 
-pub(crate) fn variables() -> Settings {
+pub fn variables() -> Settings {
     let value = |name| std::env::var(name).ok().filter(|it| !it.is_empty());
     NAMES.iter().filter_map(|(name, setting)| Some((*setting, value(name)?))).collect()
 }
 
 /// Parses lines of `NAME=VALUE`, as a shell script or one profile of `~/.aws/credentials` has them.
-pub(crate) fn settings(text: &str) -> Result<Settings> {
+pub fn settings(text: &str) -> Result<Settings> {
     let mut found = Settings::new();
     let lines = text.split(['\n', '\r']).map(str::trim);
     for line in lines.filter(|it| !it.is_empty() && !it.starts_with(['#', ';', '['])) {
@@ -151,7 +151,7 @@ pub(crate) fn settings(text: &str) -> Result<Settings> {
 }
 
 /// Returns the header for a web server or a registry.
-pub(crate) fn authorization(text: &str) -> Result<String> {
+pub fn authorization(text: &str) -> Result<String> {
     let text = text.trim();
     // A key in JSON is a password of several lines.
     let user =
@@ -167,7 +167,7 @@ pub(crate) fn authorization(text: &str) -> Result<String> {
 }
 
 /// Returns the longest name that is a prefix of the URL, and ends where one of its parts does.
-pub(crate) fn choose(names: impl Iterator<Item = String>, url: &str) -> Option<String> {
+pub fn choose(names: impl Iterator<Item = String>, url: &str) -> Option<String> {
     let url = format!("{url}/");
     let covers = |name: &String| {
         let hub = |name: String, alias| name.replacen(alias, "docker://docker.io/", 1);

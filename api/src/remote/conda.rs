@@ -16,9 +16,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use self::recipe::Recipe;
-use crate::error::{Error, Result, fail};
-use crate::jobs::Transfers;
-use crate::tool;
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::jobs::Transfers;
+use crate::remote::tool;
 
 const STARTER: &str = r#"#!/usr/bin/env bash
 activate() { for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script" >&2; done; }

@@ -7,7 +7,7 @@ use node::display::span;
 use proto::time::Duration;
 use tempfile::NamedTempFile;
 
-use crate::error::{Result, fail};
+use crate::remote::error::{Result, fail};
 
 /// Runs a command that builds or unpacks software.
 pub(crate) fn run(command: &mut Command) -> Result<()> {

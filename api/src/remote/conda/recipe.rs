@@ -9,7 +9,7 @@ use proto::status::BlockKind;
 use url::Url;
 
 use super::content::{Content, Named, named_in};
-use crate::error::{Error, Result};
+use crate::remote::error::{Error, Result};
 
 const PACKAGES: [&str; 8] = ["whl", "zip", "tar", "tgz", "gz", "bz2", "xz", "conda"];
 

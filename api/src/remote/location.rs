@@ -6,8 +6,8 @@ use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::error::{Error, Result};
-use crate::hashing::Sha256;
+use crate::remote::error::{Error, Result};
+use crate::remote::hashing::Sha256;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
@@ -18,9 +18,9 @@ pub enum Location {
 /// An object, or all objects below a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct S3Location {
-    pub(crate) bucket: String,
+    pub bucket: String,
     /// As the user wrote it. A percent sign is not an escape.
-    pub(crate) key: String,
+    pub key: String,
 }
 
 impl Location {
@@ -91,16 +91,16 @@ impl S3Location {
         if !bucket.starts_with(char::is_alphanumeric) || !bucket.chars().all(is_allowed) {
             return Err(Error::Invalid("write s3://BUCKET/KEY or s3://BUCKET/PREFIX/".into()));
         }
-        path_of(key)?;
+        check_key(key)?;
         Ok(S3Location { bucket: bucket.into(), key: key.into() })
     }
 
-    pub(crate) fn is_prefix(&self) -> bool {
+    pub fn is_prefix(&self) -> bool {
         self.key.is_empty() || self.key.ends_with('/')
     }
 
     /// Returns the location of a path below this one.
-    pub(crate) fn join(&self, path: &str) -> S3Location {
+    pub fn join(&self, path: &str) -> S3Location {
         let slash = if self.is_prefix() { "" } else { "/" };
         S3Location { bucket: self.bucket.clone(), key: format!("{}{slash}{path}", self.key) }
     }
@@ -112,13 +112,16 @@ impl fmt::Display for S3Location {
     }
 }
 
-/// Converts a key for the library, which would drop a first slash without a word.
-pub(crate) fn path_of(key: &str) -> Result<object_store::path::Path> {
-    let path = object_store::path::Path::parse(key).ok();
-    path.filter(|_| !key.starts_with('/') && key.len() <= 1_024).ok_or_else(|| {
-        Error::Invalid(format!(
+/// Refuses a key that the library for S3 would refuse, or whose first slash it would drop.
+pub fn check_key(key: &str) -> Result<()> {
+    let is_wrong = |part: &str| {
+        ["", ".", ".."].contains(&part) || part.contains(|it: char| it.is_ascii_control())
+    };
+    if key.len() > 1_024 || key.split_terminator('/').any(is_wrong) {
+        return Err(Error::Invalid(format!(
             "the key {key:?} is not a valid path: it has //, . or .. as a part, a control \
              character, or more than 1,024 bytes"
-        ))
-    })
+        )));
+    }
+    Ok(())
 }

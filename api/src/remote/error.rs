@@ -2,25 +2,32 @@
 
 use std::fmt;
 
-pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug)]
 pub enum Error {
     /// The user's address or file is wrong.
     Invalid(String),
     Failed(String),
-    Cluster(remuda::Error),
+    Cluster(crate::Error),
 }
 
 /// Returns [`Error::Failed`] with a formatted message.
-macro_rules! fail {
-    ($($text:tt)+) => { return Err($crate::error::Error::Failed(format!($($text)+)).into()) };
+#[doc(hidden)]
+#[macro_export]
+macro_rules! fail_transfer {
+    ($($text:tt)+) => { return Err($crate::remote::error::Error::Failed(format!($($text)+)).into()) };
 }
-pub(crate) use fail;
+pub use fail_transfer as fail;
 
 impl Error {
+    /// Creates a failure from the error of a library, with all its causes.
+    pub fn caused_by(error: &dyn std::error::Error) -> Error {
+        Error::Failed(node::log::chain(error))
+    }
+
     /// Puts the URL or path in front of the message.
-    pub(crate) fn at(self, place: impl fmt::Display) -> Error {
+    pub fn at(self, place: impl fmt::Display) -> Error {
         match self {
             Error::Invalid(text) => Error::Invalid(format!("{place}: {text}")),
             Error::Failed(text) => Error::Failed(format!("{place}: {text}")),
@@ -38,9 +45,19 @@ impl fmt::Display for Error {
     }
 }
 
-impl From<remuda::Error> for Error {
-    fn from(error: remuda::Error) -> Error {
+impl From<crate::Error> for Error {
+    fn from(error: crate::Error) -> Error {
         Error::Cluster(error)
+    }
+}
+
+impl From<Error> for crate::Error {
+    fn from(error: Error) -> crate::Error {
+        match error {
+            Error::Invalid(text) => crate::Error::invalid(text),
+            Error::Failed(text) => crate::Error::failed(text),
+            Error::Cluster(error) => error,
+        }
     }
 }
 
@@ -54,18 +71,10 @@ macro_rules! failures {
     ($($kind:ty),+) => {$(
         impl From<$kind> for Error {
             fn from(error: $kind) -> Error {
-                Error::Failed(node::log::chain(&error))
+                Error::caused_by(&error)
             }
         }
     )+};
 }
 
-failures!(
-    std::io::Error,
-    postcard::Error,
-    proto::tree::TreeError,
-    url::ParseError,
-    client::Closed,
-    reqwest::Error,
-    hyper::http::Error
-);
+failures!(std::io::Error, postcard::Error, proto::tree::TreeError, url::ParseError, client::Closed);

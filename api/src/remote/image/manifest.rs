@@ -3,12 +3,18 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{Error, Result, fail};
-use crate::hashing::Sha256;
-use crate::order::{Image, Layer};
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::hashing::Sha256;
+use crate::remote::order::{Image, Layer};
 
 /// The longest of these documents. Registries take manifests of 4 MiB.
-pub(super) const DOCUMENT_BYTES: u64 = 8 << 20;
+pub const DOCUMENT_BYTES: u64 = 8 << 20;
+
+/// The most entries of all layers of an image.
+pub const ENTRIES: usize = 1_000_000;
+
+/// The most bytes of a layer or an archive, unpacked.
+pub const LAYER_BYTES: u64 = 128 << 30;
 
 /// Twice the layers that Docker runs.
 const LAYERS: usize = 256;
@@ -57,7 +63,7 @@ struct Contents {
 }
 
 /// Returns this machine's processor, as images name it.
-pub(crate) fn processor() -> &'static str {
+pub fn processor() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -72,20 +78,20 @@ impl Platform {
     }
 }
 
-pub(super) fn check_platform(found: &str, processor: &str) -> Result<()> {
+pub fn check_platform(found: &str, processor: &str) -> Result<()> {
     if found != format!("linux/{processor}") {
         fail!("the image is for {found}, but the worker's processor needs linux/{processor}");
     }
     Ok(())
 }
 
-pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes)
         .map_err(|it| Error::Failed(format!("this is not a container image: {it}")))
 }
 
 /// Follows an index or a manifest to its image. `read` takes `manifests` or `blobs`, and a digest.
-pub(super) fn resolve(
+pub fn resolve(
     first: &[u8],
     processor: &str,
     mut read: impl FnMut(&str, &Sha256) -> Result<Vec<u8>>,
@@ -128,7 +134,7 @@ fn choose<'a>(all: &'a [Descriptor], processor: &str) -> Result<&'a Descriptor> 
 }
 
 /// Builds an image from its configuration, and the name and length of each layer.
-pub(super) fn configure(
+pub fn configure(
     configuration: &[u8],
     blobs: Vec<(String, u64)>,
     processor: &str,

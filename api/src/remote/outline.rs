@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::limits::{NAME_BYTES, TREE_DEPTH};
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
-use crate::error::{Result, fail};
+use crate::remote::error::{Result, fail};
 
 /// An entry, with all that lies below it.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ impl Default for Outline {
 }
 
 /// Splits a path into names. Refuses one that no tree can hold.
-pub(crate) fn parts(path: &[u8]) -> Result<Vec<&[u8]>> {
+pub fn parts(path: &[u8]) -> Result<Vec<&[u8]>> {
     let all: Vec<_> =
         path.split(|it| *it == b'/').filter(|it| !matches!(*it, b"" | b".")).collect();
     if all.len() >= TREE_DEPTH || all.iter().any(|it| it == b".." || it.len() > NAME_BYTES) {

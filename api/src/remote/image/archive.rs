@@ -12,10 +12,9 @@ use proto::limits::BLOCK_BYTES;
 use serde::Deserialize;
 
 use super::compression;
-use super::layer::{ENTRIES, LAYER_BYTES};
-use super::manifest::{self, DOCUMENT_BYTES};
-use crate::error::{Error, Result, fail};
-use crate::order::{Image, Layer};
+use super::manifest::{self, DOCUMENT_BYTES, ENTRIES, LAYER_BYTES};
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::order::{Image, Layer};
 
 const OTHER: &str = "this is neither a .sif nor a whole archive of `docker save` or `skopeo copy`";
 

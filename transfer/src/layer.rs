@@ -5,20 +5,15 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
+use remuda::remote::error::{Result, fail};
+use remuda::remote::hashing::{Hashing, Sha256};
+use remuda::remote::image::compression::{self, BUFFER_BYTES};
+use remuda::remote::image::manifest::{ENTRIES, LAYER_BYTES};
+use remuda::remote::order::{Kind, Member};
+use remuda::remote::outline::parts;
 use tar::EntryType;
 
-use super::compression::{self, BUFFER_BYTES};
-use crate::error::{Result, fail};
-use crate::hashing::{Hashing, Sha256};
 use crate::meter::{Meter, Metered};
-use crate::order::{Kind, Member};
-use crate::outline::parts;
-
-/// The most entries of all layers of an image.
-pub(super) const ENTRIES: usize = 1_000_000;
-
-/// The most bytes of a layer or an archive, unpacked.
-pub(super) const LAYER_BYTES: u64 = 128 << 30;
 
 /// The most bytes between the contents of two entries. The library holds them in memory.
 const HEADER_BYTES: u64 = 1 << 20;

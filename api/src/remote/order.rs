@@ -10,27 +10,32 @@ use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use serde::{Deserialize, Serialize};
 
-use crate::hashing::Sha256;
-use crate::location::{Location, S3Location};
+use crate::remote::hashing::Sha256;
+use crate::remote::location::{Location, S3Location};
 
-pub(crate) const INPUT: &str = "work";
-pub(crate) const ORDER: &str = "order";
-pub(crate) const ANSWER: &str = "answer";
+pub const INPUT: &str = "work";
+pub const ORDER: &str = "order";
+pub const ANSWER: &str = "answer";
 
 /// An output with a remark for the user, if there is one.
-pub(crate) const NOTE: &str = "note";
+pub const NOTE: &str = "note";
+
+pub const CHANGED: &str = "it changed during the transfer: run the command again";
+
+/// The variable that tells a task that its server has answered an earlier one.
+pub const KNOWN_VARIABLE: &str = "_REMUDA_SERVER_IS_KNOWN";
 
 /// The exit code of a task whose failure has nothing to do with credentials.
-pub(crate) const EXIT_NOT_REFUSED: u8 = 3;
+pub const EXIT_NOT_REFUSED: u8 = 3;
 
 /// The size of one request. It is a multiple of a block, and an export's task holds eight in memory.
-pub(crate) const PIECE_BYTES: u64 = 16 << 20;
+pub const PIECE_BYTES: u64 = 16 << 20;
 
 /// The most objects of one transfer, which is the most that a worker fetches of one tree.
-pub(crate) const OBJECTS: usize = 4_000_000;
+pub const OBJECTS: usize = 4_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub enum Order {
     /// Answers with a [`Listing`].
     List(Location),
     /// Leaves a file for each piece, except for the marker of a folder.
@@ -61,11 +66,11 @@ pub(crate) enum Order {
 }
 
 /// The digest of a tag if the registry tells it, and the worker's processor.
-pub(crate) type Identity = Result<(Option<Sha256>, String), String>;
+pub type Identity = Result<(Option<Sha256>, String), String>;
 
 impl Order {
     /// Returns true if the task moves no data, and so needs no slot.
-    pub(crate) fn is_question(&self) -> bool {
+    pub fn is_question(&self) -> bool {
         matches!(
             self,
             Order::List(_) | Order::NameProcessor | Order::Resolve(_) | Order::Identify(_)
@@ -73,85 +78,85 @@ impl Order {
     }
 
     /// Returns true if the task acts in the name of its owner.
-    pub(crate) fn needs_access(&self) -> bool {
+    pub fn needs_access(&self) -> bool {
         matches!(self, Order::Gather(..))
     }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Listing {
-    pub(crate) objects: Vec<Object>,
+pub struct Listing {
+    pub objects: Vec<Object>,
     /// The part of the keys that is not a path in the folder. `None` for a single file.
-    pub(crate) prefix: Option<String>,
-    pub(crate) has_ranges: bool,
-    pub(crate) note: Option<String>,
+    pub prefix: Option<String>,
+    pub has_ranges: bool,
+    pub note: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Object {
-    pub(crate) key: String,
-    pub(crate) length: Option<u64>,
+pub struct Object {
+    pub key: String,
+    pub length: Option<u64>,
     /// A strong ETag.
-    pub(crate) tag: Option<String>,
+    pub tag: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Piece {
-    pub(crate) object: Object,
+pub struct Piece {
+    pub object: Object,
     /// `None` for the whole object.
-    pub(crate) range: Option<Range<u64>>,
+    pub range: Option<Range<u64>>,
 }
 
 impl Piece {
-    pub(crate) fn length(&self) -> Option<u64> {
+    pub fn length(&self) -> Option<u64> {
         self.range.as_ref().map(|it| it.end - it.start).or(self.object.length)
     }
 }
 
 /// A multipart upload.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Upload {
-    pub(crate) key: String,
+pub struct Upload {
+    pub key: String,
     /// The UUID of the stored file. By it, a second attempt recognises the first one's object.
-    pub(crate) file: String,
-    pub(crate) id: String,
-    pub(crate) part_tags: Vec<String>,
+    pub file: String,
+    pub id: String,
+    pub part_tags: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
-    pub(crate) key: String,
+pub struct Part {
+    pub key: String,
     /// The ID of the multipart upload, and the position in it. `None` for a whole object.
-    pub(crate) of: Option<(String, usize)>,
+    pub of: Option<(String, usize)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Image {
+pub struct Image {
     /// Each is `NAME=VALUE`.
-    pub(crate) variables: Vec<String>,
-    pub(crate) layers: Vec<Layer>,
+    pub variables: Vec<String>,
+    pub layers: Vec<Layer>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Layer {
+pub struct Layer {
     /// The digest in a registry, or the path in an archive.
-    pub(crate) blob: String,
-    pub(crate) length: u64,
+    pub blob: String,
+    pub length: u64,
     /// The digest of the layer without its compression.
-    pub(crate) content: Sha256,
+    pub content: Sha256,
 }
 
 /// An entry of a layer.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) path: Vec<u8>,
-    pub(crate) mode: u16,
-    pub(crate) modified_s: i64,
-    pub(crate) kind: Kind,
+pub struct Member {
+    pub path: Vec<u8>,
+    pub mode: u16,
+    pub modified_s: i64,
+    pub kind: Kind,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub enum Kind {
     File,
     Folder,
     Link(Vec<u8>),
@@ -160,8 +165,13 @@ pub(crate) enum Kind {
     Special,
 }
 
+/// Returns an ETag in quotes. Some servers leave them out in listings.
+pub fn quoted(tag: &str) -> String {
+    format!("\"{}\"", tag.trim_matches('"'))
+}
+
 /// Groups requests into tasks of about 256 MiB or 1,000 requests, whichever is less.
-pub(crate) fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]> {
+pub fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]> {
     let mut all = Vec::new();
     while !rest.is_empty() {
         let mut sum = 0u64;
@@ -177,7 +187,7 @@ pub(crate) fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]>
 }
 
 /// Cuts a large object. Each piece has more than one block, so its manifest has its digests.
-pub(crate) fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
+pub fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
     let length = object.length.filter(|_| may_cut && object.tag.is_some()).unwrap_or(0);
     let count = length.saturating_sub(BLOCK_BYTES as u64).div_ceil(PIECE_BYTES).max(1);
     let edge = move |at| if at == count { length } else { at * PIECE_BYTES };

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use proto::time::Duration;
 
-use crate::error::Result;
-use crate::tool;
+use crate::remote::error::Result;
+use crate::remote::tool;
 
 /// The settings of a profile whose keys only `aws` can get.
 const INDIRECT: [&str; 5] =

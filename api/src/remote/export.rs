@@ -8,16 +8,15 @@ use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;
 use proto::tree::{Folder, Node};
-use remuda::Source;
-use remuda::blocking::Job;
-use remuda::view::JobState;
 
-use crate::error::{Error, Result, fail};
-use crate::jobs::{Remote, Step, Transfers, Work};
-use crate::location::{Location, S3Location, path_of};
-use crate::order::{Listing, OBJECTS, Order, PIECE_BYTES, Part, Upload, batches};
-use crate::outline::shown;
-use crate::s3::quoted;
+use crate::Source;
+use crate::blocking::Job;
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::jobs::{Remote, Step, Transfers, Work};
+use crate::remote::location::{Location, S3Location, check_key};
+use crate::remote::order::{Listing, OBJECTS, Order, PIECE_BYTES, Part, Upload, batches, quoted};
+use crate::remote::outline::shown;
+use crate::view::JobState;
 
 /// The most parts that S3 takes for one object.
 const PARTS: u64 = 10_000;
@@ -56,7 +55,7 @@ impl Transfers<'_> {
             .begin(self, overwrites)
             .and_then(|is_resumed| export.send(self, is_resumed && !overwrites));
         let Export { to, uploads, jobs, can_resume, .. } = export;
-        if matches!(&result, Err(Error::Cluster(it)) if it.kind() == remuda::ErrorKind::Unreachable)
+        if matches!(&result, Err(Error::Cluster(it)) if it.kind() == crate::ErrorKind::Unreachable)
         {
             return result;
         }
@@ -155,11 +154,7 @@ impl Transfers<'_> {
 
 /// Stores the outputs of a job as files. The small ones lie in segments, and pass through this process.
 /// Also returns a remark if a stream lacks its middle.
-pub(crate) fn gather(
-    client: &Client,
-    job: JobId,
-    path: &[u8],
-) -> Result<(Pointer, Option<String>)> {
+pub fn gather(client: &Client, job: JobId, path: &[u8]) -> Result<(Pointer, Option<String>)> {
     let mut cut = CutStreams::default();
     let (pointer, _) = client.put_results_with(&client.lineage(job)?, path, &mut cut)?;
     Ok((pointer, cut.note()))
@@ -169,7 +164,7 @@ fn below(folder: &S3Location, name: &[u8]) -> Result<S3Location> {
     let Ok(inner) = str::from_utf8(name).map(|it| folder.join(it)) else {
         fail!("the name {} is not UTF-8, which a key must be: rename it", shown(name));
     };
-    path_of(&inner.key).map(|_| inner)
+    check_key(&inner.key).map(|()| inner)
 }
 
 impl Export<'_> {

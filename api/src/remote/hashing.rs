@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Read};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, fail};
+use crate::remote::error::{Result, fail};
 
 /// A digest in the form `sha256:DIGITS`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,13 +14,13 @@ use crate::error::{Result, fail};
 pub struct Sha256(String);
 
 impl Sha256 {
-    pub(crate) fn of_digits(digits: &str) -> Option<Sha256> {
+    pub fn of_digits(digits: &str) -> Option<Sha256> {
         let is_valid = digits.len() == 64 && digits.bytes().all(|it| it.is_ascii_hexdigit());
         is_valid.then(|| Sha256(format!("sha256:{}", digits.to_ascii_lowercase())))
     }
 
     /// Fails unless the content has this digest.
-    pub(crate) fn verify(&self, content: impl Read) -> Result<()> {
+    pub fn verify(&self, content: impl Read) -> Result<()> {
         Hashing::new(content).finish(self).map(drop)
     }
 }
@@ -41,19 +41,19 @@ impl fmt::Display for Sha256 {
 }
 
 /// A reader that hashes all that passes.
-pub(crate) struct Hashing<R> {
+pub struct Hashing<R> {
     inner: R,
     context: Context,
     length: u64,
 }
 
 impl<R: Read> Hashing<R> {
-    pub(crate) fn new(inner: R) -> Hashing<R> {
+    pub fn new(inner: R) -> Hashing<R> {
         Hashing { inner, context: Context::new(&SHA256), length: 0 }
     }
 
     /// Reads the rest, and verifies the whole. Returns its length.
-    pub(crate) fn finish(mut self, wanted: &Sha256) -> Result<u64> {
+    pub fn finish(mut self, wanted: &Sha256) -> Result<u64> {
         io::copy(&mut BufReader::with_capacity(1 << 18, &mut self), &mut io::sink())?;
         let found: String =
             self.context.finish().as_ref().iter().map(|it| format!("{it:02x}")).collect();

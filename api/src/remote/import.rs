@@ -8,13 +8,12 @@ use client::StoredFile;
 use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 
-use crate::error::{Result, fail};
-use crate::http::CHANGED;
-use crate::image::ImageSource;
-use crate::jobs::{Remote, Step, Transfers};
-use crate::location::Location;
-use crate::order::{Listing, OBJECTS, Object, Order, Piece, batches, cut};
-use crate::outline::{Outline, parts};
+use crate::remote::error::{Result, fail};
+use crate::remote::image::ImageSource;
+use crate::remote::jobs::{Remote, Step, Transfers};
+use crate::remote::location::Location;
+use crate::remote::order::{CHANGED, Listing, OBJECTS, Object, Order, Piece, batches, cut};
+use crate::remote::outline::{Outline, parts};
 
 /// Something that becomes a stored file or tree.
 #[derive(Clone, Debug, PartialEq, Eq)]

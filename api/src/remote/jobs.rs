@@ -10,15 +10,14 @@ use proto::ids::JobId;
 use proto::segment::OutputContent;
 use proto::status::{BlockKind, ErrorCode};
 use proto::tree::{Entry, Folder, Node};
-use remuda::blocking::{Cluster, Job};
-use remuda::view::JobStatus;
-use remuda::{Command, Limits, Source};
 use serde::de::DeserializeOwned;
 
-use crate::credentials::{self, ENDPOINT};
-use crate::error::{Error, Result, fail};
-use crate::order::{ANSWER, EXIT_NOT_REFUSED, INPUT, NOTE, ORDER, Order};
-use crate::patience::KNOWN_VARIABLE;
+use crate::blocking::{Cluster, Job};
+use crate::remote::credentials::{self, ENDPOINT};
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::order::{ANSWER, EXIT_NOT_REFUSED, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order};
+use crate::view::JobStatus;
+use crate::{Command, Limits, Source};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 

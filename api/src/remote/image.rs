@@ -1,13 +1,12 @@
 //! Turns a container image into a stored tree.
 //!
-//! `manifest.rs` finds the layers, in a `registry.rs` or an `archive.rs`. A task unpacks each with
-//! `layer.rs`, and the client applies them with `stack.rs`. `sif.rs` unpacks Apptainer's files.
+//! `manifest.rs` finds the layers, in a registry or an `archive.rs`. A task unpacks each, and the client
+//! applies them with `stack.rs`. `sif.rs` unpacks Apptainer's files.
 
 mod archive;
-mod compression;
-pub(crate) mod layer;
-pub(crate) mod manifest;
-pub(crate) mod registry;
+pub mod compression;
+pub mod manifest;
+pub mod reference;
 mod sif;
 mod stack;
 
@@ -18,12 +17,12 @@ use proto::description::VARIABLES_FILE;
 use proto::name::Pointer;
 
 use self::archive::Archive;
-use self::registry::Reference;
+use self::reference::Reference;
 use self::stack::Stack;
-use crate::error::{Error, Result, fail};
-use crate::jobs::{Remote, Step, Transfers, Work};
-use crate::order::{Identity, Image, Layer, Order};
-use crate::outline::Outline;
+use crate::remote::error::{Error, Result, fail};
+use crate::remote::jobs::{Remote, Step, Transfers, Work};
+use crate::remote::order::{Identity, Image, Layer, Order};
+use crate::remote::outline::Outline;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImageSource {

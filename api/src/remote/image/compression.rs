@@ -5,10 +5,10 @@ use std::io::{self, BufRead, BufReader, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-pub(super) const BUFFER_BYTES: usize = 1 << 18;
+pub const BUFFER_BYTES: usize = 1 << 18;
 
 /// Returns a reader of the content, and true if it was compressed.
-pub(super) fn open<'a>(source: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a>, bool)> {
+pub fn open<'a>(source: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a>, bool)> {
     let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
     Ok(match source.fill_buf()? {
         [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(source)), true),

@@ -4,10 +4,10 @@ use client::StoredFile;
 use proto::limits::TREE_DEPTH;
 use proto::tree::{ModificationTime, Node};
 
-use super::layer::ENTRIES;
-use crate::error::{Result, fail};
-use crate::order::{Kind, Member};
-use crate::outline::{Outline, parts, shown};
+use super::manifest::ENTRIES;
+use crate::remote::error::{Result, fail};
+use crate::remote::order::{Kind, Member};
+use crate::remote::outline::{Outline, parts, shown};
 
 /// The prefix of an entry that removes its namesake of the lower layers.
 const WHITEOUT: &[u8] = b".wh.";

@@ -9,8 +9,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::manifest::check_platform;
-use crate::error::{Result, fail};
-use crate::tool;
+use crate::remote::error::{Result, fail};
+use crate::remote::tool;
 
 /// The name of the root in the temporary folder.
 pub(super) const ROOT: &str = "root";

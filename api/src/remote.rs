@@ -1,0 +1,26 @@
+//! Moves data and container images between a cluster and S3, web servers and registries.
+//!
+//! A transfer consists of ordinary jobs. `import.rs`, `export.rs` and `image.rs` write the orders of
+//! `order.rs`, run them through `jobs.rs`, and build trees from the results. Crate `transfer` carries
+//! out the orders on workers, and uses the public modules here.
+//!
+//! See `docs/decisions/storage/transfers.md` for the reasons.
+
+mod conda;
+pub mod credentials;
+pub mod error;
+pub mod export;
+pub mod hashing;
+pub mod image;
+mod import;
+mod jobs;
+pub mod location;
+pub mod order;
+pub mod outline;
+mod tool;
+
+pub use self::error::Error;
+pub use self::image::ImageSource;
+pub use self::import::Import;
+pub use self::jobs::{Transfers, Watcher};
+pub use self::location::{Location, S3Location};
