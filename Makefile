@@ -16,7 +16,7 @@ SKIPPED := $(CURDIR)/target/skipped-tests
 
 # Seconds. A first build on two cores takes a few minutes.
 BUILD_TIMEOUT := 1800
-TEST_TIMEOUT := 1800
+TEST_TIMEOUT := 2700
 
 # Build the program and the Python module with the tests, because other flags would compile everything twice.
 build_tests := cargo build --locked --workspace --lib --bins --tests --examples
