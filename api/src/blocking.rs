@@ -2,7 +2,6 @@
 //!
 //! Each method blocks its thread, and is described at its twin in [`crate::Cluster`] or
 //! [`crate::Job`]. Any number of threads may share a cluster. Inside async code, use the twins.
-//! The views that only the gateway needs, such as [`Job::map`], have none.
 //!
 //! ```no_run
 //! use remuda::Command;

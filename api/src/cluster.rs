@@ -1,5 +1,6 @@
 //! The async connection to a cluster. It runs the methods of its blocking twin on tokio's pool.
 
+use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use uuid::Uuid;
 
 use crate::background::unblock;
 use crate::blocking;
-use crate::command::Command;
+use crate::command::{CheckedCommand, Command};
+use crate::content::Content;
 use crate::error::Result;
 use crate::feed::Feed;
 use crate::job::Job;
@@ -17,8 +19,9 @@ use crate::source::Source;
 use crate::transaction::Transaction;
 use crate::transfer::{Stored, Transferred, Upload};
 use crate::view::{
-    AccessKey, Diagnosis, Entry, EventFilter, Events, Health, JobFilter, JobList, LackingBlocks,
-    Name, Node, NodeUpdate, Register, Ring, Storage, Value,
+    AccessKey, CheckOptions, DataCheck, Diagnosis, Entry, EventFilter, Events, Health, JobFilter,
+    JobList, JobSearch, LackingBlocks, Metric, Name, Node, NodeUpdate, Plan, Register, Ring,
+    Secret, Storage, Token, Totals, Value,
 };
 
 /// The interval at which a waiting claim is checked. That needs no request.
@@ -75,11 +78,34 @@ impl Cluster {
 
 /// # Jobs
 impl Cluster {
-    /// Uploads the local files of a job, and submits it. From then on the job survives the loss of
-    /// any one machine, and the end of this program.
+    /// Uploads the local files of a job, imports its URLs, and submits it. From then on the job
+    /// survives the loss of any one machine, and the end of this program.
     pub async fn submit(&self, command: &Command) -> Result<Job> {
         let command = command.clone();
         self.call(move |it| it.submit(&command)).await.map(Job)
+    }
+
+    /// Checks several jobs, and then submits them in order. A later one may name an earlier one; see
+    /// [`Command::after_job`] and [`Input::Job`](crate::Input::Job). An error names the jobs that were
+    /// submitted before it.
+    pub async fn submit_all(&self, commands: &[Command]) -> Result<Vec<Job>> {
+        let commands = commands.to_vec();
+        Ok(self.call(move |it| it.submit_all(&commands)).await?.into_iter().map(Job).collect())
+    }
+
+    /// Describes the jobs that [`Cluster::submit_all`] would submit. It stores nothing.
+    pub async fn plan(&self, commands: &[Command]) -> Result<Vec<Plan>> {
+        let commands = commands.to_vec();
+        self.call(move |it| it.plan(&commands)).await
+    }
+
+    /// Submits a job that was checked before. Another thread calls `progress`.
+    pub async fn submit_checked(
+        &self,
+        command: CheckedCommand,
+        progress: impl FnMut(Transferred) + Send + 'static,
+    ) -> Result<Job> {
+        self.call(move |it| it.submit_checked(command, progress)).await.map(Job)
     }
 
     /// Submits a job, waits until all its tasks are done, and returns their results in order.
@@ -117,6 +143,17 @@ impl Cluster {
     pub async fn jobs(&self, filter: JobFilter, limit: usize) -> Result<JobList> {
         self.call(move |it| it.jobs(filter, limit)).await
     }
+
+    /// Lists up to `limit` jobs that meet conditions, the newest first.
+    pub async fn search(&self, search: &JobSearch, limit: u32) -> Result<JobList> {
+        let search = search.clone();
+        self.call(move |it| it.search(&search, limit)).await
+    }
+
+    /// Counts the jobs and tasks of all users.
+    pub async fn totals(&self) -> Result<Totals> {
+        self.call(blocking::Cluster::totals).await
+    }
 }
 
 /// # Files and names
@@ -145,6 +182,17 @@ impl Cluster {
         self.call(move |it| it.upload(&upload, progress)).await
     }
 
+    /// Stores all that `from` gives as a file, and points a name at it. Another thread reads it.
+    pub async fn put_from(
+        &self,
+        mut from: impl Read + Send + 'static,
+        name: Option<&str>,
+        is_executable: bool,
+    ) -> Result<Stored> {
+        let name = name.map(str::to_owned);
+        self.call(move |it| it.put_from(&mut from, name.as_deref(), is_executable)).await
+    }
+
     /// Stores the outputs of a job's done tasks under a name, so that they outlive the job. Those of
     /// its retries are included. A `replica_count` of 0 means the cluster's default.
     pub async fn keep(&self, outputs: &Source, name: &str, replica_count: u8) -> Result<Stored> {
@@ -171,6 +219,35 @@ impl Cluster {
         self.call(move |it| it.download(&source, &to, progress)).await
     }
 
+    /// Writes a stored file or folder, or the outputs of a job, to `s3://BUCKET/PREFIX/`. Workers send
+    /// the data. After a failure, the same call goes on with it. Returns remarks for people.
+    pub async fn export(
+        &self,
+        source: &Source,
+        url: &str,
+        overwrites: bool,
+    ) -> Result<Vec<String>> {
+        let (source, url) = (source.clone(), url.to_owned());
+        self.call(move |it| it.export(&source, &url, overwrites)).await
+    }
+
+    /// Opens a stored file, or an output of a task, to read parts of it.
+    pub async fn open(&self, source: &Source) -> Result<Content> {
+        let source = source.clone();
+        self.call(move |it| it.open(&source)).await.map(Content)
+    }
+
+    /// Writes a file of any size to `target`, on another thread. Returns a remark if a part of a
+    /// task's output is missing.
+    pub async fn read_into(
+        &self,
+        source: &Source,
+        mut target: impl Write + Send + 'static,
+    ) -> Result<Vec<String>> {
+        let source = source.clone();
+        self.call(move |it| it.read_into(&source, &mut target)).await
+    }
+
     /// Reads a file into memory. Fails for the output of a task that printed more than is kept.
     pub async fn read(&self, source: &Source) -> Result<Vec<u8>> {
         let source = source.clone();
@@ -187,6 +264,17 @@ impl Cluster {
     pub async fn names(&self, prefix: &str) -> Result<Vec<Name>> {
         let prefix = prefix.to_owned();
         self.call(move |it| it.names(&prefix)).await
+    }
+
+    /// Lists up to `limit` of those names that sort after `after`, with the `after` of the next page.
+    pub async fn names_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: u32,
+    ) -> Result<(Vec<Name>, Option<String>)> {
+        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        self.call(move |it| it.names_after(&prefix, &after, limit)).await
     }
 
     /// Removes a name. Its data is deleted later, unless something else uses it.
@@ -265,6 +353,47 @@ impl Cluster {
     }
 }
 
+/// # Secrets and tokens
+impl Cluster {
+    /// Sets one of your secrets. Nobody can read it back; see [`Command::secret`].
+    pub async fn set_secret(&self, name: &str, value: impl AsRef<[u8]>) -> Result<()> {
+        let (name, value) = (name.to_owned(), value.as_ref().to_vec());
+        self.call(move |it| it.set_secret(&name, value)).await
+    }
+
+    /// Removes one of your secrets. Tasks that need it and have not started fail.
+    pub async fn remove_secret(&self, name: &str) -> Result<()> {
+        let name = name.to_owned();
+        self.call(move |it| it.remove_secret(&name)).await
+    }
+
+    /// Lists your secrets.
+    pub async fn secrets(&self) -> Result<Vec<Secret>> {
+        self.call(blocking::Cluster::secrets).await
+    }
+
+    /// Makes a token for a name, or for yourself if that is empty.
+    pub async fn new_token(
+        &self,
+        name: &str,
+        may_write: bool,
+        lifetime: Duration,
+    ) -> Result<Token> {
+        let name = name.to_owned();
+        self.call(move |it| it.new_token(&name, may_write, lifetime)).await
+    }
+
+    /// Lists the tokens that are valid, without their secrets.
+    pub async fn tokens(&self) -> Result<Vec<Token>> {
+        self.call(blocking::Cluster::tokens).await
+    }
+
+    /// Returns the name under which this connection's jobs are listed.
+    pub async fn own_name(&self) -> Result<String> {
+        self.call(blocking::Cluster::own_name).await
+    }
+}
+
 /// # The state of the cluster
 ///
 /// These methods ask nodes directly, so each takes a few seconds if a node does not answer.
@@ -314,6 +443,41 @@ impl Cluster {
     pub async fn events_after(&self, id: u64, filter: &EventFilter) -> Result<Events> {
         let filter = filter.clone();
         self.call(move |it| it.events_after(id, &filter, u32::MAX)).await
+    }
+
+    /// Lists the newest events, or those before an ID, the newest first.
+    pub async fn events_before(
+        &self,
+        id: Option<u64>,
+        filter: &EventFilter,
+        limit: u32,
+    ) -> Result<Events> {
+        let filter = filter.clone();
+        self.call(move |it| it.events_before(id, &filter, limit)).await
+    }
+
+    /// Returns the ID of the newest event.
+    pub async fn last_event_id(&self) -> Result<u64> {
+        self.call(blocking::Cluster::last_event_id).await
+    }
+
+    /// Measures all tiers. Without a leader, the metrics of jobs and owners are missing.
+    pub async fn metrics(&self) -> Result<Vec<Metric>> {
+        self.call(blocking::Cluster::metrics).await
+    }
+
+    /// Returns the last 200 lines that a node has logged since its start.
+    pub async fn node_log(&self, node: Uuid) -> Result<String> {
+        self.call(move |it| it.node_log(node)).await
+    }
+
+    /// Checks the data of all names and jobs, as `remuda check` does. Another thread calls `progress`.
+    pub async fn check_data(
+        &self,
+        options: CheckOptions,
+        progress: impl FnMut(&DataCheck) + Send + 'static,
+    ) -> Result<DataCheck> {
+        self.call(move |it| it.check_data(options, progress)).await
     }
 
     /// Lists the keys and invitations of a closed cluster. An open cluster has none.

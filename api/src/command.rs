@@ -1,13 +1,18 @@
-//! Describes a job.
+//! Describes a job, and submits it.
 //!
-//! `builder.rs` collects the settings, `input.rs` those of one input, and `check.rs` turns them into a
-//! draft of the client.
+//! `builder.rs` collects the settings, and `input.rs` those of one input. `check.rs` turns them into a
+//! draft of the client, with the warnings of `notes.rs`. `flow.rs` finds the jobs that commands name,
+//! carries out their `imports.rs`, and submits them.
 
 mod builder;
 mod check;
+mod flow;
+mod imports;
 mod input;
+mod notes;
 
 pub use self::builder::Command;
-pub(crate) use self::builder::Identity;
+pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};
 pub use self::check::CheckedCommand;
+pub use self::flow::Flow;
 pub use self::input::Input;

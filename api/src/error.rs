@@ -5,10 +5,13 @@ use std::fmt;
 use client::find::{FindError, VARIABLE};
 use client::logic::registers::RegisterError;
 use client::logic::session::CallFailure;
+use client::logic::transfer::TransferError;
 use client::{ClientError, DraftError};
 use node::log::chain;
 use proto::name::NameError;
 use proto::status::ErrorCode;
+
+use crate::front_end::FrontEnd;
 
 /// The result of an operation of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -22,6 +25,23 @@ pub struct Error {
     kind: ErrorKind,
     text: String,
     hint: Option<String>,
+    option: Option<&'static str>,
+    detail: Option<Detail>,
+    /// True if the text must keep its flags as they are.
+    is_verbatim: bool,
+}
+
+/// A finer reason than the kind, by which Python chooses its exception.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    Refused(ErrorCode),
+    /// A name or a path in the cluster does not exist.
+    NoFile,
+    /// Stored data was deleted.
+    Deleted,
+    /// A local file has failed, with the number of the system's error.
+    System(Option<i32>),
 }
 
 /// The kinds of failure that a program may want to tell apart.
@@ -42,6 +62,8 @@ pub enum ErrorKind {
     OutcomeUnknown,
     /// Any other failure, such as a full disk.
     Other,
+    /// The wait for an import or export was given up. The same request takes it up again.
+    NotEnded,
 }
 
 impl Error {
@@ -51,14 +73,59 @@ impl Error {
         self.kind
     }
 
-    /// Returns the way out, if there is one. It may name a command or flag of the command line.
+    /// Returns the way out, if there is one. It may name a command of the command line.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
         self.hint.as_deref()
     }
 
+    /// Returns the option whose value is wrong, as HTTP and Python spell it, if it is a single one.
+    #[must_use]
+    pub fn option(&self) -> Option<&str> {
+        self.option
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detail(&self) -> Option<Detail> {
+        self.detail
+    }
+
+    /// Names the options in the message as its reader writes them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spelled(self, reader: FrontEnd) -> Error {
+        if self.is_verbatim {
+            return self;
+        }
+        let (text, hint) = (reader.spell(&self.text), self.hint.map(|it| reader.spell(&it)));
+        Error { text, hint, is_verbatim: true, ..self }
+    }
+
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Error {
-        Error { kind, text: text.into(), hint: None }
+        Error {
+            kind,
+            text: text.into(),
+            hint: None,
+            option: None,
+            detail: None,
+            is_verbatim: false,
+        }
+    }
+
+    pub(crate) fn about(self, option: &'static str) -> Error {
+        Error { option: Some(option), ..self }
+    }
+
+    /// Marks an error about flags that the reader has written, as in a script.
+    pub(crate) fn verbatim(self) -> Error {
+        Error { is_verbatim: true, ..self }
+    }
+
+    /// Puts the place of the error before its message, unless that is empty.
+    pub(crate) fn within(self, place: &str) -> Error {
+        let text = if place.is_empty() { self.text } else { format!("{place}: {}", self.text) };
+        Error { text, ..self }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Error {
@@ -98,7 +165,14 @@ impl std::error::Error for Error {}
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
         use ErrorKind::{Invalid, NotAllowed, NotFound, Other, OutcomeUnknown, Unreachable};
-        let of = |kind| Error::new(kind, chain(&error));
+        let detail = match &error {
+            ClientError::Call(CallFailure::Refused { code, .. }) => Some(Detail::Refused(*code)),
+            ClientError::NoName { .. } | ClientError::NoEntry { .. } => Some(Detail::NoFile),
+            ClientError::Transfer(TransferError::NotFound { .. }) => Some(Detail::Deleted),
+            ClientError::File { source, .. } => Some(Detail::System(source.raw_os_error())),
+            _ => None,
+        };
+        let of = |kind| Error { detail, ..Error::new(kind, chain(&error)) };
         match &error {
             ClientError::Call(CallFailure::Unreachable { .. }) => of(Unreachable).with_hint(
                 "check that its masters are running (local cluster: remuda dev status), \
@@ -189,7 +263,10 @@ impl From<FindError> for Error {
 #[doc(hidden)]
 impl From<DraftError> for Error {
     fn from(error: DraftError) -> Error {
-        let invalid = Error::invalid(chain(&error));
+        let mut invalid = Error::invalid(chain(&error));
+        if let DraftError::Unreadable { source, .. } = &error {
+            invalid.detail = Some(Detail::System(source.raw_os_error()));
+        }
         match &error {
             DraftError::Unreadable { path, .. }
                 if node::text::is_url(path.as_os_str().as_encoded_bytes()) =>

@@ -1,7 +1,9 @@
 //! The async handle of a job. It runs the methods of its blocking twin on tokio's pool.
 
 use std::ops::Range;
+use std::time::Duration;
 
+use client::Notes;
 use uuid::Uuid;
 
 use crate::background::unblock;
@@ -12,7 +14,8 @@ use crate::results::{Log, TaskResult};
 use crate::retry::Retry;
 use crate::source::Source;
 use crate::view::{
-    Accounting, Explanation, JobStatus, OutputSize, RunningTasks, TaskRun, TaskState,
+    Accounting, Description, Explanation, FailureGroup, JobStatus, OutputSize, RunningTasks,
+    Stream, Tail, Task, TaskMap, TaskRun, TaskState, TaskUsage, UsageSummary,
 };
 
 /// A job in a cluster. Clones are cheap. Dropping a handle leaves the job alone.
@@ -35,6 +38,22 @@ impl Job {
     #[must_use]
     pub fn notes(&self) -> &[String] {
         self.0.notes()
+    }
+
+    /// Returns the same warnings with their kinds.
+    #[must_use]
+    pub fn notes_with_kinds(&self) -> &Notes {
+        self.0.notes_with_kinds()
+    }
+
+    /// Returns the handle of the whole job if this is one of its retries, and otherwise this one.
+    pub async fn whole_job(&self) -> Result<Job> {
+        self.call(blocking::Job::whole_job).await.map(Job)
+    }
+
+    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks.
+    pub async fn part_note(&self) -> Result<Option<String>> {
+        self.call(blocking::Job::part_note).await
     }
 
     /// Returns the address of the job's outputs, to fetch them or to give them to another job.
@@ -67,6 +86,19 @@ impl Job {
                 }
             }
         }
+    }
+
+    /// Works like [`Job::wait`], but returns `None` if the job has not ended in time.
+    pub async fn wait_timeout(&self, timeout: Duration) -> Result<Option<JobStatus>> {
+        match tokio::time::timeout(timeout, self.wait()).await {
+            Ok(ended) => ended.map(Some),
+            Err(_) => Ok(Some(self.status().await?).filter(|it| it.state.is_final())),
+        }
+    }
+
+    /// Returns true if the job waits for other jobs. Fails if one of them has failed or was cancelled.
+    pub async fn check_dependencies(&self) -> Result<bool> {
+        self.call(blocking::Job::check_dependencies).await
     }
 
     /// Waits until the job has ended. Unless all its tasks are done, it fails with
@@ -166,6 +198,41 @@ impl Job {
         self.call(move |it| it.tasks(state)).await
     }
 
+    /// Lists up to `limit` runs from a task on. Returns the task at which the list continues.
+    pub async fn tasks_from(
+        &self,
+        first_task: u64,
+        state: Option<TaskState>,
+        limit: usize,
+    ) -> Result<(Vec<TaskRun>, Option<u64>)> {
+        self.call(move |it| it.tasks_from(first_task, state, limit)).await
+    }
+
+    /// Returns the job's program and requests. After retries, they are those of the newest.
+    pub async fn description(&self) -> Result<Description> {
+        self.call(blocking::Job::description).await
+    }
+
+    /// Returns the facts about one task.
+    pub async fn task(&self, task: u64) -> Result<Task> {
+        self.call(move |it| it.task(task)).await
+    }
+
+    /// Returns the end of a task's output, also while it runs, or that of an earlier attempt.
+    pub async fn tail(&self, task: u64, stream: Stream, attempt: Option<u32>) -> Result<Tail> {
+        self.call(move |it| it.tail(task, stream, attempt)).await
+    }
+
+    /// Counts the outcomes of a range of tasks, in cells.
+    pub async fn map(&self, tasks: Range<u64>) -> Result<TaskMap> {
+        self.call(move |it| it.map(tasks)).await
+    }
+
+    /// Groups the failed tasks, the largest group first.
+    pub async fn failures(&self) -> Result<Vec<FailureGroup>> {
+        self.call(blocking::Job::failures).await
+    }
+
     /// Asks all workers for the job's running tasks.
     pub async fn running(&self) -> Result<RunningTasks> {
         self.call(blocking::Job::running).await
@@ -177,13 +244,26 @@ impl Job {
     }
 
     /// Groups the failures of the job, compares its use of resources with its requests, and gives
-    /// advice. Of a very large job it reads a sample; see [`blocking::Job::full_report`].
+    /// advice. Of a very large job it reads a sample; see [`Job::full_report`].
     pub async fn report(&self) -> Result<crate::view::Report> {
         self.call(|it| it.report()).await
     }
 
+    /// Reports on the job, from the accounting of all its tasks.
+    pub async fn full_report(&self) -> Result<crate::view::Report> {
+        self.call(blocking::Job::full_report).await
+    }
+
+    /// Passes the accounting of each finished task to `each`, in order and on another thread.
+    pub async fn accounting_with(
+        &self,
+        each: impl FnMut(TaskUsage) -> Result<()> + Send + 'static,
+    ) -> Result<UsageSummary> {
+        self.call(move |it| it.accounting_with(each)).await
+    }
+
     /// Returns the time and memory of each finished task. For millions of tasks, see
-    /// [`blocking::Job::accounting_with`].
+    /// [`Job::accounting_with`].
     pub async fn accounting(&self) -> Result<Accounting> {
         self.call(blocking::Job::accounting).await
     }

@@ -35,9 +35,10 @@
 //! | to | use |
 //! | --- | --- |
 //! | run a job to its end | [`Cluster::run`] |
-//! | run one job after another | [`Command::after`], [`Job::outputs`] |
+//! | run one job after another | [`Command::after`], [`Job::outputs`], [`Cluster::submit_all`] |
 //! | watch and control a job | [`Job::status`], [`Job::logs`], [`Job::cancel`], [`Job::retry`] |
 //! | store and fetch files | [`Cluster::put`], [`Cluster::get`], [`Source`] |
+//! | use S3, the web and images | [`Input`], [`Command::import_image`], [`Cluster::export`] |
 //! | coordinate programs | [`Cluster::lock`], [`Cluster::transact`], [`Cluster::register`] |
 //! | inspect the cluster | [`Cluster::health`], [`Cluster::nodes`], [`view`] |
 //!
@@ -65,12 +66,17 @@ mod background;
 pub mod blocking;
 mod cluster;
 mod command;
+mod content;
 mod endings;
 mod error;
 mod feed;
+#[doc(hidden)]
+pub mod flags;
+mod front_end;
 mod job;
-mod limits;
 mod lock;
+#[doc(hidden)]
+pub mod options;
 #[doc(hidden)]
 pub mod remote;
 mod results;
@@ -80,17 +86,21 @@ mod transaction;
 mod transfer;
 pub mod view;
 
+pub use client::{NoteKind, Notes};
 pub use uuid::Uuid;
 
 pub use crate::cluster::Cluster;
 pub use crate::command::{CheckedCommand, Command, Input};
+pub use crate::content::Content;
 pub use crate::error::{Error, ErrorKind, Result};
 pub use crate::feed::Feed;
 pub use crate::job::Job;
-pub use crate::limits::Limits;
 pub use crate::lock::{Lock, LockMode};
+pub use crate::options::{Limits, Settings};
 pub use crate::results::{Log, TaskResult};
 pub use crate::retry::Retry;
 pub use crate::source::Source;
 pub use crate::transaction::Transaction;
 pub use crate::transfer::{Stored, Transferred, Upload};
+#[doc(hidden)]
+pub use crate::{command::Flow, error::Detail, front_end::FrontEnd};

@@ -16,11 +16,12 @@ mod import;
 mod jobs;
 pub mod location;
 pub mod order;
+mod origin;
 pub mod outline;
 mod tool;
 
+pub use self::conda::key_of as conda_key;
 pub use self::error::Error;
-pub use self::image::ImageSource;
-pub use self::import::Import;
 pub use self::jobs::{Transfers, Watcher};
 pub use self::location::{Location, S3Location};
+pub use self::origin::{ImageSource, Import};

@@ -7,7 +7,7 @@ use std::path::Path;
 use client::{DraftProgram, Repair};
 use uuid::Uuid;
 
-use crate::limits::Limits;
+use crate::options::Limits;
 use crate::view::{Cause, TaskState};
 
 /// The tasks that [`Job::retry`](crate::Job::retry) runs again, and the settings that it changes.
@@ -29,6 +29,7 @@ pub struct Retry {
     pub(crate) limits: Limits,
     pub(crate) repair: Repair,
     pub(crate) reads_local_files: bool,
+    pub(crate) spares_done_tasks: bool,
 }
 
 impl Retry {
@@ -45,6 +46,7 @@ impl Retry {
             limits: Limits::new(),
             repair: Repair::default(),
             reads_local_files: true,
+            spares_done_tasks: false,
         }
     }
 
@@ -87,7 +89,7 @@ impl Retry {
 
     /// Changes the limits that are set in `limits`.
     pub fn limits(&mut self, limits: &Limits) -> &mut Retry {
-        self.limits.merge(limits);
+        self.limits.settings.merge(&limits.settings);
         self
     }
 
@@ -140,6 +142,13 @@ impl Retry {
     #[doc(hidden)]
     pub fn for_remote_user(&mut self) -> &mut Retry {
         self.reads_local_files = false;
+        self
+    }
+
+    /// Leaves the tasks alone that an earlier retry has done, also if the job is named by its UUID.
+    #[doc(hidden)]
+    pub fn spare_done_tasks(&mut self) -> &mut Retry {
+        self.spares_done_tasks = true;
         self
     }
 

@@ -65,6 +65,13 @@ impl Source {
         Source { root: self.root.clone(), path: tidy_path(&parts.join(&b'/')) }
     }
 
+    /// Returns true if a text begins like an address, as opposed to a plain name or a local path.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_prefix(text: &OsStr) -> bool {
+        ["name:", "file:", "job:"].iter().any(|kind| text.as_bytes().starts_with(kind.as_bytes()))
+    }
+
     /// Parses an address whose path need not be UTF-8.
     pub fn parse(text: impl AsRef<OsStr>) -> Result<Source> {
         let text = text.as_ref();

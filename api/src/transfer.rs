@@ -4,9 +4,12 @@ use std::path::PathBuf;
 
 use uuid::Uuid;
 
+use crate::error::{Error, Result};
+use crate::remote::{ImageSource, Import, Location};
 use crate::source::Source;
 
-/// A local file or folder to store, with its settings. See [`Cluster::upload`](crate::Cluster::upload).
+/// A local file or folder to store, or a URL to import, with its settings. See
+/// [`Cluster::upload`](crate::Cluster::upload).
 #[derive(Clone, Debug)]
 pub struct Upload {
     pub(crate) path: PathBuf,
@@ -14,10 +17,19 @@ pub struct Upload {
     pub(crate) replica_count: u8,
     pub(crate) keeps_times: bool,
     pub(crate) keeps_links: bool,
+    content: Content,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Content {
+    Data,
+    Image,
+    Conda,
 }
 
 impl Upload {
-    /// Selects a file or folder. Without a name, it may be deleted after an hour unless a job uses it.
+    /// Selects a file, a folder, or an `s3://` or `https://` URL. Without a name, it may be deleted
+    /// after an hour unless a job uses it.
     pub fn new(path: impl Into<PathBuf>) -> Upload {
         Upload {
             path: path.into(),
@@ -25,7 +37,33 @@ impl Upload {
             replica_count: 0,
             keeps_times: false,
             keeps_links: false,
+            content: Content::Data,
         }
+    }
+
+    /// Selects a container image: `docker://NAME`, an archive, a `.sif` or a folder.
+    pub fn image(source: impl Into<PathBuf>) -> Upload {
+        Upload { content: Content::Image, ..Upload::new(source) }
+    }
+
+    /// Selects the conda environment that a file describes. It is built on this machine.
+    pub fn conda(file: impl Into<PathBuf>) -> Upload {
+        Upload { content: Content::Conda, ..Upload::new(file) }
+    }
+
+    /// Returns the import, unless these are plain local files.
+    #[doc(hidden)]
+    pub fn import(&self) -> Result<Option<Import>> {
+        let is_url = node::text::is_url(self.path.as_os_str().as_encoded_bytes());
+        let not_text = || Error::invalid(format!("{:?} is not UTF-8", self.path));
+        Ok(Some(match self.content {
+            Content::Image => Import::Image(ImageSource::parse(&self.path)?),
+            Content::Conda => Import::Conda(self.path.clone()),
+            Content::Data if is_url => {
+                Import::Data(Location::parse(self.path.to_str().ok_or_else(not_text)?)?)
+            }
+            Content::Data => return Ok(None),
+        }))
     }
 
     /// Points a name at the data, which keeps it stored. The name's earlier target is replaced.

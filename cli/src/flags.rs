@@ -14,7 +14,6 @@ mod overview;
 mod register;
 mod ring;
 mod secret;
-mod submit;
 mod why;
 
 use std::ffi::OsString;
@@ -41,9 +40,9 @@ pub(crate) use self::overview::{command, parse};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
 pub(crate) use self::secret::{Secret, SecretName, TrustWorkers};
-pub(crate) use self::submit::{Limits, Submit};
 pub(crate) use self::why::{Accounting, Explain};
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::Submit;
+use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
 
 /// Runs many tasks on many machines and loses none of them.

@@ -41,12 +41,14 @@ pub(crate) struct Shared {
     pub(crate) scan_threads: Threads,
     pub(crate) download_threads: Threads,
     pub(crate) upload_threads: Threads,
+    /// Submissions, imports and exports.
+    pub(crate) transfer_threads: Threads,
     /// The streams of events, and the waits for jobs. They have no thread.
     pub(crate) streams: Arc<Semaphore>,
 }
 
 impl Shared {
-    /// The views, scans and downloads together stay below the client's window of 64 requests.
+    /// The views, scans, transfers and downloads together stay below the client's window of 64 requests.
     pub(crate) fn new(cluster: Cluster, secrets: Arc<Secrets>) -> Shared {
         Shared {
             cluster,
@@ -61,6 +63,7 @@ impl Shared {
             scan_threads: Threads::new(2),
             download_threads: Threads::new(4),
             upload_threads: Threads::new(4),
+            transfer_threads: Threads::new(16),
             streams: Arc::new(Semaphore::new(128)),
         }
     }

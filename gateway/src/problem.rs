@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use remuda::ErrorKind;
+use remuda::{ErrorKind, FrontEnd};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -68,6 +68,7 @@ impl Problem {
 
 impl From<remuda::Error> for Problem {
     fn from(error: remuda::Error) -> Problem {
+        let error = error.spelled(FrontEnd::Http);
         let code = match error.kind() {
             ErrorKind::Invalid => Code::Invalid,
             ErrorKind::NotFound => Code::NotFound,
@@ -75,6 +76,7 @@ impl From<remuda::Error> for Problem {
             ErrorKind::Unreachable => Code::Unreachable,
             ErrorKind::OutcomeUnknown => Code::OutcomeUnknown,
             ErrorKind::Unsuccessful => Code::Stuck,
+            ErrorKind::NotEnded => Code::NotEnded,
             _ => Code::Failed,
         };
         Problem { code, error: error.to_string(), hint: error.hint().map(str::to_owned) }

@@ -96,6 +96,7 @@ async fn answer(shared: &Arc<Shared>, route: &Route, request: Request) -> Result
     let threads = match pace {
         _ if route.right == Right::Open => &shared.login_threads,
         Pace::Scan => &shared.scan_threads,
+        Pace::Transfer => &shared.transfer_threads,
         _ => &shared.view_threads,
     };
     let answer = match pace {

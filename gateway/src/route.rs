@@ -37,6 +37,8 @@ pub(crate) enum Pace {
     Scan,
     /// Each request does its work.
     Fresh,
+    /// Like `Fresh`, for a change that may wait for workers. It takes no thread of the views.
+    Transfer,
 }
 
 pub(crate) struct Route {

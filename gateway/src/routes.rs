@@ -7,6 +7,7 @@ mod inputs;
 mod jobs;
 mod logins;
 mod submissions;
+mod transfers;
 mod values;
 
 use crate::route::Route;
@@ -19,6 +20,7 @@ pub(crate) fn table() -> Vec<Route> {
         jobs::routes(),
         submissions::routes(),
         files::routes(),
+        transfers::routes(),
         values::routes(),
     ]
     .into_iter()

@@ -164,7 +164,13 @@ fn accept(
     let handle = accepting.abort_handle();
     stop.on_request(move || handle.abort());
     runtime.block_on(async {
-        let _ = (accepting.await, timeout(STOP_TIMEOUT, shared.view_threads.idle()).await);
+        let _ = (
+            accepting.await,
+            timeout(STOP_TIMEOUT, async {
+                (shared.view_threads.idle().await, shared.transfer_threads.idle().await)
+            })
+            .await,
+        );
         // The last answers leave meanwhile.
         sleep(Duration::from_millis(50)).await;
     });

@@ -1,6 +1,7 @@
 // Generated from the views, by `UPDATE=1 make test-rust TESTS=typescript`.
 export type Accepted = {
   job: string;
+  note_kinds: Array<string>;
   notes: Array<string>;
   tasks: number;
 };
@@ -40,9 +41,13 @@ export type Cause = "time_limit" | "memory_limit" | "cancelled" | "not_started" 
 export type Code = "invalid" | "no_login" | "not_allowed" | "not_found" | "wrong_method" | "too_slow" | "not_ended" | "stuck" | "wrong_range" | "too_large" | "busy" | "unreachable" | "failed" | "outcome_unknown";
 export type Description = {
   command: string;
+  conda: string | null;
   cpus: number | null;
+  image: string | null;
+  inputs: Record<string, unknown>;
   is_python: boolean;
   memory_bytes: number | null;
+  options: Settings;
   resources: Record<string, unknown>;
   retries: number;
   time_limit_seconds: number | null;
@@ -194,6 +199,55 @@ export type Owner = {
   system_user: string | null;
   weight: number;
 };
+export type Plan = {
+  access: boolean;
+  after: Array<string>;
+  after_any: Array<string>;
+  arguments: Array<string>;
+  at_most: Record<string, unknown>;
+  columns: Array<string> | null;
+  conda: string | null;
+  cpus: number;
+  duplicate_after: number;
+  environment: Record<string, unknown>;
+  first_index: number | null;
+  grace_seconds: number;
+  held: boolean;
+  image: string | null;
+  in_place: string | null;
+  inputs: Array<PlannedInput>;
+  keep_scratch: boolean;
+  max_crashes: number;
+  max_fails: number | null;
+  memory_bytes: number | null;
+  name: string;
+  numbers: string | null;
+  only_changed: boolean;
+  options: Settings;
+  outputs: Array<string>;
+  priority: number;
+  program: string | null;
+  program_from: ProgramOrigin | null;
+  registers: Array<number>;
+  resources: Record<string, unknown>;
+  retries: number;
+  secrets: Array<string>;
+  stdin: string | null;
+  step: number | null;
+  tasks: number;
+  time_limit_seconds: number | null;
+  time_request_seconds: number | null;
+  upload_bytes: number;
+  upload_files: number;
+  workdir: string | null;
+  writable_inputs: boolean;
+};
+export type PlannedInput = {
+  bytes: number | null;
+  files: number | null;
+  name: string;
+  source: string;
+};
 export type Pool = {
   error: string | null;
   max: number;
@@ -211,6 +265,7 @@ export type Problem = {
   error: string;
   hint: string | null;
 };
+export type ProgramOrigin = "worker" | "upload" | "script";
 export type Reason = {
   advice: string | null;
   first_task: number;
@@ -301,6 +356,33 @@ export type RunningTask = {
   text: string;
   worker: string;
   worker_name: string;
+};
+export type Secret = {
+  age_s: number;
+  name: string;
+};
+export type Settings = {
+  access?: boolean;
+  at_most?: number | Record<string, unknown> | null;
+  cpus?: number | string | null;
+  duplicate_after?: number | null;
+  grace?: number | string | null;
+  hold?: boolean;
+  keep_scratch?: boolean;
+  max_crashes?: number | null;
+  max_fails?: number | null;
+  mem?: number | string | null;
+  only_changed?: boolean;
+  outputs?: Array<string>;
+  priority?: number | null;
+  registers?: Array<number>;
+  replicas?: number;
+  resources?: Record<string, unknown>;
+  retries?: number | null;
+  secrets?: Array<string>;
+  time_limit?: number | string | null;
+  time_request?: number | string | null;
+  writable_inputs?: boolean;
 };
 export type Statistics = {
   max: number;
@@ -408,6 +490,10 @@ export type Totals = {
   failed_by_minute: Array<number>;
   unfinished_jobs: number;
   unfinished_tasks: number;
+};
+export type Transfer = {
+  file: string | null;
+  notes: Array<string>;
 };
 export type UnresponsiveNode = {
   address: string;

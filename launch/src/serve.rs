@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use client::credentials::resolve;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
 use node::stop::Stop;
+use remuda::flags::ClusterArgs;
 use rustix::process::{Pid, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 use terminal::output;
 use worker::FolderLifetime;
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import functools
 import pickle
 import threading
@@ -45,13 +44,7 @@ class Call:
         self.arguments = packer.pack_arguments(call[1:])
         self.waits_for: list[Future[Any]] = list(packer.futures)
         packer.futures = None
-        # One call's failures must not cancel the other calls of its job.
-        options = nested(options)
-        self.options = (
-            dataclasses.replace(options, max_fails=None)
-            if options.max_fails is not None
-            else options
-        )
+        self.options = options = nested(options.for_futures)
         self.setup, self.code = _setup.pack(packer, options, role, rescan=False)
         packer.needs = Needs()
         # Its job once it is sent.

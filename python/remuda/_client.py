@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import json
 import operator
 import os
 import uuid
@@ -13,9 +14,10 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
 from . import _commands, _notebook, _remote, _resume, _task
 from ._call import Call
+from ._commands import CommandArguments, FileArguments, Input, JobName, PlanArguments, Request
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
-from ._errors import ClusterError, ClusterNotFound, say, warn
+from ._errors import ClusterError, ClusterNotFound, say, tell, warn
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
@@ -26,6 +28,7 @@ from ._stored import File, Ref, Stored, read_pieces
 from ._stream import Stream
 from ._submission import Arguments, name_of, nested, prepare_map
 from ._upstream import Source
+from ._values import Registers, Values
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -141,6 +144,10 @@ class Client:
         retries: how often a failed task runs again. A lost worker costs no retry.
         duplicate_after: a task that has run this many times as long as the median runs a second time.
         max_fails: a job stops after more failed tasks than this.
+        max_crashes: a task fails after its worker has died this often while running it.
+        at_most: the tasks that run at once, or such limits by name for several jobs: {"matlab": 5}.
+        time_request: a worker needs this much time left. grace: between SIGTERM and SIGKILL of a program.
+        hold: no task starts before `Job.release`.
         priority: higher runs first. replicas: copies on storage.
         env: environment variables; a list of names sends those of this process.
         secrets: names of secrets that tasks get as variables; see `set_secret`.
@@ -161,15 +168,15 @@ class Client:
 
     def set_secret(self, name: str, value: str | bytes) -> None:
         """Stores a value that only your tasks get, with `options(secrets=[name])`."""
-        self._connection().jobs.set_secret(name, os.fsencode(value))
+        self._connection().library.set_secret(name, os.fsencode(value))
 
     def remove_secret(self, name: str) -> None:
         """Removes a secret. Tasks that need it and have not started fail."""
-        self._connection().jobs.set_secret(name, None)
+        self._connection().library.set_secret(name, None)
 
     def secrets(self) -> list[str]:
         """Returns the names of your secrets."""
-        return self._connection().jobs.secrets()
+        return self._connection().library.secrets()
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Calls `fn(*args, **kwargs)` on a worker.
@@ -280,13 +287,15 @@ class Client:
             job._key = key if resume else None
             job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
-            job = self._map(fn, arguments, None)
+            job = self._map(fn, arguments, None, self._options)
         job._sources = list(sources.values())
         return job._own(name_of(fn), named.ended if named else ())
 
-    def _map(self, fn: Callable[..., T], arguments: Arguments, name: str | None) -> Job[T]:
+    def _map(
+        self, fn: Callable[..., T], arguments: Arguments, name: str | None, options: Options
+    ) -> Job[T]:
         """A map that cannot be resumed."""
-        calls = prepare_map(self._connection(), nested(self._options), fn, arguments)
+        calls = prepare_map(self._connection(), nested(options), fn, arguments)
         if not calls:
             return Job(self, [], name, has_calls=True)
         job = str(uuid.uuid4())
@@ -304,26 +313,59 @@ class Client:
         *,
         count: int | None = None,
         lines: Iterable[StrPath] | None = None,
-        inputs: Mapping[str, StrPath | File] | None = None,
+        inputs: Mapping[str, Input] | None = None,
         outputs: Iterable[str] = (),
-        only_changed: bool = False,
         name: str | None = None,
+        **keywords: Unpack[CommandArguments],
     ) -> Job[TaskOutput]:
-        """Runs a program `count` times, or once for each of `lines`, as `remuda submit` does.
+        """Runs a program, as `remuda submit` does. The options of `options` are keywords too.
 
-        "{index}" and "{line}" in the arguments are replaced. "./program" is uploaded. Tasks find
-        `inputs` in $REMUDA_INPUTS; each is a path, a URL, a `File` or "name:NAME/path". `outputs`
-        are patterns of files to keep in addition to $REMUDA_OUTPUTS; with `only_changed`, they match
-        only what a task has made or changed.
+        There is one task for each of `count`, `array`, `lines`, the lines of the file `each_line`, or
+        the rows of `table`. "{index}", "{line}" and "{COLUMN}" in the arguments are replaced.
+        "./program" is uploaded; `script` is the text of one. With `directives`, its #REMUDA lines count.
+
+        Tasks find `inputs` in $REMUDA_INPUTS. Each, like `stdin`, is a path, a URL, a `File`, a `Job`,
+        "name:NAME/path" or "job:JOB/{task}/path". `outputs` are patterns of files to keep in addition
+        to $REMUDA_OUTPUTS. `after` and `after_any` are jobs to wait for. With `reuse`, an equal job is
+        returned instead of a new one.
         """
-        options = nested(self._options)
-        job = _commands.describe(args, count, lines, inputs or {}, outputs, name or "", options)
-        _commands.import_inputs(self._connection(), job)
-        job.only_changed = only_changed
-        submitted, notes = self._connection().jobs.submit_command(job)
+        given = dict(keywords, count=count, lines=lines, inputs=inputs, outputs=outputs, name=name)
+        return self._submit(self._request(given, PlanArguments).with_program(args))[0]
+
+    def submit_file(
+        self, path: StrPath, **keywords: Unpack[FileArguments]
+    ) -> list[Job[TaskOutput]]:
+        """Submits the jobs of a TOML file, as `remuda submit --file` does. Keywords win over the file."""
+        _commands.refuse_removals(keywords, "a job file")
+        request = self._request(keywords, FileArguments)
+        request.file = os.fspath(path)
+        return self._submit(request)
+
+    def plan_command(
+        self, args: Sequence[StrPath], **keywords: Unpack[PlanArguments]
+    ) -> dict[str, Any]:
+        """Checks a job and stores nothing. Returns what `remuda submit --dry-run --json` prints."""
+        request = self._request(keywords, PlanArguments).with_program(args)
+        ((plan, notes),) = self._connection().library.plan(request)
         for note in notes:
             warn(note)
-        return self.job(submitted)._own()
+        return dict(json.loads(plan))
+
+    def _request(self, arguments: Mapping[str, Any], keywords: type) -> Request:
+        request = Request.of(self._options, arguments, keywords)
+        request.options = nested(request.options)
+        return request
+
+    def _submit(self, request: Request) -> list[Job[TaskOutput]]:
+        connection = self._connector.get(request.options.replicas)
+        receipts = connection.library.submit(request.with_stored_software(connection))
+        jobs = []
+        for (job, notes), is_new in receipts:
+            for note in notes:
+                tell(*note)
+            # Ctrl-C must not cancel a job that somebody else has submitted.
+            jobs.append(self.job(job)._own() if is_new else self.job(job))
+        return jobs
 
     def scatter(self, value: object) -> Ref:
         """Stores a value once, for many calls. The calls on a machine share its arrays' memory."""
@@ -336,7 +378,7 @@ class Client:
         """
         connection, path = self._connection(), os.fspath(path)
         if _remote.is_url(path):
-            stored = _remote.stored(connection, path, self._options.replicas)
+            stored = _remote.stored(connection, "data", path, self._options.replicas)
             file, named = _remote.file_of(connection, path, stored), stored.pointer
         elif os.path.isdir(path := os.path.abspath(path)):
             stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
@@ -354,18 +396,22 @@ class Client:
             connection.files.set_name(name, named, stored.round or 0, None)
         return file
 
-    def download(self, source: File | TaskOutput | str, path: StrPath) -> None:
+    def download(
+        self, source: File | TaskOutput | str, path: StrPath, *, overwrite: bool = False
+    ) -> None:
         """Fetches a `File`, all files of a `TaskOutput`, "name:NAME/path" or "job:JOB/TASK/path".
 
-        The two addresses can also go to "s3://BUCKET/PREFIX/".
+        The two addresses can also go to "s3://BUCKET/PREFIX/"; `overwrite` replaces objects there.
         """
         if _remote.is_url(path):
             if not isinstance(source, str):
                 raise TypeError(
                     'for S3, give the source as "name:NAME/path" or "job:JOB/TASK/path"'
                 )
-            self._connection().run("get", source, os.fspath(path), hear=_remote.pass_on)
+            self._connection().library.export(source, os.fspath(path), overwrite)
             return
+        if overwrite:
+            raise ValueError("overwrite is only for a destination in S3")
         path = os.path.abspath(path)
         if isinstance(source, TaskOutput):
             os.makedirs(path, exist_ok=True)
@@ -373,7 +419,7 @@ class Client:
                 os.makedirs(os.path.dirname(os.path.join(path, inside)), exist_ok=True)
                 self.download(file, os.path.join(path, inside))
         elif not isinstance(source, File):
-            self._connection().run("get", source, path, hear=_remote.pass_on)
+            self._connection().library.download(source, path)
         elif (content := source._resolve()) is None:
             self.download(f"file:{source._stored().pointer[0]}/{source._inside}", path)
         else:
@@ -386,6 +432,34 @@ class Client:
         lock is not free after `timeout` seconds.
         """
         return Lock(self._connection(), name, shared, timeout)
+
+    @property
+    def kv(self) -> Values:
+        """The cluster's keys and their values, as a dictionary of bytes."""
+        return Values(self._connection)
+
+    @property
+    def registers(self) -> Registers:
+        """The cluster's registers, which are faster than keys: `client.registers[7] = b"on"`."""
+        return Registers(self._connection)
+
+    def events(
+        self,
+        *,
+        after: int | None = None,
+        job: JobName | None = None,
+        kinds: Iterable[str] = (),
+        limit: int = 100,
+    ) -> list[dict[str, Any]]:
+        """Returns the newest events, or those `after` an ID, as `remuda events --json` prints them.
+
+        The oldest is first. `limit` is at most 1,000.
+        """
+        if not 1 <= limit <= 1000:
+            raise ValueError("limit is from 1 to 1000; read on with after=ID")
+        connection, names = self._connection(), [kinds] if isinstance(kinds, str) else list(kinds)
+        subject = None if job is None else whole(connection, _commands.name_of(job))[0].id
+        return list(json.loads(connection.library.events(after, subject, names, limit)))
 
     def job(self, job: str | uuid.UUID) -> Job[Any]:
         """Returns a job by its UUID, its name (the last one submitted under it) or "last".

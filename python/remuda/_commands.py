@@ -1,107 +1,294 @@
-"""Jobs of programs, as `remuda submit` makes them."""
+"""The arguments of jobs that run programs. Crate `remuda` checks and submits them."""
 
 from __future__ import annotations
 
+import csv
 import dataclasses
+import io
 import operator
 import os
+import uuid
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Protocol, TypedDict, Union
 
 from . import _remote
 from ._connection import Connection
+from ._declared import FORMS, JobArguments, LimitArguments, ProgramArguments
 from ._errors import warn
 from ._options import Options, StrPath
 from ._stored import File
 
 
+class HasId(Protocol):
+    """A `Job`."""
+
+    id: uuid.UUID
+
+
+# A job, its UUID, its name, or "last".
+JobName = Union[HasId, uuid.UUID, str]
+
+Input = Union[StrPath, File, HasId]
+
+
+class _Options(JobArguments, ProgramArguments, total=False):
+    gpus: int
+    env: Mapping[str, str | None] | Iterable[str]
+    image: StrPath | None
+    conda: StrPath | None
+    in_place: bool
+    workdir: StrPath | None
+    reuse: bool
+    umask: int
+
+
+class _Outputs(TypedDict, total=False):
+    outputs: Iterable[str]
+
+
+class FileArguments(_Options, _Outputs, total=False):
+    """The keywords of `Client.submit_file`."""
+
+
+class CommandArguments(_Options, total=False):
+    """The further keywords of `Client.submit_command`."""
+
+    array: str | range | None
+    each_line: StrPath | None
+    table: StrPath | Iterable[Mapping[str, object]] | None
+    stdin: Input | bytes | None
+    keep_links: bool
+    script: str | bytes | None
+    upload: bool
+    directives: bool
+    after: JobName | Iterable[JobName]
+    after_any: JobName | Iterable[JobName]
+    id: uuid.UUID | str | None
+
+
+class PlanArguments(CommandArguments, _Outputs, total=False):
+    """All keywords of `Client.submit_command`, which are those of `Client.plan_command`."""
+
+    count: int | None
+    lines: Iterable[StrPath] | None
+    inputs: Mapping[str, Input] | None
+    name: str | None
+
+
+class _RetryOptions(LimitArguments, total=False):
+    gpus: int
+    env: Mapping[str, str | None] | Iterable[str]
+    workdir: StrPath | None
+
+
+class RetryArguments(_RetryOptions, total=False):
+    """The keywords of `Job.retry`."""
+
+    cancelled: bool
+    cause: str | None
+    exit_code: int | None
+    args: Sequence[StrPath]
+    script: str | bytes | None
+
+
 @dataclasses.dataclass
-class CommandJob:
+class Request:
     """A submission, as the native module reads it."""
 
-    name: str
     options: Options
-    program: str
-    arguments: list[str]
-    count: int
-    lines: bytes | None
-    inputs: list[tuple[str, str, str, str]]
-    outputs: list[str]
-    only_changed: bool = False
+    file: str | None = None
+    args: Sequence[str] = ()
+    script: bytes | None = None
+    upload: bool = False
+    directives: bool | None = None
+    count: int | None = None
+    array: str | None = None
+    lines: list[str] | None = None
+    each_line: str | None = None
+    table: str | bytes | None = None
+    inputs: Sequence[tuple[str, str]] = ()
+    stdin: str | bytes | None = None
+    keep_links: bool = False
+    after: Sequence[str] = ()
+    after_any: Sequence[str] = ()
+    name: str | None = None
+    id: str | None = None
+    reuse: bool = False
+    umask: int = 0o022
+
+    @staticmethod
+    def of(options: Options, arguments: Mapping[str, Any], keywords: type) -> Request:
+        own, rest = _split(arguments, keywords)
+        if len(given := [it for it in ("count", "lines", "each_line", "table") if it in own]) > 1:
+            raise ValueError(f"give {given[0]} or {given[1]}, not both")
+        for first, second in (("count", "array"), ("id", "reuse")):
+            if own.get(first) and own.get(second):
+                raise ValueError(f"give {first} or {second}, not both")
+        return Request(options.changed(rest, keywords), **own)
+
+    def with_program(self, args: Sequence[StrPath]) -> Request:
+        if isinstance(args, (str, bytes)) or not (args or self.script):
+            raise TypeError('args must be a list such as ["sh", "-c", "echo {index}"]')
+        self.args = words = _words(args, has_program=not self.script)
+        folder, program = self.options.workdir, "" if self.script else words[0]
+        is_local = os.sep in program and os.path.exists(program)
+        if is_local and folder and not os.path.exists(os.path.join(folder, program)):
+            warn(f"workdir has no {program}, so the program of the current folder runs", "program")
+            words[0], self.upload = os.path.abspath(program), True
+        return self
+
+    def with_stored_software(self, connection: Connection) -> Request:
+        """Takes the image and the conda environment that this connection has stored before."""
+        for name, tree in _remote.software(connection, self.options).items():
+            tree.renew(connection)
+            self.options = self.options.changed({name[1:]: f"file:{tree.pointer[0]}"})
+        return self
 
 
-def describe(
-    args: Sequence[StrPath],
-    count: int | None,
-    lines: Iterable[StrPath] | None,
-    inputs: Mapping[str, StrPath | File],
-    outputs: Iterable[str],
-    name: str,
-    options: Options,
-) -> CommandJob:
-    """Checks the arguments of `Client.submit_command`."""
-    if isinstance(args, (str, bytes)) or not args:
-        raise TypeError('args must be a list such as ["sh", "-c", "echo {index}"]')
-    if count is not None and lines is not None:
-        raise ValueError("give count or lines, not both")
-    count = 1 if count is None else operator.index(count)
-    if not 1 <= count <= 2**32:
-        raise ValueError(f"a job has 1 to {2**32} tasks, not {count}")
-    program, *arguments = [os.fspath(it) for it in args]
-    if isinstance(args[0], os.PathLike) and not os.path.isabs(program):
-        # pathlib drops the "./" that marks a program of this machine.
-        program = os.path.join(os.curdir, program)
-    is_local = os.sep in program and os.path.exists(program)
-    if is_local and options.workdir and not os.path.exists(os.path.join(options.workdir, program)):
-        warn(f"workdir has no {program}, so the program of the current folder runs")
-    return CommandJob(
-        name,
-        options,
-        program,
-        arguments,
-        count,
-        None if lines is None else _text_of(lines),
-        [(key, *_source(value)) for key, value in inputs.items()],
-        [outputs] if isinstance(outputs, str) else list(outputs),
+@dataclasses.dataclass
+class RetryRequest:
+    """A retry, as the native module reads it."""
+
+    limits: str
+    env: Sequence[tuple[str, str]]
+    workdir: str | None
+    cancelled: bool = False
+    cause: str | None = None
+    exit_code: int | None = None
+    args: Sequence[str] = ()
+    script: bytes | None = None
+
+    @staticmethod
+    def of(arguments: Mapping[str, Any]) -> RetryRequest:
+        refuse_removals(arguments, "the job")
+        own, rest = _split(arguments, RetryArguments)
+        options = Options().changed(rest, RetryArguments)
+        own["args"] = _words(own.get("args", ()), has_program="script" not in own)
+        return RetryRequest(options.settings, options.env, options.workdir, **own)
+
+
+def refuse_removals(arguments: Mapping[str, Any], below: str) -> None:
+    """Options are laid over those of `below`, so a value that means "none" would do nothing."""
+    for name, value in arguments.items():
+        amounts = [value] if name == "gpus" else dict(value).values() if name == "resources" else ()
+        if 0 in amounts or (value is None and name in FORMS):
+            raise ValueError(f"{name}={value!r} cannot take away what {below} has: give a value")
+
+
+def _split(arguments: Mapping[str, Any], keywords: type) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Returns the converted arguments that are not None, and those that are options."""
+    own = {it for it in arguments if it in _READERS and it in keywords.__annotations__}
+    return (
+        {it: _READERS[it](arguments[it]) for it in own if arguments[it] is not None},
+        {name: value for name, value in arguments.items() if name not in own},
     )
 
 
-def import_inputs(connection: Connection, job: CommandJob) -> None:
-    """Replaces the job's URLs by stored files, and adds its software."""
-    for at, (name, _, source, _) in enumerate(job.inputs):
-        if _remote.is_url(source):
-            job.inputs[at] = (
-                name,
-                "file",
-                _remote.put(connection, source, job.options.replicas),
-                "",
-            )
-    for name, tree in _remote.software(connection, job.options).items():
-        tree.renew(connection)
-        job.inputs.append((name, "file", tree.pointer[0], ""))
+def _words(args: Sequence[StrPath], has_program: bool) -> list[str]:
+    words = [os.fspath(it) for it in args]
+    if has_program and args and isinstance(args[0], os.PathLike):
+        # pathlib drops the "./" that marks a program of this machine.
+        words[0] = os.path.join(os.curdir, words[0])
+    return words
 
 
-def _text_of(lines: Iterable[StrPath]) -> bytes:
+def _args(value: Any) -> Any:
+    if isinstance(value, (str, bytes)):
+        raise TypeError('args must be a list such as ["./fit.sh", "{index}"]')
+    return value
+
+
+def _count(value: Any) -> int:
+    if not 1 <= (count := operator.index(value)) <= 2**32:
+        raise ValueError(f"a job has 1 to {2**32} tasks, not {count}")
+    return count
+
+
+def _umask(value: Any) -> int:
+    if not 0 <= (mask := operator.index(value)) <= 0o777:
+        raise ValueError("umask is from 0 to 0o777")
+    return mask
+
+
+def _array(value: Any) -> str:
+    if isinstance(value, range) and value and value.step > 0:
+        return f"{value[0]}-{value[-1]}:{value.step}"
+    if not isinstance(value, str):
+        raise TypeError(
+            'array must be a rising range that is not empty, or a text such as "1-9,20"'
+        )
+    return value
+
+
+def _lines(lines: Iterable[StrPath]) -> list[str]:
     if isinstance(lines, (str, bytes, os.PathLike)):
         raise TypeError("lines must be a list of strings, or an open file")
-    text = bytearray()
-    for number, value in enumerate(lines, 1):
-        line = os.fsencode(value).removesuffix(b"\n").removesuffix(b"\r")
-        # Windows puts a byte order mark before the first line of a file.
-        line = line.removeprefix(b"\xef\xbb\xbf") if number == 1 else line
-        if b"\n" in line or b"\0" in line:
+    texts = [os.fsdecode(it).removesuffix("\n").removesuffix("\r") for it in lines]
+    # Windows puts a byte order mark before the first line of a file.
+    texts[:1] = [it.removeprefix("\ufeff") for it in texts[:1]]
+    for number, line in enumerate(texts, 1):
+        if "\n" in line or "\0" in line:
             raise ValueError(
                 f"line {number} has a line break or a NUL byte; a UTF-16 file needs "
                 'open(path, encoding="utf-16")'
             )
-        # A list with NULs is taken as it is, so an empty last line stays a task.
-        text += line + b"\0"
-    return bytes(text)
+    return texts
 
 
-def _source(value: StrPath | File) -> tuple[str, str, str]:
+def _table(value: Any) -> str | bytes:
+    if isinstance(value, (str, os.PathLike)):
+        return str(os.fspath(value))
+    rows = list(value)
+    if not rows or not all(isinstance(it, Mapping) and it.keys() == rows[0].keys() for it in rows):
+        raise TypeError(
+            "table must be a path, or dictionaries with the same keys, such as those of "
+            'frame.to_dict("records")'
+        )
+    text = io.StringIO()
+    writer = csv.DictWriter(text, list(rows[0]), quoting=csv.QUOTE_ALL, lineterminator="\n")
+    # The first name of a file from Excel may still have its byte order mark.
+    writer.writerow({name: str(name).removeprefix("\ufeff") for name in rows[0]})
+    writer.writerows(rows)
+    return os.fsencode(text.getvalue())
+
+
+def _input(value: Input) -> str:
     if isinstance(value, File):
-        return "file", value._stored().pointer[0], value._inside
-    if isinstance(value, str) and value.startswith(("name:", "file:")):
-        source, _, inside = value[5:].partition("/")
-        return value[:4], source, inside
-    return "local", os.fspath(value), ""
+        return f"file:{value._stored().pointer[0]}/{value._inside}"
+    if isinstance(value, str):
+        return value
+    if isinstance(value, os.PathLike):
+        # A path never is an address.
+        return os.path.join(os.curdir, value) if ":" in os.fspath(value) else os.fspath(value)
+    return f"job:{name_of(value)}"
+
+
+def name_of(job: JobName) -> str:
+    found = getattr(job, "id", job)
+    if not isinstance(found, (str, uuid.UUID)):
+        raise TypeError(f"give a path, a job or its name, not a {type(job).__name__}")
+    return str(found)
+
+
+def _jobs(value: Any) -> list[str]:
+    is_single = isinstance(value, (str, uuid.UUID)) or hasattr(value, "id")
+    return [name_of(it) for it in ([value] if is_single else value)]
+
+
+_READERS: dict[str, Any] = {
+    **dict.fromkeys(["upload", "directives", "keep_links", "reuse", "cancelled"], bool),
+    "exit_code": operator.index,
+    "umask": _umask,
+    **dict.fromkeys(["after", "after_any"], _jobs),
+    **dict.fromkeys(["id", "cause"], str),
+    "name": lambda value: value or None,
+    "args": _args,
+    "script": os.fsencode,
+    "count": _count,
+    "array": _array,
+    "lines": _lines,
+    "each_line": os.fspath,
+    "table": _table,
+    "inputs": lambda value: [(name, _input(it)) for name, it in value.items()],
+    "stdin": lambda value: value if isinstance(value, bytes) else _input(value),
+}

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shutil
-import subprocess
 import sysconfig
 import threading
-from collections.abc import Sequence
-from typing import Any, Callable, Protocol
+from typing import Any, Protocol
 
 from . import _native
 from ._dashboard import Dashboard
-from ._errors import ClusterError, ClusterNotFound
+from ._errors import ClusterNotFound
 
 # The environment that each open LocalCluster has inherited, by its address; the newest last.
 # It is None if another process began the cluster.
@@ -44,45 +41,13 @@ class Connection:
         self.address = self.native.address
         self.files = _native.Files(self.native)
         self.jobs = _native.Jobs(self.native)
+        self.library = _native.Library(self.native)
         # Stored values by a key that each user of the cache chooses; see `_stored.cached`.
         self.cache: dict[Any, Any] = {}
         self.dispatcher: Sender | None = None
         # Why calls fail, once the dispatcher has given them up.
         self.abandoned = ""
         self.lock = threading.Lock()
-
-    def run(
-        self,
-        command: str,
-        *arguments: str,
-        flags: Sequence[str] = (),
-        timeout: float | None = None,
-        hear: Callable[[str], None] | None = None,
-    ) -> str:
-        """Runs `remuda` on this cluster, and returns its output. `hear` gets each note at once."""
-        words = [find_program(), command, *flags, "--cluster", self.address, "--", *arguments]
-        pipe, said = subprocess.PIPE, ""
-        with subprocess.Popen(
-            words, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True, errors="replace"
-        ) as process:
-            try:
-                # A command with notes prints too little to fill the other pipe.
-                while hear and process.stderr and (line := process.stderr.readline()):
-                    if line.startswith("note: "):
-                        hear(line.rstrip())
-                    else:
-                        said += line
-                stdout, stderr = process.communicate(timeout=timeout)
-            except KeyboardInterrupt:
-                # It has got the signal too, and removes a partial download.
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    process.wait(1)
-                raise
-            finally:
-                process.kill()
-        if process.returncode:
-            raise ClusterError((said + stderr).strip().removeprefix("error: "))
-        return stdout
 
 
 class Connector:

@@ -16,7 +16,12 @@ class RemudaError(Exception):
 
 
 class RemudaWarning(UserWarning):
-    """Calls may give another result than the script would, or lose something."""
+    """Calls may give another result than the script would, or lose something.
+
+    `kind` is the subject of a note about a submission, such as "program" or "files", or else "".
+    """
+
+    kind = ""
 
 
 class ClusterNotFound(RemudaError, ConnectionError):
@@ -81,17 +86,27 @@ class LockLost(RemudaError, RuntimeError):
     """A lock could not be renewed in time, so another client may hold it."""
 
 
-def warn(text: str) -> None:
+def warn(text: str, kind: str = "") -> None:
     """Issues a `RemudaWarning` for the line of the user's code that called this package."""
     frame: Any = sys._getframe()
     level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__, functools.__file__)
     while frame.f_back and frame.f_code.co_filename.startswith(own):
         frame, level = frame.f_back, level + 1
+    warning = RemudaWarning(text)
+    warning.kind = kind
     if frame.f_globals.get("__name__") == "threading":
         # A thread of this package has no such line.
-        warnings.warn_explicit(text, RemudaWarning, "remuda", 0)
+        warnings.warn_explicit(warning, RemudaWarning, "remuda", 0)
     else:
-        warnings.warn(text, RemudaWarning, stacklevel=level)
+        warnings.warn(warning, stacklevel=level)
+
+
+def tell(kind: str, text: str) -> None:
+    """Passes on a note of the library. One that only says what happens is no warning."""
+    if kind in ("reuse", "retry", "cluster"):
+        say(text)
+    else:
+        warn(text, kind)
 
 
 def say(text: str, mark: str = "remuda:") -> None:

@@ -340,8 +340,9 @@ class Fingerprint:
         around = {f"the file {name}": _file_digest(path) for name, path in code.files.items()}
         if not _source.is_notebook():
             around["the script"] = walk.digest(_source.script_text())
+        state = options.__getstate__()
         for name in ("cpu_milli", "resources", "python", "packages", "in_place"):
-            around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(getattr(options, name))
+            around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(state[name])
         around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)
         around.update({_VERSION + name: it for name, it in _versions().items()})
         parts = walk.finish()

@@ -6,6 +6,7 @@ import bisect
 import collections
 import contextlib
 import itertools
+import json
 import math
 import operator
 import os
@@ -14,16 +15,20 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Generator, Iterator, Sequence
 from concurrent import futures
-from typing import Any, Callable, Generic, Literal, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, Protocol, TypeVar, overload
 
 from . import _lookout, _native, _notebook, _progress, _task
+from ._commands import RetryArguments, RetryRequest
 from ._connection import Connection, Connector
 from ._echo import Echo
-from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, warn
+from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, tell, warn
 from ._options import Options
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
 from ._parts import Part, joined, whole
 from ._status import Status
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -387,7 +392,7 @@ class Job(Generic[T]):
         self._is_done = summary.state == "done"
 
         def explain() -> str:
-            return "".join(self._connection.run("explain", job) for job in active)
+            return "".join(self._connection.library.explain(job, 30)[1] for job in active)
 
         counts = (summary.total, summary.done, summary.failed, summary.running)
         return Status(self.name or str(self.id), summary.state, *counts, explain, self._obstacles)
@@ -429,14 +434,62 @@ class Job(Generic[T]):
         for part in self._current_parts():
             self._connection.jobs.cancel(part.job)
 
-    def retry(self) -> Job[T]:
+    def hold(self) -> None:
+        """Starts no more tasks until `release`. Running ones go on."""
+        self._change(self._connection.library.hold)
+
+    def release(self) -> None:
+        """Lets a job start that is held, or that waits for others."""
+        self._change(self._connection.library.release)
+
+    def set_priority(self, priority: int) -> None:
+        """Changes the priority. Jobs with a higher one start first."""
+        self._change(lambda job: self._connection.library.set_priority(job, priority))
+
+    def _change(self, change: Callable[[str], None]) -> None:
+        for part in self._parts[:1]:
+            change(part.job)
+
+    def forget(self) -> None:
+        """Removes a job that has ended from the cluster, with its retries and all results."""
+        if not self._parts:
+            return
+        summary, parts = self._connection.jobs.whole(self._whole_id())
+        if any(it.is_active for it, _ in parts):
+            raise ValueError(f"the job is {summary.state}: wait for it, or cancel it")
+        for part, _ in reversed(parts):
+            self._connection.library.forget(part.id)
+
+    def report(self, *, full: bool = False) -> dict[str, Any]:
+        """Returns failures, use of resources and advice, as `remuda report --json` prints them.
+
+        Of a very large job it reads a sample, unless `full`.
+        """
+        return dict(json.loads(self._connection.library.report(self._whole_id(), full)))
+
+    def description(self) -> dict[str, Any]:
+        """Returns the program, the inputs, and under "options" those that differ from the defaults."""
+        return dict(json.loads(self._connection.library.description(self._whole_id())))
+
+    def _whole_id(self) -> str:
+        if not self._parts:
+            raise ValueError("a map without items has no job on the cluster")
+        return self._parts[0].job
+
+    def retry(self, **keywords: Unpack[RetryArguments]) -> Job[T]:
         """Submits the failed tasks again, and returns the new job, which has only those.
 
-        This handle then has their new outcomes too.
+        This handle then has their new outcomes too. `cancelled` also takes cancelled tasks; `cause` and
+        `exit_code` take only some. Limits such as `mem` replace the old ones. A job of a program also
+        takes a repair: `args`, `script`, `env` or `workdir`.
         """
-        jobs = self._connection.jobs
-        job = jobs.retry(self._parts[0].job) if self._parts else None
-        parts = [Part.of(job, [(0, jobs.status(job).total)])] if job else []
+        connection, request = self._connection, RetryRequest.of(keywords)
+        parts = []
+        if self._parts and (receipt := connection.library.retry(self._whole_id(), request)):
+            job, notes = receipt
+            parts = [Part.of(job, [(0, connection.jobs.status(job).total)])]
+            for note in notes:
+                tell(*note)
         return Job[T](self._client, parts, self.name, self._known_calls)._own()
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import subprocess
 import time
 from collections.abc import Mapping
 
@@ -24,7 +23,7 @@ _SHARE = 0.05
 
 # A look asks about this many jobs, and waits this many seconds for each answer.
 _QUESTIONS = 4
-_ANSWER = 3.0
+_ANSWER = 3
 
 # The reasons of `remuda explain` that end only if somebody acts.
 _OBSTACLES = ("no_worker", "too_large", "no_time", "no_folder", "no_balancer", "held")
@@ -33,8 +32,8 @@ _OBSTACLES = ("no_worker", "too_large", "no_time", "no_folder", "no_balancer", "
 def obstacles(connection: Connection, job: str) -> str:
     """Says why no task of a job can start. Returns "" if tasks run, or wait only for their turn."""
     try:
-        said = json.loads(connection.run("explain", job, flags=["--json"], timeout=_ANSWER))
-    except (RemudaError, OSError, ValueError, subprocess.TimeoutExpired):
+        said = json.loads(connection.library.explain(job, _ANSWER)[0])
+    except (RemudaError, OSError, ValueError):
         return ""
     reasons = said["reasons"]
     if any(it["reason"] == "running" for it in reasons):

@@ -4,42 +4,31 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import math
+import functools
+import json
 import operator
 import os
 import types
 import uuid
 from collections.abc import Iterable, Mapping
-from typing import Any, Callable, TypedDict, Union
+from typing import Any, Callable, Union
 
-from . import _native
-
-ALL_CPUS = 2**32 - 1
+from . import _native, _released_options
+from ._declared import FORMS, JobArguments
 
 StrPath = Union[str, "os.PathLike[str]"]
 
 
-class OptionArguments(TypedDict, total=False):
+class OptionArguments(JobArguments, total=False):
     """The keywords of `Client.options`."""
 
-    cpus: float | str
     gpus: int
-    resources: Mapping[str, int]
-    mem: int | str | None
-    time_limit: float | str | datetime.timedelta | None
-    retries: int
-    duplicate_after: int
-    max_fails: int | None
-    priority: int
     env: Mapping[str, str | None] | Iterable[str]
-    secrets: Iterable[str]
-    access: bool
     image: StrPath | None
     conda: StrPath | None
     python: StrPath | None
     packages: StrPath | Iterable[str] | None
     modules: Iterable[str | types.ModuleType]
-    replicas: int | None
     fresh: bool
     max_calls: int | None
     initializer: Callable[..., object] | None
@@ -61,20 +50,12 @@ class Initializer:
 
 @dataclasses.dataclass(frozen=True)
 class Options:
-    """Settings in the units of the native module."""
+    """The settings of a client's jobs."""
 
     owner: str = dataclasses.field(default_factory=_native.owner)
-    cpu_milli: int = 1000
-    resources: tuple[tuple[str, int], ...] = ()
-    memory_bytes: int = 0
-    time_limit: float | None = None
-    retries: int = 0
-    duplicate_after: int = 0
-    max_fails: int | None = None
-    priority: int = 0
+    # The plain options that are set, as JSON.
+    settings: str = "{}"
     env: tuple[tuple[str, str], ...] = ()
-    secrets: tuple[str, ...] = ()
-    access: bool = False
     # An address, or an absolute path.
     image: str | None = None
     conda: str | None = None
@@ -82,7 +63,6 @@ class Options:
     # "mine", the path of a requirements file, or requirements.
     packages: str | tuple[str, ...] | None = None
     modules: tuple[str, ...] = ()
-    replicas: int = 0
     fresh: bool = False
     max_calls: int | None = None
     initializer: Initializer | None = None
@@ -92,13 +72,58 @@ class Options:
     exclude: tuple[str, ...] = ()
     echo: bool = True
 
-    def changed(self, arguments: Mapping[str, Any]) -> Options:
-        """Returns these options with some of them replaced."""
+    def __getstate__(self) -> dict[str, Any]:
+        fields = {it.name: getattr(self, it.name) for it in dataclasses.fields(self)}
+        return _released_options.state_of(fields)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(_released_options.fields_of(state))
+
+    @functools.cached_property
+    def plain(self) -> dict[str, Any]:
+        """The plain options that are set. Do not change the dictionary."""
+        return dict(json.loads(self.settings))
+
+    @property
+    def replicas(self) -> int:
+        return int(self.plain.get("replicas", 0))
+
+    @property
+    def priority(self) -> int:
+        return int(self.plain.get("priority", 0))
+
+    @property
+    def resources(self) -> dict[str, int]:
+        return dict(self.plain.get("resources", {}))
+
+    @property
+    def secrets(self) -> list[str]:
+        return sorted(set(self.plain.get("secrets", ())))
+
+    @functools.cached_property
+    def for_many_jobs(self) -> Options:
+        """These options for calls that go out in several jobs, which the user does not see."""
+        if self.plain.get("hold"):
+            raise ValueError("hold needs a job to release: use map, without buffersize")
+        caps = dict(self.plain.get("at_most", {}))
+        if "" not in caps:
+            return self
+        # Under a name, the limit counts for all those jobs together.
+        caps[f"calls-{uuid.uuid4().hex}"] = caps.pop("")
+        return self.changed({"at_most": caps})
+
+    @functools.cached_property
+    def for_futures(self) -> Options:
+        """One call's failures must not cancel the other calls of its job."""
+        return self.for_many_jobs.changed({"max_fails": None})
+
+    def changed(self, arguments: Mapping[str, Any], keywords: type = OptionArguments) -> Options:
+        """Returns these options with some of them replaced. `keywords` has those that may be."""
         options = self
         # The arguments of an initializer come after it.
         for name, value in sorted(arguments.items(), key=lambda it: it[0] == "initargs"):
-            if name not in OptionArguments.__annotations__:
-                known = ", ".join(OptionArguments.__annotations__)
+            if name not in keywords.__annotations__:
+                known = ", ".join(keywords.__annotations__)
                 raise TypeError(f"there is no option {name!r}; the options are {known}")
             try:
                 options = dataclasses.replace(options, **options._fields(name, value))
@@ -111,18 +136,15 @@ class Options:
         return options
 
     def _fields(self, name: str, value: Any) -> dict[str, Any]:
-        if name == "cpus":
-            return {"cpu_milli": _cpu_milli(value)}
         if name in ("gpus", "resources"):
-            given = {"gpu": value} if name == "gpus" else dict(value)
-            amounts = {**dict(self.resources), **{k: _whole(n, 0) for k, n in given.items()}}
-            return {"resources": tuple(sorted(item for item in amounts.items() if item[1]))}
-        if name == "mem":
-            if isinstance(value, str):
-                return {"memory_bytes": _native.parse_size(value)}
-            return {"memory_bytes": 0 if value is None else _whole(value, 1 << 20, 2**63)}
-        if name == "replicas":
-            return {name: 0 if value is None else _whole(value, 1, 5)}
+            amounts = {**self.resources, **({"gpu": value} if name == "gpus" else dict(value))}
+            name, value = "resources", {k: n for k, n in amounts.items() if operator.index(n)}
+        if name in FORMS:
+            plain = {k: v for k, v in self.plain.items() if k != name}
+            if value is not None:
+                given = json.dumps(_TO_JSON[FORMS[name]](value), allow_nan=False)
+                plain[name] = json.loads(_native.check_option(name, given))
+            return {"settings": json.dumps(plain, sort_keys=True)}
         if name == "initargs":
             arguments, known = tuple(value), self.initializer
             if arguments and not known:
@@ -138,23 +160,36 @@ def _whole(value: Any, least: int, most: int = 2**31 - 1) -> int:
     return number
 
 
-def _cpu_milli(value: Any) -> int:
-    if value == "all":
-        return ALL_CPUS
-    if isinstance(value, str) or not 0.001 <= value < 1e6:
-        raise ValueError('give a number of CPUs from 0.001 on, or "all"')
-    return int(round(value * 1000))
+def _number(value: Any) -> float | str:
+    if isinstance(value, datetime.timedelta):
+        return value.total_seconds()
+    return value if isinstance(value, str) else float(value)
 
 
-def _seconds(value: Any) -> float | None:
-    if value is None:
-        return None
-    if isinstance(value, str):
-        return _native.parse_duration(value)
-    seconds = value.total_seconds() if isinstance(value, datetime.timedelta) else float(value)
-    if not 0.001 <= seconds < math.inf:
-        raise ValueError('give seconds from 0.001 on, or a text such as "1h30m"')
-    return seconds
+def _texts(value: Any) -> list[str]:
+    texts = [value] if isinstance(value, str) else list(value)
+    if isinstance(value, Mapping) or not all(isinstance(it, str) for it in texts):
+        raise TypeError("give a list of names; for a secret, Client.set_secret stores the value")
+    return texts
+
+
+def _amounts(value: Any) -> int | dict[str, int]:
+    if isinstance(value, Mapping):
+        return {name: operator.index(amount) for name, amount in value.items()}
+    return operator.index(value)
+
+
+# The library checks the values.
+_TO_JSON: dict[str, Callable[[Any], object]] = {
+    "switch": bool,
+    "whole": operator.index,
+    "wholes": lambda value: list(map(operator.index, value)),
+    "number": _number,
+    # A small number is probably meant as megabytes.
+    "size": lambda value: value if isinstance(value, str) else _whole(value, 1 << 20, 2**63),
+    "texts": _texts,
+    "amounts": _amounts,
+}
 
 
 def _env(value: Any) -> tuple[tuple[str, str], ...]:
@@ -169,13 +204,6 @@ def _env(value: Any) -> tuple[tuple[str, str], ...]:
     if not all(isinstance(text, str) for pair in pairs.items() for text in pair):
         raise TypeError("names and values must be strings")
     return tuple(sorted(pairs.items()))
-
-
-def _secrets(value: Any) -> tuple[str, ...]:
-    names = (value,) if isinstance(value, str) else tuple(value)
-    if isinstance(value, Mapping) or not all(isinstance(name, str) for name in names):
-        raise TypeError("give a list of names; Client.set_secret stores a value")
-    return tuple(sorted(set(names)))
 
 
 def _software(value: Any) -> str | None:
@@ -224,14 +252,7 @@ def _modules(value: Any) -> tuple[str, ...]:
 
 
 _READERS: dict[str, Any] = {
-    "time_limit": _seconds,
-    "retries": lambda value: _whole(value, 0),
-    "duplicate_after": lambda value: _whole(value, 0),
-    "max_fails": lambda value: None if value is None else _whole(value, 0),
-    "priority": lambda value: _whole(value, -(2**31)),
     "env": _env,
-    "secrets": _secrets,
-    "access": bool,
     "image": _software,
     "conda": _software,
     "python": lambda value: "" if value is None else os.fspath(value),

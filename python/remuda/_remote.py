@@ -1,4 +1,4 @@
-"""Imports images, conda environments and URLs, through the `remuda` program."""
+"""Imports images, conda environments and URLs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from ._connection import Connection
 from ._errors import warn
 from ._options import Options
 from ._parcels import Pointer
-from ._requirements import stamps
 from ._stored import File, Stored, cached
 
 
@@ -20,27 +19,10 @@ def is_url(value: object) -> bool:
     return isinstance(value, str) and bool(re.match(r"[A-Za-z0-9+-]+://", value))
 
 
-# The starts of the program's notes that only give advice.
-_ADVICE = ("no name or job uses it", "the cluster keeps this job", "no task left a file")
-
-
-def pass_on(line: str) -> None:
-    """Turns a note of the program into a warning."""
-    if not (note := line.removeprefix("note: ")).startswith(_ADVICE):
-        warn(note)
-
-
-def put(connection: Connection, source: str, replicas: int, *flags: str) -> str:
-    """Returns the UUID of the imported file or tree."""
-    flags += (f"--replicas={replicas}",) if replicas else ()
-    return connection.run("put", source, flags=flags, hear=pass_on).strip().removeprefix("file:")
-
-
-def stored(connection: Connection, source: str, replicas: int, *flags: str) -> Stored:
-    """Imports something in a way that can be repeated."""
-    return Stored.by(
-        connection, lambda to: to.keep(to.pointer(put(connection, source, replicas, *flags)))
-    )
+def stored(connection: Connection, kind: str, source: str, replicas: int) -> Stored:
+    """Imports "data", an "image" or a "conda" file in a way that can be repeated."""
+    store = functools.partial(connection.library.store, kind, source, replicas)
+    return Stored.by(connection, lambda to: to.keep(to.pointer(store())))
 
 
 def file_of(connection: Connection, url: str, imported: Stored) -> File:
@@ -67,20 +49,13 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
         if source.startswith("name:"):
             source = "file:" + connection.files.name(source[5:])[0][0]
         is_recipe = kind == "conda" and os.path.isfile(source)
-        named = stamps(source, os.path.dirname(source)) if is_recipe else []
-        overrides = sorted(it for it in os.environ.items() if it[0].startswith("CONDA_OVERRIDE_"))
         sees_cuda = "CONDA_OVERRIDE_CUDA" in os.environ or os.path.exists("/proc/driver/nvidia")
-        if is_recipe and dict(options.resources).get("gpu") and not sees_cuda:
+        if is_recipe and options.resources.get("gpu") and not sees_cuda:
             warn(
                 "conda may choose builds without CUDA here: set CONDA_OVERRIDE_CUDA, such as to 12.6"
             )
-        key = (
-            kind,
-            source,
-            os.path.exists(source) and os.stat(source).st_ctime_ns,
-            *named,
-            *overrides,
-        )
+        version = os.path.exists(source) and os.stat(source).st_ctime_ns
+        key = (kind, source, _native.conda_key(source) if is_recipe else version)
         make = functools.partial(_tree, connection, kind, source, options.replicas)
         found["." + kind] = cached(connection, key, make)
     return found
@@ -88,7 +63,7 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
 
 def _tree(connection: Connection, kind: str, source: str, replicas: int) -> Stored:
     if not source.startswith("file:"):
-        return stored(connection, source, replicas, "--" + kind)
+        return stored(connection, kind, source, replicas)
     tree = Stored.by(connection, lambda to: to.keep(to.pointer(source[5:])))
     if not tree.pointer[2]:
         raise ValueError(f"{kind} names no stored folder: store it with `remuda put --{kind}`")

@@ -31,9 +31,10 @@ _SOURCES = (
 )
 
 
-def stamps(packages: str | tuple[str, ...], folder: str = ".") -> list[tuple[str, str]]:
-    """Returns each file with its digest. The installer runs in `folder`."""
+def stamps(packages: str | tuple[str, ...]) -> list[tuple[str, str]]:
+    """Returns each file with its digest."""
     paths: Iterable[str]
+    folder = "."
     if isinstance(packages, tuple):
         paths = _named("\n".join(packages), "", set())
     elif os.path.basename(packages) == "uv.lock":

@@ -13,13 +13,16 @@ from . import _notebook
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
 from ._job import Chunk, Job, JobClient
+from ._options import Options
 from ._submission import Arguments, name_of
 
 T = TypeVar("T")
 
 
 class _Client(JobClient, Protocol):
-    def _map(self, fn: Callable[..., T], arguments: Arguments, name: str | None) -> Job[T]: ...
+    def _map(
+        self, fn: Callable[..., T], arguments: Arguments, name: str | None, options: Options
+    ) -> Job[T]: ...
 
 
 # The buffer is this many jobs, so that workers have tasks while the oldest job is read.
@@ -54,7 +57,12 @@ class Stream(Job[T]):
         while (room := min(size, self._buffersize - sum(map(len, self._jobs)))) and (
             items := list(itertools.islice(self._items, room))
         ):
-            job = self._client._map(self._function, Arguments("starmap", [items]), self.name)
+            job = self._client._map(
+                self._function,
+                Arguments("starmap", [items]),
+                self.name,
+                self._client._options.for_many_jobs,
+            )
             job._echo, job._new_parts = self._echo, {str(job.id)}
             self._jobs.append(job)
 

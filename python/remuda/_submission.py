@@ -139,6 +139,8 @@ class Calls:
     ) -> None:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
+        if "grace" in options.plain:
+            warn("grace has no effect on calls: an interpreter is stopped at once")
         needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         software = {name: it.pointer for name, it in self.code.software.items()}
         header = {
@@ -158,7 +160,7 @@ class Calls:
             "platform": _task.platform(),
             "owner": options.owner,
             "priority": options.priority,
-            "resources": dict(options.resources),
+            "resources": options.resources,
             "resume": resume,
         }
         items = self.items.files
@@ -206,7 +208,7 @@ def nested(options: Options) -> Options:
     parent = _task.header
     if not parent:
         return options
-    if _task.agent and (shared := parent["resources"].keys() & dict(options.resources).keys()):
+    if _task.agent and (shared := parent["resources"].keys() & options.resources.keys()):
         raise ValueError(
             f"this call holds the resource {min(shared)!r}, so calls that need it too might wait for "
             "ever: submit them from the script, or from a call without it"
@@ -216,7 +218,7 @@ def nested(options: Options) -> Options:
     if not (options.image or options.conda):
         software = parent["software"].items()
         options = options.changed({name[1:]: f"file:{tree[0]}" for name, tree in software})
-    return dataclasses.replace(options, owner=parent["owner"], priority=priority)
+    return dataclasses.replace(options.changed({"priority": priority}), owner=parent["owner"])
 
 
 def _with_own_interpreters(options: Options) -> Options:

@@ -1,28 +1,23 @@
-//! Submits and queries jobs.
+//! Submits jobs of calls, and makes the queries of their fast path.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{
-    Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Portion, Tasks, Work,
-};
-use node::text::tidy_path;
+use client::{Client, Portion};
 use proto::description::{
-    After, Array, Calls, IN_START_FOLDER, Input, InputSource, JobDescription, Lines, PYTHON, Retry,
-    Runtime, Start, WORKDIR_INPUT,
+    After, Calls, Input, InputSource, JobDescription, Lines, PYTHON, Retry, Runtime, Start,
 };
 use proto::ids::{JobId, LogIndex};
-use proto::secret;
-use proto::status::{ErrorCode, Role, TaskState};
+use proto::status::{ErrorCode, Role};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use remuda::FrontEnd;
 
+use crate::commands::Options;
 use crate::files::{PointerTuple, pointer};
-use crate::link::{Connection, Link, draft_exception, id, seconds};
+use crate::link::{Connection, Link, id, seconds};
 use crate::live::{self, Stream};
 use crate::records::{Outcome, Summary};
 
@@ -36,68 +31,6 @@ type Pieces = Vec<(u64, u64, u64)>;
 #[pyfunction]
 pub(crate) fn owner() -> String {
     client::owner::of_this_process()
-}
-
-/// Parses a size in the syntax of `--mem` and returns bytes.
-#[pyfunction]
-pub(crate) fn parse_size(text: &str) -> PyResult<u64> {
-    node::units::bytes(text).map_err(PyValueError::new_err)
-}
-
-/// Parses a duration in the syntax of `--time-limit` and returns seconds.
-#[pyfunction]
-pub(crate) fn parse_duration(text: &str) -> PyResult<f64> {
-    node::units::duration(text).map(|it| it.as_secs_f64()).map_err(PyValueError::new_err)
-}
-
-/// The attributes of `remuda._options.Options` that every job has.
-#[derive(Debug, FromPyObject)]
-struct Options {
-    owner: String,
-    cpu_milli: u32,
-    resources: Vec<(String, u64)>,
-    memory_bytes: u64,
-    time_limit: Option<f64>,
-    retries: u32,
-    duplicate_after: u32,
-    secrets: Vec<String>,
-    access: bool,
-    image: Option<OsString>,
-    conda: Option<OsString>,
-    max_fails: Option<u64>,
-    priority: i32,
-    env: Vec<(String, String)>,
-    replicas: u8,
-    in_place: Option<OsString>,
-    workdir: Option<PathBuf>,
-}
-
-impl Options {
-    fn add_to(&self, options: &mut proto::description::Options) {
-        options.start =
-            self.in_place.clone().map_or(Start::Scratch, |path| Start::InPlace(path.into_vec()));
-        options.duplicate_after = self.duplicate_after;
-        options.secrets = self.secrets.iter().cloned().collect();
-        options.has_access = self.access;
-        (options.has_image, options.has_conda) = (self.image.is_some(), self.conda.is_some());
-    }
-
-    fn description(self, name: String, runtime: Runtime) -> JobDescription {
-        JobDescription {
-            name,
-            owner: self.owner,
-            cpu_milli: self.cpu_milli,
-            resources: self.resources.into_iter().collect(),
-            memory_bytes: self.memory_bytes,
-            time_limit: self.time_limit.map(seconds),
-            retries: self.retries,
-            max_fails: self.max_fails,
-            priority: self.priority,
-            environment: self.env,
-            replica_count: self.replicas,
-            ..JobDescription::new(runtime)
-        }
-    }
 }
 
 /// The attributes of `remuda._submission.CallsJob`.
@@ -123,22 +56,6 @@ struct CallsJob {
     /// The jobs whose results the calls read.
     after: Vec<String>,
     round: u64,
-}
-
-/// The attributes of `remuda._commands.CommandJob`.
-#[derive(Debug, FromPyObject)]
-struct CommandJob {
-    name: String,
-    options: Options,
-    program: OsString,
-    arguments: Vec<OsString>,
-    count: u64,
-    lines: Option<Vec<u8>>,
-    /// For each input: the name that tasks see, the kind (`local`, `name` or `file`), the source,
-    /// and a path inside the source.
-    inputs: Vec<(String, String, OsString, OsString)>,
-    outputs: Vec<String>,
-    only_changed: bool,
 }
 
 fn summary(job: JobSummary) -> Summary {
@@ -175,13 +92,18 @@ impl Jobs {
             files: job.files.iter().map(pointer).collect::<PyResult<_>>()?,
             is_fresh: job.fresh,
         };
+        let Options { owner, settings, image, conda, env, in_place, .. } = job.options;
+        let mut description = JobDescription::new(Runtime::Calls(calls));
+        (description.name, description.owner, description.environment) = (job.name, owner, env);
         let mut options = proto::description::Options::default();
-        job.options.add_to(&mut options);
+        (options.has_image, options.has_conda) = (image.is_some(), conda.is_some());
+        options.start =
+            in_place.map_or(Start::Scratch, |it| Start::InPlace(it.into_os_string().into_vec()));
+        settings.apply(&mut description, &mut options);
         for other in &job.after {
             // A call whose argument is missing fails by itself, so the other calls need not wait.
             options.after.push(After { job: id(other)?, is_any_end: true });
         }
-        let mut description = job.options.description(job.name, Runtime::Calls(calls));
         for (name, (tree, length, _)) in job.software {
             description
                 .inputs
@@ -196,88 +118,13 @@ impl Jobs {
             description.retry = Some(Retry { job: id(&other)?, tasks });
         }
         let valid = description.validate().and_then(|()| options.validate(&description));
-        valid.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        valid.map_err(|error| PyValueError::new_err(FrontEnd::Python.spell(&error.to_string())))?;
         let job_id = id(&job.id)?;
         self.0.run(py, move |client| {
             let submission =
                 client.submission_with(job_id, job.count, (description, &options), job.program)?;
             client.submit(submission.with_files_of(job.round))?;
             if job.is_repair { client.label_as_repair(job_id) } else { Ok(()) }
-        })
-    }
-
-    /// Returns the UUID, and notes for the user.
-    fn submit_command(&self, py: Python<'_>, job: CommandJob) -> PyResult<(String, Vec<String>)> {
-        let path = PathBuf::from(&job.program);
-        let program = job.program.into_vec();
-        let inside = job.options.workdir.as_ref().map(|it| it.join(&path)).filter(|it| it.exists());
-        let program = match inside {
-            _ if path.is_absolute() || !program.contains(&b'/') => DraftProgram::Installed(program),
-            Some(inside) if path.iter().all(|it| it != "..") => {
-                client::check_program(&inside).map_err(|error| draft_exception(&error))?;
-                DraftProgram::Installed([IN_START_FOLDER, &tidy_path(&program)].concat())
-            }
-            inside => DraftProgram::Local(inside.unwrap_or(path)),
-        };
-        let arguments = job.arguments.into_iter().map(OsString::into_vec).collect();
-        let mut draft = Draft::new(Work::Command { program, arguments });
-        let mut extras = Extras::default();
-        job.options.add_to(&mut extras.options);
-        extras.options.keeps_only_changed = job.only_changed;
-        if let Some(folder) = job.options.workdir.clone() {
-            let (name, from) = (WORKDIR_INPUT.to_owned(), InputFrom::Local(folder));
-            draft.inputs.push(DraftInput { name, from, entry: String::new() });
-            extras.options.start = Start::Workdir;
-        }
-        let settings = job.options.description(job.name, draft.settings.runtime);
-        draft.settings = JobDescription { outputs: job.outputs, ..settings };
-        draft.tasks = match job.lines {
-            Some(text) => Tasks::EachLine(LinesFrom::Memory(text)),
-            None => Tasks::Array { array: Array::default(), count: job.count },
-        };
-        for (name, kind, source, path) in job.inputs {
-            let (text, path) = (source.to_string_lossy().into_owned(), path.into_vec());
-            let from = match kind.as_str() {
-                "name" => InputFrom::Name { name: text, path },
-                "file" => InputFrom::File { file: id(&text)?, path },
-                _ => InputFrom::Local(source.into()),
-            };
-            draft.inputs.push(DraftInput { name, from, entry: String::new() });
-        }
-        let draft = draft.check_with(extras).map_err(|error| draft_exception(&error))?;
-        self.0.run(py, move |client| {
-            let job = client::new_job_id()?;
-            client
-                .upload_and_submit(&draft, job, &mut |_| {})
-                .map(|_| (job.to_string(), draft.notes().to_vec()))
-        })
-    }
-
-    /// Sets a secret, or removes it if `value` is `None`.
-    fn set_secret(&self, py: Python<'_>, name: String, value: Option<Vec<u8>>) -> PyResult<()> {
-        secret::check_name(&name).map_err(PyValueError::new_err)?;
-        value.as_deref().map(secret::check_value).transpose().map_err(PyValueError::new_err)?;
-        self.0.run(py, move |client| client.set_secret(&name, &value.unwrap_or_default()))
-    }
-
-    fn secrets(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        self.0.run(py, |client| Ok(client.secrets()?.into_iter().map(|it| it.0).collect()))
-    }
-
-    /// Resubmits the failed tasks of a job. Returns the new job's UUID, or `None` if no task
-    /// failed.
-    fn retry(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
-        let other = id(job)?;
-        self.0.run(py, move |client| {
-            let job = client::new_job_id()?;
-            let draft = client.draft_retry(
-                &client.whole(other)?,
-                &|it| it.state == TaskState::Failed,
-                job,
-            )?;
-            let Some(mut draft) = draft else { return Ok(None) };
-            draft.look_in_place();
-            client.submit_retry(draft, job).map(|()| Some(job.to_string()))
         })
     }
 

@@ -1,16 +1,20 @@
-//! The native module `remuda._native`, which exposes the Rust client to the Python package.
+//! The native module `remuda._native`, which exposes crate `remuda` and the client to the Python package.
 //!
 //! Pickling, futures and options are implemented in `python/remuda/`. The type stubs are in
 //! `python/remuda/_native.pyi`.
 //!
-//! - `link.rs` wraps the client, makes its calls interruptible, and converts errors.
+//! - `link.rs` wraps the cluster and makes its calls interruptible. `errors.rs` converts their errors.
+//! - `library.rs` has the methods of crate `remuda`, and `commands.rs` translates their arguments.
 //! - `exit.rs` handles threads that return while the interpreter shuts down.
 //! - `live.rs` reads the output of running tasks.
-//! - `jobs.rs`, `files.rs`, `lock.rs` and `results.rs` define the classes that Python uses.
+//! - `jobs.rs`, `files.rs`, `lock.rs` and `results.rs` use the client itself, for calls.
 
+mod commands;
+mod errors;
 mod exit;
 mod files;
 mod jobs;
+mod library;
 mod link;
 mod live;
 mod lock;
@@ -27,10 +31,11 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<files::Files>()?;
     module.add_class::<files::Writer>()?;
     module.add_class::<jobs::Jobs>()?;
+    module.add_class::<library::Library>()?;
     module.add_class::<lock::Claim>()?;
     module.add_class::<results::Results>()?;
     module.add_function(wrap_pyfunction!(files::holds_keys, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::owner, module)?)?;
-    module.add_function(wrap_pyfunction!(jobs::parse_size, module)?)?;
-    module.add_function(wrap_pyfunction!(jobs::parse_duration, module)?)
+    module.add_function(wrap_pyfunction!(commands::check_option, module)?)?;
+    module.add_function(wrap_pyfunction!(library::conda_key, module)?)
 }

@@ -1,23 +1,31 @@
-//! Wraps the client of a `Connection`: makes blocking calls interruptible by Ctrl-C, and converts
-//! errors to exceptions.
+//! Wraps the cluster of a `Connection`, and makes blocking calls interruptible by Ctrl-C.
 
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use client::find::ClusterLookup;
-use client::logic::session::CallFailure;
-use client::logic::transfer::TransferError;
-use client::{Client, ClientError, DraftError};
+use client::{Client, ClientError};
 use proto::time::Duration;
-use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
+use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
+use remuda::blocking::Cluster;
+use remuda::remote::Watcher;
+use remuda::{FrontEnd, NoteKind};
+
+use crate::errors::{exception, from_kind, tell};
+use crate::exit::ShutdownGuard;
 
 /// The interval at which the main thread runs signal handlers while it waits.
 const SIGNAL_CHECK: Duration = Duration::from_millis(50);
 
-/// A client and the ID of the process that started its thread.
+/// The time in which an interrupted download may remove its partial files.
+const CLEANING: Duration = Duration::from_secs(1);
+
+/// A cluster and the ID of the process that started its thread.
 #[derive(Debug)]
 struct Owned {
-    client: Option<Client>,
+    cluster: Option<Cluster>,
     process: u32,
 }
 
@@ -26,7 +34,7 @@ impl Drop for Owned {
         if self.process != std::process::id() {
             // A forked child does not have the client's threads, so dropping the client would block
             // forever.
-            std::mem::forget(self.client.take());
+            std::mem::forget(self.cluster.take());
         }
     }
 }
@@ -35,48 +43,118 @@ impl Drop for Owned {
 #[derive(Clone, Debug)]
 pub(crate) struct Link(Arc<Owned>);
 
+enum Message<T> {
+    Note(String),
+    End(T),
+}
+
+/// Passes the notes of a transfer on to the Python thread that waits for it.
+struct Listener<T> {
+    sender: mpsc::Sender<Message<T>>,
+    has_left: Arc<AtomicBool>,
+}
+
+impl<T> Watcher for Listener<T> {
+    fn note(&mut self, text: &str) {
+        // The receiver is gone after Ctrl-C.
+        let _ = self.sender.send(Message::Note(FrontEnd::Python.spell(text)));
+    }
+
+    fn has_left(&self) -> bool {
+        self.has_left.load(Ordering::Relaxed)
+    }
+}
+
 impl Link {
-    pub(crate) fn client(&self) -> PyResult<&Client> {
-        let client = self.0.client.as_ref().filter(|_| self.0.process == std::process::id());
-        client.ok_or_else(|| {
+    fn cluster(&self) -> PyResult<&Cluster> {
+        let cluster = self.0.cluster.as_ref().filter(|_| self.0.process == std::process::id());
+        cluster.ok_or_else(|| {
             PyRuntimeError::new_err(
                 "this was begun before the process forked: begin it again in the child",
             )
         })
     }
 
-    /// Runs `work` without the GIL.
-    ///
-    /// The main thread delegates the work to another thread, so that it can still handle signals.
-    /// After Ctrl-C the work continues and its result is discarded.
+    pub(crate) fn client(&self) -> PyResult<&Client> {
+        self.cluster().map(Cluster::client)
+    }
+
+    /// Works like [`Link::call`], for the requests that the fast path of calls makes by itself.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         py: Python<'_>,
         work: impl FnOnce(&Client) -> Result<T, ClientError> + Send + 'static,
     ) -> PyResult<T> {
-        let client = self.client()?;
-        if rustix::thread::gettid() != rustix::process::getpid() {
-            let (result, _pass) = py.detach(|| (work(client), crate::exit::ShutdownGuard::take()));
-            return result.map_err(|error| exception(py, &error));
-        }
-        let (link, (sender, receiver)) = (self.clone(), mpsc::channel());
+        self.call(py, |cluster| Ok(work(cluster.client())?))
+    }
+
+    /// Runs `work` without the GIL.
+    ///
+    /// The main thread delegates the work to another thread, so that it can still handle signals.
+    /// After Ctrl-C the work continues and its result is discarded.
+    pub(crate) fn call<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&Cluster) -> remuda::Result<T> + Send + 'static,
+    ) -> PyResult<T> {
+        let cluster = self.cluster()?;
+        let result = match is_main_thread() {
+            true => self.delegate(py, Duration::ZERO, |cluster, _| work(cluster))?,
+            false => py.detach(|| (work(cluster), ShutdownGuard::take())).0,
+        };
+        result.map_err(|error| exception(py, error))
+    }
+
+    /// Runs a transfer on another thread, and tells its notes at once. Ctrl-C ends it.
+    pub(crate) fn watch<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&Cluster, &mut dyn Watcher) -> T + Send + 'static,
+    ) -> PyResult<T> {
+        self.delegate(py, CLEANING, work)
+    }
+
+    fn delegate<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        patience: Duration,
+        work: impl FnOnce(&Cluster, &mut dyn Watcher) -> T + Send + 'static,
+    ) -> PyResult<T> {
+        let (cluster, (sender, receiver)) = (self.cluster()?.clone(), mpsc::channel());
+        let (has_left, receiver) = (Arc::new(AtomicBool::new(false)), Mutex::new(receiver));
+        let mut listener = Listener { sender, has_left: has_left.clone() };
         std::thread::Builder::new().name("remuda call".into()).spawn(move || {
-            // The receiver is gone after Ctrl-C.
-            let _ = link.0.client.as_ref().map(|client| sender.send(work(client)));
+            let result = work(&cluster, &mut listener);
+            let _ = listener.sender.send(Message::End(result));
         })?;
-        let receiver = Mutex::new(receiver);
-        loop {
+        let next = |longest: Duration| {
             let wait = || {
                 let receiver = receiver.lock().unwrap_or_else(PoisonError::into_inner);
-                receiver.recv_timeout(SIGNAL_CHECK.to_std())
+                (
+                    receiver.recv_timeout(longest.to_std()),
+                    (!is_main_thread()).then(ShutdownGuard::take),
+                )
             };
-            match py.detach(wait) {
-                Ok(result) => return result.map_err(|error| exception(py, &error)),
-                Err(mpsc::RecvTimeoutError::Timeout) => py.check_signals()?,
-                Err(_) => return Err(PyRuntimeError::new_err("the client's thread panicked")),
+            py.detach(wait).0
+        };
+        loop {
+            let heard = match next(SIGNAL_CHECK) {
+                Ok(Message::End(result)) => return Ok(result),
+                Ok(Message::Note(text)) => tell(py, NoteKind::Transfer, &text),
+                Err(RecvTimeoutError::Timeout) => py.check_signals(),
+                Err(_) => Err(PyRuntimeError::new_err("the client's thread panicked")),
+            };
+            if let Err(interruption) = heard {
+                has_left.store(true, Ordering::Relaxed);
+                drop(next(patience));
+                return Err(interruption);
             }
         }
     }
+}
+
+fn is_main_thread() -> bool {
+    rustix::thread::gettid() == rustix::process::getpid()
 }
 
 /// A connection to one cluster.
@@ -102,10 +180,14 @@ impl Connection {
         let found =
             found.map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
         let address = found.addresses.join(",");
-        let mut client = Client::connect(found.addresses).map_err(|error| exception(py, &error))?;
+        let mut client =
+            Client::connect(found.addresses.clone()).map_err(|error| exception(py, error))?;
         client.set_timeout(seconds(timeout));
         client.set_replicas(replicas);
-        let owned = Owned { client: Some(client), process: std::process::id() };
+        let owned = Owned {
+            cluster: Some(Cluster::of(client, found.addresses)),
+            process: std::process::id(),
+        };
         Ok(Connection { link: Link(Arc::new(owned)), address })
     }
 }
@@ -118,45 +200,4 @@ pub(crate) fn seconds(seconds: f64) -> Duration {
 /// Parses a UUID.
 pub(crate) fn id<T: std::str::FromStr>(text: &str) -> PyResult<T> {
     text.parse().map_err(|_| PyValueError::new_err(format!("{text:?} is not a UUID")))
-}
-
-/// Converts a client error to a Python exception.
-pub(crate) fn exception(py: Python<'_>, error: &ClientError) -> PyErr {
-    let text = node::log::chain(error);
-    let kind = match error {
-        ClientError::Call(CallFailure::Unreachable { .. }) => "unreachable",
-        ClientError::Call(CallFailure::Refused { code, .. }) => code.name(),
-        ClientError::NoName { .. } | ClientError::NoEntry { .. } => "no_file",
-        ClientError::Transfer(TransferError::NotFound { .. }) => "deleted",
-        ClientError::Name(_) | ClientError::Path { .. } | ClientError::NotSendable(_) => "invalid",
-        ClientError::File { source, .. } => return os_error(source, format!("cannot {text}")),
-        _ => "other",
-    };
-    from_kind(py, kind, &text)
-}
-
-/// Converts the error of an invalid job draft to a Python exception.
-pub(crate) fn draft_exception(error: &DraftError) -> PyErr {
-    let text = node::log::chain(error);
-    match error {
-        DraftError::Invalid(invalid) if let Some(hint) = invalid.hint() => {
-            PyValueError::new_err(format!("{text}: {hint}"))
-        }
-        DraftError::Unreadable { source, .. } => os_error(source, text),
-        _ => PyValueError::new_err(text),
-    }
-}
-
-/// Creates an `OSError`. Python chooses the subclass from the error number.
-fn os_error(source: &std::io::Error, text: String) -> PyErr {
-    match source.raw_os_error() {
-        Some(number) => PyOSError::new_err((number, text)),
-        None => PyOSError::new_err(text),
-    }
-}
-
-fn from_kind(py: Python<'_>, kind: &str, text: &str) -> PyErr {
-    let made =
-        py.import("remuda._errors").and_then(|it| it.call_method1("from_native", (kind, text)));
-    made.map_or_else(|error| error, PyErr::from_value)
 }

@@ -6,7 +6,8 @@ use client::{LockMode, LockStatus};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-use crate::link::{Connection, Link, exception, seconds};
+use crate::errors::exception;
+use crate::link::{Connection, Link, seconds};
 
 /// A claim on a lock.
 #[pyclass(frozen, module = "remuda._native")]
@@ -46,7 +47,7 @@ impl Claim {
     fn new(py: Python<'_>, connection: &Connection, name: &str, shared: bool) -> PyResult<Claim> {
         let (link, mode) =
             (connection.link.clone(), if shared { LockMode::Shared } else { LockMode::Exclusive });
-        let lock = link.client()?.begin_lock(name, mode).map_err(|error| exception(py, &error))?;
+        let lock = link.client()?.begin_lock(name, mode).map_err(|error| exception(py, error))?;
         Ok(Claim { link, lock: Mutex::new(Some(Arc::new(lock))) })
     }
 

@@ -10,7 +10,8 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 
-use crate::link::{Connection, Link, exception, id, seconds};
+use crate::errors::exception;
+use crate::link::{Connection, Link, id, seconds};
 
 /// A reader of results.
 #[pyclass(frozen, module = "remuda._native")]
@@ -47,7 +48,7 @@ impl Results {
             }
             Err((jobs, error)) => {
                 let jobs: Vec<String> = jobs.iter().map(ToString::to_string).collect();
-                (jobs, exception(py, &error).into_value(py)).into_bound_py_any(py)
+                (jobs, exception(py, error).into_value(py)).into_bound_py_any(py)
             }
         }
     }

@@ -11,11 +11,11 @@ import pytest
 import remuda
 
 
-def accounting(client, job):
-    return json.loads(client._connection().run("accounting", str(job), flags=["--json"]))["tasks"]
+def accounting(cli, job):
+    return json.JSONDecoder().raw_decode(cli("accounting", "--json", job))[0]["tasks"]
 
 
-def test_handles_names_and_resumed_maps_include_all_retries(client, tmp_path):
+def test_handles_names_and_resumed_maps_include_all_retries(cli, client, tmp_path):
     folder = str(tmp_path)
 
     def work(n):
@@ -31,7 +31,7 @@ def test_handles_names_and_resumed_maps_include_all_retries(client, tmp_path):
     assert (part.wait().total, len(client.job(part.id))) == (2, 2)
     assert (client.job("retried").status().done, job[1]) == (3, 1)
     (tmp_path / "3").touch()
-    client._connection().run("retry", "retried", flags=["--failed"])
+    cli("retry", "retried", "--failed")
     assert list(job) == list(client.job("retried")) == list(client.map(abs, job)) == [0, 1, 2, 3]
     resumed = client.map(work, range(4), name="retried", resume=True)
     assert list(resumed) == list(client.job(resumed.id)) == [0, 1, 2, 3]
@@ -50,18 +50,18 @@ def test_a_notice_is_one_warning_with_the_number_of_tasks(client):
     assert len(caught) == 1
 
 
-def test_the_peak_of_a_call_leaves_out_what_earlier_calls_have_freed(client):
+def test_the_peak_of_a_call_leaves_out_what_earlier_calls_have_freed(cli, client):
     job = client.options(cpus="all").map(lambda size: len(b"x" * (size << 20)), [200, 1])
     job.wait()
-    large, small = (it["peak_memory_bytes"] >> 20 for it in accounting(client, job.id))
+    large, small = (it["peak_memory_bytes"] >> 20 for it in accounting(cli, job.id))
     assert 180 < large - small < 220
 
 
-def test_a_call_counts_with_its_child_processes(client):
+def test_a_call_counts_with_its_child_processes(cli, client):
     busy = "import time; kept = b'x' * (200 << 20)\nwhile time.process_time() < 1: pass"
     job = client.map(subprocess.check_call, [[sys.executable, "-c", busy]])
     job.wait()
-    (task,) = accounting(client, job.id)
+    (task,) = accounting(cli, job.id)
     assert 200 < task["peak_memory_bytes"] >> 20 < 500
     assert 1_000_000 <= task["cpu_us"] < 1_500_000
 
@@ -77,10 +77,10 @@ def test_a_call_loses_nothing_through_the_path_of_its_standard_output(client):
         assert job.output(n).stdout.decode() == f"first {n}\n" + "x" * n * 1000
 
 
-def test_a_map_that_goes_on_with_another_function_has_two_versions(client):
+def test_a_map_that_goes_on_with_another_function_has_two_versions(cli, client):
     client.map(lambda n: 1 / n, [1, 0], name="two versions", resume=True).wait()
     client.map(lambda n: n, [1, 0], name="two versions", resume="anyway").wait()
-    assert [it["version"] for it in accounting(client, "two versions")] == [1, 2]
+    assert [it["version"] for it in accounting(cli, "two versions")] == [1, 2]
 
 
 def test_a_single_result_comes_with_its_notice(client):

@@ -7,13 +7,13 @@ use client::{Client, ClientError};
 use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
 use remuda::blocking::Job;
+use remuda::flags::ClusterArgs;
 
 use crate::failure::Failure;
-use crate::flags::ClusterArgs;
 use crate::output;
 
 /// Connects to the selected cluster.
-pub fn cluster(place: &ClusterArgs) -> Result<Cluster, Failure> {
+pub fn cluster(place: &ClusterArgs) -> remuda::Result<Cluster> {
     node::log::show_notes(output::note);
     Ok(Cluster::at(find(place)?.addresses)?.with_timeout(TIMEOUT.to_std()))
 }
@@ -24,7 +24,7 @@ pub fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
 }
 
 /// Locates the selected cluster without contacting it.
-pub fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
+pub fn find(place: &ClusterArgs) -> remuda::Result<ClusterAddresses> {
     let around = ClusterLookup::of_process(place.cluster.clone());
     let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
     let note_if_unnamed = |found: &ClusterAddresses| {
@@ -41,7 +41,7 @@ pub fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
             output::note(&format!("the cluster of {}{others}", folder.display()));
         }
     };
-    Ok(around.find().inspect(note_if_unnamed).map_err(remuda::Error::from)?)
+    Ok(around.find().inspect(note_if_unnamed)?)
 }
 
 /// An extension trait that converts client errors to failures.

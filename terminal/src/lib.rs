@@ -5,6 +5,5 @@
 pub mod connect;
 pub mod diagnosis;
 pub mod failure;
-pub mod flags;
 pub mod output;
 pub mod quantity;

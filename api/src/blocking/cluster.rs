@@ -50,7 +50,10 @@ impl Cluster {
         Ok(Cluster::of(Client::connect(addresses.clone()).map_err(failed)?, addresses))
     }
 
-    fn of(client: Client, addresses: Vec<String>) -> Cluster {
+    /// Wraps a client that is set up already.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of(client: Client, addresses: Vec<String>) -> Cluster {
         let (client, endings) = (SlowDrop::new(client), Endings::default());
         Cluster(Arc::new(Connection { client, addresses, endings }))
     }

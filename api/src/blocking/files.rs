@@ -4,12 +4,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::logic::transfer::{PutReport, TransferError};
-use client::{Client, ClientError, FolderOptions, Links, Resolved};
+use client::{Client, ClientError, FolderOptions, Links, Notes, Resolved};
 use node::display::format_bytes;
 use proto::name::Pointer;
+use uuid::Uuid;
 
 use super::cluster::Cluster;
 use crate::error::{Error, ErrorKind, Result};
+use crate::front_end::FrontEnd;
+use crate::remote::{S3Location, Transfers, Watcher};
 use crate::source::{Root, Source};
 use crate::transfer::{Stored, Transferred, Upload};
 use crate::view::Entry;
@@ -35,7 +38,10 @@ impl Cluster {
     /// Stores a local file or folder with further settings, and reports the progress.
     pub fn upload(&self, upload: &Upload, mut progress: impl FnMut(Transferred)) -> Result<Stored> {
         let Upload { path, name, replica_count, .. } = upload;
-        name.as_deref().map(check_name).transpose()?;
+        let mut notes = Notes::default();
+        if let Some(file) = self.import(upload, &mut notes)? {
+            return Ok(Stored { file, notes: notes.texts().to_vec() });
+        }
         let metadata = std::fs::metadata(path)
             .map_err(|error| Error::invalid(format!("look at {}: {error}", path.display())))?;
         let client = self.client().with_replicas(*replica_count);
@@ -55,6 +61,34 @@ impl Cluster {
         Ok(Stored { file: pointer.file.to_uuid(), notes })
     }
 
+    /// Carries out an upload if it is an import. Returns the UUID of the stored file or folder.
+    #[doc(hidden)]
+    pub fn import(&self, upload: &Upload, watcher: &mut dyn Watcher) -> Result<Option<Uuid>> {
+        let name = upload.name.as_deref();
+        name.map(check_name).transpose()?;
+        let Some(import) = upload.import()? else { return Ok(None) };
+        let mut transfers = Transfers::new(self, upload.replica_count, watcher);
+        Ok(Some(transfers.import(&import, name)?.file.to_uuid()))
+    }
+
+    /// Writes a stored file or folder, or the outputs of a job, to S3. Returns remarks for people.
+    pub fn export(&self, source: &Source, url: &str, overwrites: bool) -> Result<Vec<String>> {
+        let mut notes = Notes::default();
+        let exported = self.export_watched(source, url, overwrites, &mut notes);
+        exported.map_err(|it| it.spelled(FrontEnd::Rust)).map(|()| notes.texts().to_vec())
+    }
+
+    #[doc(hidden)]
+    pub fn export_watched(
+        &self,
+        source: &Source,
+        url: &str,
+        overwrites: bool,
+        watcher: &mut dyn Watcher,
+    ) -> Result<()> {
+        Ok(Transfers::new(self, 0, watcher).export(source, &S3Location::parse(url)?, overwrites)?)
+    }
+
     /// Fetches a file or folder to a local path. Returns remarks for people.
     pub fn get(&self, source: &Source, to: impl AsRef<Path>) -> Result<Vec<String>> {
         self.download(source, to.as_ref(), |_| {})
@@ -65,8 +99,18 @@ impl Cluster {
         &self,
         source: &Source,
         to: &Path,
-        mut progress: impl FnMut(Transferred),
+        progress: impl FnMut(Transferred),
     ) -> Result<Vec<String>> {
+        self.download_with_kinds(source, to, progress).map(|notes| notes.texts().to_vec())
+    }
+
+    #[doc(hidden)]
+    pub fn download_with_kinds(
+        &self,
+        source: &Source,
+        to: &Path,
+        mut progress: impl FnMut(Transferred),
+    ) -> Result<Notes> {
         // `x/` and `x/.` mean `x`.
         let to: PathBuf = to.components().collect();
         if let Some(folder) = to.parent().filter(|it| !it.as_os_str().is_empty() && !it.is_dir()) {
@@ -91,7 +135,7 @@ impl Cluster {
             }
             Resolved::Link(target) => return Err(is_link(ErrorKind::Other, &target)),
         }
-        Ok(Vec::new())
+        Ok(Notes::default())
     }
 
     /// Reads a file into memory.

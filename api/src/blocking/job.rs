@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::logic::answers::JobSummary;
-use client::{Client, Lineage};
+use client::{Client, Lineage, Notes};
 use proto::ids::JobId;
 use uuid::Uuid;
 
@@ -18,7 +18,7 @@ pub struct Job {
     pub(crate) id: JobId,
     /// The name by which it was found.
     pub(crate) name: Option<Arc<str>>,
-    pub(crate) notes: Arc<[String]>,
+    pub(crate) notes: Arc<Notes>,
 }
 
 /// # Finding jobs
@@ -47,7 +47,17 @@ impl Job {
     /// Returns the warnings for people from the job's submission.
     #[must_use]
     pub fn notes(&self) -> &[String] {
+        self.notes.texts()
+    }
+
+    /// Returns the same warnings with their kinds.
+    #[must_use]
+    pub fn notes_with_kinds(&self) -> &Notes {
         &self.notes
+    }
+
+    pub(crate) fn add_notes(&mut self, notes: &Notes) {
+        Arc::make_mut(&mut self.notes).append(notes);
     }
 
     /// Returns the address of the job's outputs.

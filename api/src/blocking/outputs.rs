@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::logic::answers::JobSummary;
-use client::{CutStreams, OutputAt, output_path};
+use client::{CutStreams, NoteKind, Notes, OutputAt, output_path};
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
@@ -74,7 +74,7 @@ impl Job {
         path: &[u8],
         to: &Path,
         progress: &mut dyn FnMut(Transferred),
-    ) -> Result<Vec<String>> {
+    ) -> Result<Notes> {
         let (client, whole) = (self.cluster.with_umask(), self.whole()?);
         let Some((task, path)) = task_and_path(path)? else {
             let job = whole.summary();
@@ -89,10 +89,10 @@ impl Job {
                 )
             });
             let empty = no_files(to, 1).filter(|_| job.done_count + job.failed_count > 0);
-            return Ok([unfinished(&job), cut.note(), empty, undone, self.part_note()?]
-                .into_iter()
-                .flatten()
-                .collect());
+            return Ok(remarks(
+                [unfinished(&job), cut.note(), undone, self.part_note()?].into_iter().flatten(),
+                empty,
+            ));
         };
         let output = match client.output_in(&whole, task, path)? {
             OutputAt::One(output) => output,
@@ -100,12 +100,7 @@ impl Job {
                 refuse_used(to)?;
                 client.get_outputs(&outputs, to, &mut |it| progress(Transferred::of_folder(it)))?;
                 let empty = path.is_empty().then(|| no_files(to, 0)).flatten();
-                return Ok(outputs
-                    .iter()
-                    .filter_map(cut)
-                    .chain(empty)
-                    .chain(self.part_note()?)
-                    .collect());
+                return Ok(remarks(outputs.iter().filter_map(cut).chain(self.part_note()?), empty));
             }
         };
         match &output.content {
@@ -121,7 +116,7 @@ impl Job {
             }
             _ => client.get_output(&output, to, &mut |it| progress(Transferred::of_file(it)))?,
         }
-        Ok(cut(&output).into_iter().chain(self.part_note()?).collect())
+        Ok(remarks(cut(&output).into_iter().chain(self.part_note()?), None))
     }
 
     pub(super) fn list(&self, path: &[u8]) -> Result<Vec<Entry>> {
@@ -135,6 +130,14 @@ impl Job {
         outputs.sort_by(|one, other| output_path(one).cmp(output_path(other)));
         Ok(outputs.iter().map(Entry::of_output).collect())
     }
+}
+
+/// Returns the notes of a download: what it lacks, and where tasks must write their files.
+fn remarks(gaps: impl IntoIterator<Item = String>, no_files: Option<String>) -> Notes {
+    let mut notes = Notes::default();
+    notes.add(NoteKind::Tasks, gaps);
+    notes.add(NoteKind::Files, no_files);
+    notes
 }
 
 /// Says where tasks must write their files, if a download has only their streams at this depth.

@@ -1,64 +1,76 @@
-//! Submits commands and retries.
+//! Submits checked commands and retries.
 
 use std::collections::BTreeSet;
 
-use client::ClientError;
+use client::{CheckedDraft, ClientError, NoteKind, Notes};
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
 use proto::ids::JobId;
-use proto::status::ErrorCode;
+use proto::status::{ErrorCode, Reason};
 
 use super::cluster::Cluster;
 use super::job::Job;
-use crate::command::{CheckedCommand, Command, Identity};
-use crate::error::{Error, Result};
+use crate::command::{CheckedCommand, Identity};
+use crate::error::{Error, ErrorKind, Result};
 use crate::retry::Retry;
 use crate::transfer::Transferred;
 use crate::view::JobStatus;
 
-/// # Submitting
+/// # Submitting in steps
 impl Cluster {
-    /// Uploads the local files of a job, and submits it.
-    pub fn submit(&self, command: &Command) -> Result<Job> {
-        self.submit_checked(command.check()?, |_| {})
-    }
-
     /// Submits a job that was checked before, and reports the progress of its uploads.
     pub fn submit_checked(
+        &self,
+        mut command: CheckedCommand,
+        progress: impl FnMut(Transferred),
+    ) -> Result<Job> {
+        let mut notes = Notes::default();
+        command.import(self, &mut notes, &mut Default::default())?;
+        command.notes.append(&notes);
+        self.submit_imported(command, progress)
+    }
+
+    pub(crate) fn submit_imported(
         &self,
         command: CheckedCommand,
         mut progress: impl FnMut(Transferred),
     ) -> Result<Job> {
-        let CheckedCommand { mut draft, identity, mut notes, mut implied } = command;
+        let CheckedCommand { mut draft, identity, notes: earlier, mut implied, front_end, .. } =
+            command;
         let client = self.client().with_replicas(draft.settings().replica_count);
         let job = if let Identity::Given(job) = identity { job } else { client::new_job_id()? };
         let differs = |error: &ClientError| error.code() == Some(ErrorCode::JobDiffers);
+        let mut of_reuse = Vec::new();
         loop {
             let mut report = |so_far| progress(Transferred::of_folder(so_far));
             let (submission, remarks) =
                 client.upload_with_notes(draft.clone(), job, &mut report)?;
             let accepted = match identity {
-                Identity::OfContent => client.submit_once_with(&submission, &mut notes),
+                Identity::OfContent => client.submit_once_with(&submission, &mut of_reuse),
                 _ => client.submit(submission).map(|_| (job, None)),
             };
             match accepted {
                 Ok((job, equal)) => {
                     client.label(job, draft.labels());
-                    notes.extend(remarks);
-                    notes.extend(self.part_notes(draft.options()));
-                    notes.extend(client.pairing_notes(job, &draft.options().results));
-                    notes.extend(equal.map(|it| {
+                    of_reuse.extend(equal.map(|it| {
                         let (age, state) = (span(it.age), JobStatus::of(&it).label());
                         format!(
                             "job {job} of {age} ago is the same, nothing new runs; it is {state}"
                         )
                     }));
-                    return Ok(self.noted_job(job, notes));
+                    let mut notes = Notes::default();
+                    notes.add(NoteKind::Files, remarks);
+                    notes.add(NoteKind::Reuse, of_reuse);
+                    self.add_notes_of_cluster(job, &draft, &mut notes);
+                    notes.reword(|text| front_end.spell(text));
+                    let mut job = self.noted_job(job, earlier);
+                    job.add_notes(&notes);
+                    return Ok(job);
                 }
                 // The upload took so long that some of it may have been deleted.
                 Err(error) if error.is_lapsed() => {}
                 // Earlier releases left the replicas out of the description.
-                Err(error) if differs(&error) && draft.remove_replicas() => notes.push(
+                Err(error) if differs(&error) && draft.remove_replicas() => of_reuse.push(
                     "the job exists already, and its outputs have the default number of replicas"
                         .into(),
                 ),
@@ -73,6 +85,41 @@ impl Cluster {
         }
     }
 
+    /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
+    fn add_notes_of_cluster(&self, job: JobId, draft: &CheckedDraft, notes: &mut Notes) {
+        let (client, settings, options) = (self.client(), draft.settings(), draft.options());
+        notes.add(NoteKind::Dependency, self.part_notes(options));
+        notes.add(NoteKind::Dependency, client.pairing_notes(job, &options.results));
+        if !options.after.is_empty()
+            && let Err(stuck) = self.job_with_id(job.to_uuid()).check_dependencies()
+            && stuck.kind() == ErrorKind::Unsuccessful
+        {
+            notes.add(NoteKind::Stuck, [format!("{stuck}; {}", stuck.hint().unwrap_or_default())]);
+        }
+        if settings.replica_count > 0
+            && let Ok(answer) = client.ring()
+        {
+            let node_count = answer.ring.members().iter().filter(|it| it.weight > 0).count();
+            notes.add(NoteKind::Cluster, client::too_few_nodes(settings.replica_count, node_count));
+        }
+        if settings.cpu_milli > DEFAULT_CPU_MILLI || settings.memory_bytes > 0 {
+            notes.add(NoteKind::Cluster, self.size_note(job));
+        }
+    }
+
+    fn size_note(&self, job: JobId) -> Option<String> {
+        let reasons = self.client().explained_by_masters(job, None).ok()?.told;
+        if let Some(reason) = reasons.iter().find(|it| it.reason == Reason::TooLarge) {
+            return Some(format!(
+                "no worker is large enough for these tasks: the largest has {}; they wait for a \
+                 larger one (remuda explain {job})",
+                reason.text
+            ));
+        }
+        let text = "the cluster has no worker: the tasks wait for one that is large enough";
+        reasons.iter().any(|it| it.reason == Reason::NoWorker).then(|| text.to_owned())
+    }
+
     /// Names the jobs that a new one needs, but which stand for only a part of their whole.
     fn part_notes(&self, options: &Options) -> Vec<String> {
         let note = |id: JobId| {
@@ -85,7 +132,7 @@ impl Cluster {
         BTreeSet::from_iter(options.needed_jobs()).into_iter().filter_map(note).collect()
     }
 
-    fn noted_job(&self, job: JobId, notes: Vec<String>) -> Job {
+    fn noted_job(&self, job: JobId, notes: Notes) -> Job {
         Job { notes: notes.into(), ..self.job_with_id(job.to_uuid()) }
     }
 }
@@ -94,12 +141,13 @@ impl Cluster {
 impl Job {
     /// Submits a new job that runs some tasks again. Returns `None` if there are no such tasks.
     pub fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
-        retry.limits.check()?;
+        retry.limits.settings.check()?;
         let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
         // A repeated request must choose the same tasks.
         let (client, whole) = (self.client(), self.whole()?.before(job));
         let mut draft = client.draft_retry(&whole, &|run| retry.selects(run), job)?;
-        if draft.is_none() && self.name.is_none() && whole.has_retries() {
+        if draft.is_none() && self.name.is_none() && !retry.spares_done_tasks && whole.has_retries()
+        {
             draft = client.draft_retry(&whole.first_alone(), &|run| retry.selects(run), job)?;
         }
         let Some(mut draft) = draft else { return Ok(None) };
@@ -107,13 +155,13 @@ impl Job {
         let settings = &mut draft.description;
         // A request for one CPU set this variable. For any other number, the workers set it.
         if settings.cpu_milli == DEFAULT_CPU_MILLI
-            && retry.limits.cpu_milli.is_some_and(|it| it != DEFAULT_CPU_MILLI)
+            && retry.limits.settings.cpu_milli().is_some_and(|it| it != DEFAULT_CPU_MILLI)
         {
             settings
                 .environment
                 .retain(|(name, value)| (&**name, &**value) != (THREADS_VARIABLE, "1"));
         }
-        retry.limits.apply(settings, &mut draft.options);
+        retry.limits.settings.apply(settings, &mut draft.options);
         settings.owner = client::owner::of_this_process();
         if let Some(name) = retry.name.as_deref().or(self.name.as_deref()) {
             name.clone_into(&mut settings.name);
@@ -128,7 +176,9 @@ impl Job {
         notes.extend((!state.is_final()).then(|| {
             format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)
         }));
-        Ok(Some(self.cluster.noted_job(job, notes)))
+        let mut kinds = Notes::default();
+        kinds.add(NoteKind::Retry, notes);
+        Ok(Some(self.cluster.noted_job(job, kinds)))
     }
 
     /// Warns if a retry takes its name from another job.

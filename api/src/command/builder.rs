@@ -1,18 +1,23 @@
 //! Collects the settings of a job. Mistakes are kept until the job is checked.
 
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::Read;
 use std::ops::{Bound, Range, RangeBounds};
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
-use client::LinesFrom;
+use client::{LinesFrom, Notes};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
 use proto::ids::JobId;
+use serde_json::json;
 use uuid::Uuid;
 
 use super::input::Input;
 use crate::error::Error;
-use crate::limits::Limits;
+use crate::front_end::FrontEnd;
+use crate::options::{Limits, Settings};
 use crate::source::Source;
 
 /// The description of a job, in the manner of [`std::process::Command`].
@@ -42,44 +47,54 @@ use crate::source::Source;
 /// first mistake.
 #[derive(Clone, Debug, Default)]
 pub struct Command {
-    pub(super) program: Program,
-    pub(super) script_name: String,
-    pub(super) arguments: Vec<OsString>,
-    pub(super) uploads_program: bool,
-    pub(super) variables: Vec<(String, OsString)>,
-    pub(super) secrets: Vec<String>,
-    pub(super) has_access: bool,
-    pub(super) image: Option<Input>,
-    pub(super) conda: Option<Input>,
-    pub(super) is_transfer: bool,
-    pub(super) tasks: Tasks,
-    pub(super) step: Option<u64>,
-    pub(super) chosen: Option<Vec<Range<u64>>>,
-    pub(super) inputs: Vec<(String, Input)>,
-    pub(super) stdin: Option<Input>,
-    pub(super) outputs: Vec<String>,
-    pub(super) keeps_only_changed: bool,
-    pub(super) start: Start,
-    pub(super) after: Vec<After>,
+    pub(crate) program: Program,
+    pub(crate) script_name: String,
+    pub(crate) arguments: Vec<OsString>,
+    pub(crate) uploads_program: bool,
+    pub(crate) variables: Vec<(String, OsString)>,
+    pub(crate) image: Option<Input>,
+    pub(crate) conda: Option<Input>,
+    pub(crate) is_transfer: bool,
+    pub(crate) tasks: Tasks,
+    /// The value of `--array`. It chooses among the lines, if there are any.
+    pub(crate) numbers: Option<String>,
+    pub(crate) step: Option<u64>,
+    pub(crate) chosen: Option<Vec<Range<u64>>>,
+    pub(crate) inputs: Vec<(String, Input)>,
+    pub(crate) stdin: Option<Input>,
+    /// The temporary file that `stdin` names.
+    pub(crate) stdin_file: Option<Arc<File>>,
+    pub(crate) start: Start,
+    pub(crate) after: Vec<After>,
+    /// The texts of further jobs to wait for, each with true if any end will do.
+    pub(crate) named_after: Vec<(String, bool)>,
     /// The jobs whose outputs may be read although not all their tasks are done.
-    pub(super) partly_read: Vec<JobId>,
-    pub(super) limits: Limits,
-    pub(super) name: String,
-    pub(super) identity: Identity,
-    pub(super) priority: Option<i32>,
-    pub(super) is_held: bool,
-    pub(super) max_fails: Option<u64>,
-    pub(super) max_crashes: Option<u32>,
-    pub(super) replica_count: u8,
-    pub(super) registers: Vec<u64>,
-    pub(super) keeps_links: bool,
-    pub(super) keeps_scratch: bool,
-    pub(super) has_writable_inputs: bool,
-    pub(super) mistake: Option<Error>,
+    pub(crate) partly_read: Vec<JobId>,
+    pub(crate) settings: Settings,
+    pub(crate) name: Option<String>,
+    pub(crate) identity: Identity,
+    pub(crate) keeps_links: bool,
+    pub(crate) directives: Directives,
+    pub(crate) front_end: FrontEnd,
+    pub(crate) umask: Option<u32>,
+    pub(crate) owner: Option<String>,
+    /// Its place in a job file, with which its errors and notes begin.
+    pub(crate) origin: String,
+    pub(crate) notes: Notes,
+    pub(crate) mistake: Option<Error>,
+}
+
+/// The state of a script's `#REMUDA` lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Directives {
+    #[default]
+    Ignored,
+    Wanted,
+    Read,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) enum Program {
+pub(crate) enum Program {
     #[default]
     Missing,
     Path(PathBuf),
@@ -88,7 +103,7 @@ pub(super) enum Program {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) enum Tasks {
+pub(crate) enum Tasks {
     #[default]
     One,
     Array {
@@ -101,11 +116,12 @@ pub(super) enum Tasks {
 
 /// The folder in which tasks start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Start {
+pub(crate) enum Start {
     #[default]
     Scratch,
     CopyOf(PathBuf),
-    InPlace,
+    /// A shared folder. The default is the current one.
+    InPlace(Option<PathBuf>),
 }
 
 /// The way in which a job gets its UUID.
@@ -166,29 +182,49 @@ impl Command {
 
     /// Gives tasks one of your secrets as a variable of that name. The job holds only the name.
     pub fn secret(&mut self, name: impl Into<String>) -> &mut Command {
-        self.secrets.push(name.into());
+        self.settings.give("secrets", json!([name.into()]));
         self
     }
 
-    /// Lets tasks use a closed cluster in your name, but never as an admin.
-    pub fn access(&mut self, has_access: bool) -> &mut Command {
-        self.has_access = has_access;
-        self
-    }
-
-    /// Runs tasks in a stored container image. `remuda put --image` stores one.
+    /// Runs tasks in a stored container image; see [`Upload::image`](crate::Upload::image).
     pub fn image(&mut self, image: Source) -> &mut Command {
         self.image = Some(image.into());
         self
     }
 
-    /// Runs tasks in a stored conda environment. `remuda put --conda` stores one.
+    /// Runs tasks in a stored conda environment; see [`Upload::conda`](crate::Upload::conda).
     pub fn conda(&mut self, environment: Source) -> &mut Command {
         self.conda = Some(environment.into());
         self
     }
 
-    /// Creates a job for package `transfer`.
+    /// Runs tasks in a container image that the submission stores: `docker://NAME`, an archive, a
+    /// `.sif` or a folder.
+    pub fn import_image(&mut self, image: impl Into<Input>) -> &mut Command {
+        self.image = Some(image.into());
+        self
+    }
+
+    /// Runs tasks in a conda environment that the submission builds from its file, and stores.
+    pub fn import_conda(&mut self, file: impl Into<Input>) -> &mut Command {
+        self.conda = Some(file.into());
+        self
+    }
+
+    /// Also takes the options in the `#REMUDA` lines of the script or local program, as the command
+    /// line does. Those that you set here win.
+    pub fn directives(&mut self, are_wanted: bool) -> &mut Command {
+        self.directives = if are_wanted { Directives::Wanted } else { Directives::Read };
+        self
+    }
+
+    /// Sets the umask of the tasks. The default is that of this process.
+    pub fn umask(&mut self, mask: u32) -> &mut Command {
+        self.umask = Some(mask);
+        self
+    }
+
+    /// Creates a job whose task carries out orders of `remote`.
     #[doc(hidden)]
     #[must_use]
     pub fn transfer(secret: Option<&str>) -> Command {
@@ -223,7 +259,14 @@ impl Command {
         let Some((first, last)) = first.zip(last).filter(|(first, last)| first <= last) else {
             return self.refuse("the array is empty or has no end");
         };
-        self.tasks = Tasks::Array { first, last };
+        (self.tasks, self.numbers) = (Tasks::Array { first, last }, None);
+        self
+    }
+
+    /// Runs one task for each number of a text such as `1-9:2,20`, as `--array` takes it. With lines
+    /// or a table, it chooses among those, from 0.
+    pub fn numbers(&mut self, text: impl Into<String>) -> &mut Command {
+        self.numbers = Some(text.into());
         self
     }
 
@@ -287,7 +330,7 @@ impl Command {
 
 /// # Files
 impl Command {
-    /// Gives tasks a file or folder as `$REMUDA_INPUTS/NAME`: a local path, or a
+    /// Gives tasks a file or folder as `$REMUDA_INPUTS/NAME`: a local path, a URL, or a
     /// [`Source`](crate::Source). The outputs of a job make this one wait until that job is done.
     ///
     /// With a placeholder in the path, each task sees another entry. In the outputs of a job,
@@ -303,15 +346,25 @@ impl Command {
         self
     }
 
-    /// Also keeps the files in a task's folder that match a pattern, such as `*.csv`.
-    pub fn output(&mut self, pattern: impl Into<String>) -> &mut Command {
-        self.outputs.push(pattern.into());
+    /// Gives tasks all that a reader has as their standard input. This blocks while it reads.
+    pub fn stdin_from(&mut self, mut from: impl Read) -> &mut Command {
+        let save = |mut file| std::io::copy(&mut from, &mut file).map(|_| file);
+        match tempfile::tempfile().and_then(save) {
+            Ok(file) => {
+                self.stdin(format!("/proc/self/fd/{}", file.as_raw_fd()));
+                self.stdin_file = Some(Arc::new(file));
+            }
+            Err(error) => {
+                let action = "save standard input in a temporary file";
+                self.mistake.get_or_insert(Error::cannot(action, &error));
+            }
+        }
         self
     }
 
-    /// Lets [`Command::output`] match only the files that a task has made or changed.
-    pub fn only_changed(&mut self, only_changed: bool) -> &mut Command {
-        self.keeps_only_changed = only_changed;
+    /// Also keeps the files in a task's folder that match a pattern, such as `*.csv`.
+    pub fn output(&mut self, pattern: impl Into<String>) -> &mut Command {
+        self.settings.give("outputs", json!([pattern.into()]));
         self
     }
 
@@ -323,7 +376,13 @@ impl Command {
 
     /// Starts tasks in the current folder itself, on workers that share it.
     pub fn in_place(&mut self) -> &mut Command {
-        self.start = Start::InPlace;
+        self.start = Start::InPlace(None);
+        self
+    }
+
+    /// Works like [`Command::in_place`], with the absolute path of another folder.
+    pub fn in_place_at(&mut self, folder: impl Into<PathBuf>) -> &mut Command {
+        self.start = Start::InPlace(Some(folder.into()));
         self
     }
 
@@ -333,68 +392,31 @@ impl Command {
         self
     }
 
-    /// Lets each task change its inputs. The changes are private, and end with the task.
-    pub fn writable_inputs(&mut self, is_writable: bool) -> &mut Command {
-        self.has_writable_inputs = is_writable;
-        self
-    }
-
-    /// Keeps each task's folder on its worker.
-    pub fn keep_scratch(&mut self, keeps: bool) -> &mut Command {
-        self.keeps_scratch = keeps;
-        self
-    }
-
-    /// Sets the number of storage nodes that keep the uploads and outputs. 0 means the default.
-    pub fn replicas(&mut self, count: u8) -> &mut Command {
-        self.replica_count = count;
-        self
-    }
-
     /// Names a register that the tasks use, so that they prefer a machine with a copy of it.
     pub fn near_register(&mut self, address: u64) -> &mut Command {
-        self.registers.push(address);
+        self.settings.give("registers", json!([address]));
         self
     }
 }
 
-/// # Limits
+/// # Several options at once
 impl Command {
-    /// Sets all limits that are set in `limits`. The most common ones have methods of their own.
+    /// Sets all limits that are set in `limits`.
     pub fn limits(&mut self, limits: &Limits) -> &mut Command {
-        self.limits.merge(limits);
+        self.settings(&limits.settings)
+    }
+
+    /// Sets all options that are set in `settings`, such as those of another job's
+    /// [`Description`](crate::view::Description).
+    pub fn settings(&mut self, settings: &Settings) -> &mut Command {
+        self.settings.merge(settings);
         self
     }
 
-    /// Sets the CPUs of each task, from 0.001 on. The default is 1.
-    pub fn cpus(&mut self, count: f64) -> &mut Command {
-        self.limits(Limits::new().cpus(count))
-    }
-
-    /// Sets the memory of each task in bytes. A task that takes more is killed.
-    pub fn memory(&mut self, bytes: u64) -> &mut Command {
-        self.limits(Limits::new().memory(bytes))
-    }
-
-    /// Sets the time after which an attempt is stopped.
-    pub fn time_limit(&mut self, limit: Duration) -> &mut Command {
-        self.limits(Limits::new().time_limit(limit))
-    }
-
-    /// Runs a failed task again, up to this many times. The default is 0.
-    pub fn retries(&mut self, count: u32) -> &mut Command {
-        self.limits(Limits::new().retries(count))
-    }
-
-    /// Stops the job when more than this many tasks have failed.
-    pub fn max_fails(&mut self, count: u64) -> &mut Command {
-        self.max_fails = Some(count);
-        self
-    }
-
-    /// Fails a task after its worker has died this often while running it. The default is 5.
-    pub fn max_crashes(&mut self, count: u32) -> &mut Command {
-        self.max_crashes = Some(count);
+    /// Says who has written the command. `owner` replaces the user of this process.
+    #[doc(hidden)]
+    pub fn written_by(&mut self, front_end: FrontEnd, owner: Option<String>) -> &mut Command {
+        (self.front_end, self.owner) = (front_end, owner);
         self
     }
 }
@@ -413,6 +435,19 @@ impl Command {
         self.read_partly(job)
     }
 
+    /// Works like [`Command::after`], for a job's name, a prefix of its UUID, or `last`. An earlier job
+    /// of [`Cluster::submit_all`](crate::Cluster::submit_all) counts before those of the cluster.
+    pub fn after_job(&mut self, job: impl Into<String>) -> &mut Command {
+        self.named_after.push((job.into(), false));
+        self
+    }
+
+    /// Works like [`Command::after_any`], for a text as [`Command::after_job`] takes it.
+    pub fn after_any_job(&mut self, job: impl Into<String>) -> &mut Command {
+        self.named_after.push((job.into(), true));
+        self
+    }
+
     /// Keeps an input from waiting for the job whose outputs it is.
     #[doc(hidden)]
     pub fn read_partly(&mut self, job: Uuid) -> &mut Command {
@@ -420,21 +455,9 @@ impl Command {
         self
     }
 
-    /// Starts no task before [`Job::release`](crate::Job::release).
-    pub fn hold(&mut self, is_held: bool) -> &mut Command {
-        self.is_held = is_held;
-        self
-    }
-
-    /// Lets the job start before those with a lower priority. The default is 0.
-    pub fn priority(&mut self, priority: i32) -> &mut Command {
-        self.priority = Some(priority);
-        self
-    }
-
     /// Names the job. A named job is kept until you forget it.
     pub fn name(&mut self, name: impl Into<String>) -> &mut Command {
-        self.name = name.into();
+        self.name = Some(name.into());
         self
     }
 

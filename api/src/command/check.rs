@@ -1,9 +1,14 @@
 //! Turns a command into a draft of the client, and finds every mistake that needs no cluster.
 
+use std::fs::File;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
-use client::{CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, Work};
+use client::{
+    CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, NoteKind, Notes,
+    Work,
+};
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
@@ -13,15 +18,22 @@ use proto::description::{
 use proto::ids::JobId;
 
 use super::builder::{Command, Identity, Program, Start, Tasks};
-use super::input::{Drafted, Input};
+use super::input::{Drafted, Imports, Input};
 use crate::error::{Error, Result};
+use crate::flags::Numbers;
+use crate::front_end::FrontEnd;
+use crate::options::Limits;
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
 #[derive(Clone, Debug)]
 pub struct CheckedCommand {
     pub(crate) draft: CheckedDraft,
     pub(crate) identity: Identity,
-    pub(crate) notes: Vec<String>,
+    pub(crate) notes: Notes,
+    pub(crate) imports: Imports,
+    pub(crate) front_end: FrontEnd,
+    /// Keeps the temporary file of the standard input open.
+    pub(crate) _stdin_file: Option<Arc<File>>,
     /// The variables that were added without the caller's wish.
     pub(crate) implied: Vec<&'static str>,
 }
@@ -36,7 +48,7 @@ impl CheckedCommand {
     /// Returns warnings for people about likely mistakes in the program or the lines.
     #[must_use]
     pub fn notes(&self) -> &[String] {
-        &self.notes
+        self.notes.texts()
     }
 
     /// Returns the job in the form of package `client`.
@@ -51,43 +63,116 @@ impl Command {
     /// Checks the settings and the local files, as a submission does first. This blocks while it
     /// reads the lines.
     pub fn check(&self) -> Result<CheckedCommand> {
-        self.mistake.clone().map_or_else(|| self.limits.check(), Err)?;
-        if let Some(url) = self.outputs.iter().find(|it| is_url(it.as_bytes())) {
-            return Err(Error::invalid(format!(
-                "--output takes a pattern of files, not the URL {url}"
-            ))
-            .with_hint(
-                "export them when the job is done: remuda get job:JOB s3://BUCKET/PREFIX/",
-            ));
+        self.with_directives().map_err(|it| self.own_error(it))?.check_complete()
+    }
+
+    /// Checks a command that has taken the flags of its script.
+    pub(super) fn check_complete(mut self) -> Result<CheckedCommand> {
+        let mut checked =
+            self.apply_numbers().and_then(|()| self.drafted()).map_err(|it| self.own_error(it))?;
+        checked.notes.reword(|text| match self.origin.as_str() {
+            "" => self.front_end.spell(text),
+            origin => format!("{origin}: {text}"),
+        });
+        Ok(checked)
+    }
+
+    /// Returns an error as the author of this command should read it.
+    pub(super) fn own_error(&self, error: Error) -> Error {
+        match self.origin.as_str() {
+            "" => error.spelled(self.front_end),
+            origin => error.verbatim().within(origin),
         }
-        let mut notes = Vec::new();
+    }
+
+    fn drafted(&self) -> Result<CheckedCommand> {
+        self.mistake.clone().map_or_else(|| self.settings.check(), Err)?;
+        if let Some(option) = self.local_option().filter(|_| self.front_end == FrontEnd::Http) {
+            return Err(Error::invalid(format!("`{option}` names a file of your machine"))
+                .with_hint("upload it first with PUT /api/v1/names/NAME, and write name:NAME")
+                .about(option));
+        } else if !self.named_after.is_empty() {
+            return Err(Error::invalid("the job waits for one that it names without a UUID")
+                .with_hint("Cluster::submit finds such a job"));
+        }
+        let (mut notes, mut imports) = (self.notes.clone(), Imports::default());
         let (mut draft, mut extras) = (Draft::new(self.work(&mut notes)?), Extras::default());
         (extras.is_table, extras.keeps_links) = (self.has_table(), self.keeps_links);
         extras.labels.program.clone_from(&self.script_name);
-        self.set_fields(&mut draft.settings, &mut extras.options);
+        self.set_fields(&mut draft.settings, &mut extras.options)?;
         let implied = self.set_variables(&mut draft.settings, &mut extras.options);
         draft.tasks = self.draft_tasks()?;
-        self.set_inputs(&mut draft, &mut extras.options)?;
+        self.set_inputs(&mut draft, &mut extras.options, &mut imports)?;
         let mut draft = draft.check_with(extras)?;
-        notes.extend_from_slice(draft.notes());
-        if self.start == Start::InPlace && matches!(self.identity, Identity::OfContent) {
+        notes.append(draft.notes_with_kinds());
+        if matches!((&self.start, self.identity), (Start::InPlace(_), Identity::OfContent)) {
             draft.watch_program();
-            notes.push(
-                "with --in-place, --reuse compares a program that is given by its path, but no other \
-                 file of this folder; --workdir . compares all"
-                    .into(),
-            );
+            let text = "with --in-place, --reuse compares a program that is given by its path, but no \
+                        other file of this folder; --workdir . compares all";
+            notes.add(NoteKind::Reuse, [text.to_owned()]);
         }
-        Ok(CheckedCommand { draft, identity: self.identity, notes, implied })
+        self.add_notes(&draft, &mut notes)?;
+        let (identity, front_end, _stdin_file) =
+            (self.identity, self.front_end, self.stdin_file.clone());
+        Ok(CheckedCommand { draft, identity, notes, imports, front_end, _stdin_file, implied })
     }
 
-    fn has_table(&self) -> bool {
+    /// Returns an option that needs a file of this machine.
+    fn local_option(&self) -> Option<&'static str> {
+        let is_local = |it: &Input| matches!(it, Input::Local(_));
+        let is_in_registry =
+            |it: &Input| matches!(it, Input::Url(url) if url.starts_with("docker://"));
+        let is_stored = |it: &Input| matches!(it, Input::Stored(_));
+        let all = [
+            ("command", self.uploads_program || self.local_program().is_some()),
+            ("inputs", self.inputs.iter().any(|it| is_local(&it.1))),
+            ("stdin", self.stdin.iter().any(is_local)),
+            ("image", !self.image.iter().all(|it| is_stored(it) || is_in_registry(it))),
+            ("conda", !self.conda.iter().all(is_stored)),
+            ("each_line", matches!(self.tasks, Tasks::Lines(LinesFrom::Local(_)))),
+            ("table", matches!(self.tasks, Tasks::Table(LinesFrom::Local(_)))),
+            ("workdir", matches!(self.start, Start::CopyOf(_))),
+            ("in_place", matches!(self.start, Start::InPlace(_))),
+        ];
+        all.into_iter().find_map(|(option, is_local)| is_local.then_some(option))
+    }
+
+    pub(crate) fn has_table(&self) -> bool {
         matches!(self.tasks, Tasks::Table(_))
     }
 
-    fn work(&self, notes: &mut Vec<String>) -> Result<Work> {
+    /// Turns the text of `--array` into an array, or a choice among the lines.
+    fn apply_numbers(&mut self) -> Result<()> {
+        let Some(text) = self.numbers.clone() else { return Ok(()) };
+        if self.step.is_some() {
+            return Err(
+                Error::invalid(format!("--array {text} takes no separate step")).about("array")
+            );
+        }
+        let numbers = Numbers::parse(&text)?;
+        if let Some(most) = numbers.at_most.filter(|_| !self.settings.has_own_cap()) {
+            self.limits(Limits::new().at_most(most));
+        }
+        let first = numbers.lowest();
+        if matches!(self.tasks, Tasks::Lines(_) | Tasks::Table(_)) {
+            self.only(numbers.runs(0)?);
+        } else if let Some((array, count)) = numbers.as_array() {
+            self.array(first..=first + (count - 1) * array.step).step(array.step);
+        } else {
+            let runs = numbers.runs(first)?;
+            self.array(first..=first + runs.last().map_or(0, |run| run.end - 1)).only(runs);
+        }
+        self.note_numbers(&text);
+        Ok(())
+    }
+
+    fn work(&self, notes: &mut Notes) -> Result<Work> {
         let program = match &self.program {
-            Program::Missing => return Err(Error::invalid("the job has no program")),
+            Program::Missing => {
+                return Err(Error::invalid("the job has no program").with_hint(
+                    "name a program and its arguments: remuda submit [FLAGS] -- PROGRAM [ARGS]",
+                ));
+            }
             Program::Noop(noop) => return Ok(Work::Noop(*noop)),
             Program::Script(script) => DraftProgram::Script(script.clone()),
             Program::Path(path) => self.find_program(path, notes)?,
@@ -96,52 +181,56 @@ impl Command {
         Ok(Work::Command { program, arguments })
     }
 
-    fn find_program(&self, program: &Path, notes: &mut Vec<String>) -> Result<DraftProgram> {
+    /// Returns the path of a program that is uploaded with the job, or is in the tasks' start folder.
+    pub(crate) fn local_program(&self) -> Option<PathBuf> {
+        let Program::Path(program) = &self.program else { return None };
+        let has_slash = program.as_os_str().as_bytes().contains(&b'/');
+        (has_slash && (program.is_relative() || self.uploads_program)).then(|| match &self.start {
+            Start::CopyOf(folder) | Start::InPlace(Some(folder)) => folder.join(program),
+            Start::Scratch | Start::InPlace(None) => program.clone(),
+        })
+    }
+
+    fn find_program(&self, program: &Path, notes: &mut Notes) -> Result<DraftProgram> {
         let bytes = program.as_os_str().as_bytes();
-        let is_local = bytes.contains(&b'/') && (program.is_relative() || self.uploads_program);
-        let (path, is_in_start_folder) = match &self.start {
-            _ if !is_local && self.uploads_program => {
-                return look_up(program).map(DraftProgram::Local);
-            }
-            _ if !is_local => return Ok(DraftProgram::Installed(bytes.to_vec())),
-            Start::Scratch => (program.to_owned(), false),
-            Start::InPlace => (program.to_owned(), true),
-            Start::CopyOf(folder) => {
-                (folder.join(program), program.components().all(|it| it != Component::ParentDir))
-            }
+        let Some(path) = self.local_program() else {
+            return match self.uploads_program {
+                true => look_up(program).map(DraftProgram::Local),
+                false => Ok(DraftProgram::Installed(bytes.to_vec())),
+            };
         };
-        if self.uploads_program || !is_in_start_folder {
+        let is_in_place = matches!(self.start, Start::InPlace(_));
+        let is_in_copy = matches!(self.start, Start::CopyOf(_))
+            && program.components().all(|it| it != Component::ParentDir);
+        if self.uploads_program || !(is_in_place || is_in_copy) {
             return Ok(DraftProgram::Local(path));
         }
         // A job that this one waits for may still create the program in a shared folder.
-        if path.exists() || self.start != Start::InPlace || self.after.is_empty() {
-            notes.extend(client::check_program(&path)?);
+        if path.exists() || !is_in_place || self.after.is_empty() {
+            notes.add(NoteKind::Program, client::check_program(&path)?);
         }
         Ok(DraftProgram::Installed([IN_START_FOLDER, &tidy_path(bytes)].concat()))
     }
 
-    fn set_fields(&self, job: &mut JobDescription, options: &mut Options) {
-        let pattern = |text: &String| match Path::new(text) == Path::new(".") {
-            true => "*".to_owned(),
-            false => String::from_utf8_lossy(&tidy_path(text.as_bytes())).into_owned(),
-        };
-        self.limits.apply(job, options);
-        options.secrets = self.secrets.iter().cloned().collect();
+    fn set_fields(&self, job: &mut JobDescription, options: &mut Options) -> Result<()> {
+        self.settings.apply(job, options);
+        for pattern in &mut job.outputs {
+            if is_url(pattern.as_bytes()) {
+                let text = format!("--output takes a pattern of files, not the URL {pattern}");
+                let hint =
+                    "export them when the job is done: remuda get job:JOB s3://BUCKET/PREFIX/";
+                return Err(Error::invalid(text).with_hint(hint).about("outputs"));
+            }
+            *pattern = match Path::new(pattern) == Path::new(".") {
+                true => "*".to_owned(),
+                false => String::from_utf8_lossy(&tidy_path(pattern.as_bytes())).into_owned(),
+            };
+        }
         options.is_transfer = self.is_transfer;
-        options.has_access = self.has_access;
-        options.keeps_only_changed = self.keeps_only_changed;
-        job.name.clone_from(&self.name);
-        job.registers.clone_from(&self.registers);
-        job.outputs = self.outputs.iter().map(pattern).collect();
+        job.name = self.name.clone().unwrap_or_default();
         job.retry = self.chosen.clone().map(|tasks| Retry { job: JobId(0), tasks });
-        job.max_crashes = self.max_crashes.unwrap_or(job.max_crashes);
-        job.max_fails = self.max_fails;
-        job.priority = self.priority.unwrap_or(job.priority);
-        job.is_held = self.is_held;
-        job.owner = client::owner::of_this_process();
-        job.replica_count = self.replica_count;
-        job.keep_scratch = self.keeps_scratch;
-        job.writable_inputs = self.has_writable_inputs;
+        job.owner = self.owner.clone().unwrap_or_else(client::owner::of_this_process);
+        Ok(())
     }
 
     /// Sets the environment. Returns the names of the variables that it has added by itself.
@@ -152,10 +241,11 @@ impl Command {
                 Err(value) => options.byte_variables.push((name, value.into_vec())),
             }
         }
-        let mask = client::owner::umask();
+        let mask = self.umask.unwrap_or_else(client::owner::umask);
         // Workers derive the thread count from any other number of CPUs, but cannot tell 1 from the
         // default.
-        let threads = (self.limits.cpu_milli == Some(DEFAULT_CPU_MILLI)).then(|| "1".to_owned());
+        let threads =
+            (self.settings.cpu_milli() == Some(DEFAULT_CPU_MILLI)).then(|| "1".to_owned());
         let umask = (mask != DEFAULT_UMASK).then(|| format!("{mask:03o}"));
         let mut implied = Vec::new();
         for (name, value) in [(THREADS_VARIABLE, threads), (UMASK_VARIABLE, umask)] {
@@ -191,7 +281,12 @@ impl Command {
     }
 
     /// Sets the inputs, the dependencies and the start folder.
-    fn set_inputs(&self, draft: &mut Draft, options: &mut Options) -> Result<()> {
+    fn set_inputs(
+        &self,
+        draft: &mut Draft,
+        options: &mut Options,
+        imports: &mut Imports,
+    ) -> Result<()> {
         if let Some(Input::Local(path)) = &self.stdin
             && path.is_dir()
         {
@@ -202,13 +297,17 @@ impl Command {
         }
         options.has_stdin = self.stdin.is_some();
         options.after.clone_from(&self.after);
-        let inputs = self.inputs.iter().map(|(name, input)| (name.as_str(), input));
+        let inputs = self.inputs.iter().map(|(name, input)| (name.as_str(), input, Ok(None)));
         (options.has_image, options.has_conda) = (self.image.is_some(), self.conda.is_some());
-        let own =
-            [(STDIN_INPUT, &self.stdin), (IMAGE_INPUT, &self.image), (CONDA_INPUT, &self.conda)];
-        let own = own.into_iter().filter_map(|(name, input)| Some((name, input.as_ref()?)));
-        for (name, input) in inputs.chain(own) {
-            match input.draft(name, self.has_table())? {
+        let stdin = self.stdin.iter().map(|it| (STDIN_INPUT, it, Ok(None)));
+        let image = self.image.iter().map(|it| (IMAGE_INPUT, it, it.image_import()));
+        let conda = self.conda.iter().map(|it| (CONDA_INPUT, it, it.conda_import()));
+        for (name, input, software) in inputs.chain(stdin).chain(image).chain(conda) {
+            let drafted = match software? {
+                Some(import) => Drafted::Files(imports.add(name.into(), import, String::new())),
+                None => input.draft(name, self.has_table(), imports)?,
+            };
+            match drafted {
                 Drafted::Files(input) => draft.inputs.push(input),
                 Drafted::Results(_) if options.is_software(name) => {
                     return Err(Error::invalid("the outputs of a job need a name to be an image")
@@ -227,8 +326,9 @@ impl Command {
         options.after.dedup();
         options.start = match &self.start {
             Start::Scratch => description::Start::Scratch,
-            Start::InPlace => {
-                description::Start::InPlace(current_folder()?.into_os_string().into_vec())
+            Start::InPlace(folder) => {
+                let folder = folder.clone().map_or_else(current_folder, Ok)?;
+                description::Start::InPlace(folder.into_os_string().into_vec())
             }
             Start::CopyOf(folder) if folder.is_dir() => {
                 let from = InputFrom::Local(folder.clone());
@@ -284,6 +384,8 @@ mod tests {
         assert_eq!(count(|it| it.array(10..=20).step(5)), Some(3));
         assert_eq!(count(|it| it.array(..9).only([0..2, 7..9])), Some(4));
         assert_eq!(count(|it| it.lines(["1", "2"])), Some(2));
+        assert_eq!(count(|it| it.numbers("5,1-3")), Some(4));
+        assert_eq!(count(|it| it.numbers("0,2").lines(["a", "b", "c"])), Some(2));
         assert_eq!(count(|it| it.lines(["one\ntwo", "three", ""])), Some(3));
         let wrong: [fn(&mut Command) -> &mut Command; 10] = [
             |it| it.array(5..5),
@@ -298,5 +400,45 @@ mod tests {
             |it| it.memory(0),
         ];
         assert_eq!(wrong.map(count), [None; 10]);
+    }
+
+    #[test]
+    fn a_script_over_http_names_nothing_of_this_machine() {
+        let check = |flags: &str| {
+            let mut command = Command::script(format!("#!/bin/sh\n#REMUDA {flags}\n"));
+            command.written_by(FrontEnd::Http, None).directives(true).check()
+        };
+        assert!(
+            check("--cpus 2 --env A=b --input name:a --input s3://a/b --image docker://a").is_ok()
+        );
+        for flags in [
+            "--input /etc/hostname",
+            "--input /absent/..",
+            "--stdin /etc/hostname",
+            "--stdin -",
+            "--each-line /etc/hostname",
+            "--table /etc/hostname",
+            "--env PATH",
+            "--image /etc",
+            "--conda /etc/hostname",
+            "--workdir /etc",
+            "--in-place",
+        ] {
+            let error = check(flags).unwrap_err().to_string();
+            assert!(error.contains("your machine"), "{flags}: {error}");
+        }
+    }
+
+    #[test]
+    fn messages_name_an_option_as_their_reader_does() {
+        let error = |reader| {
+            let mut command = Command::new("true");
+            let error = command.written_by(reader, None).output("s3://a/b").check().unwrap_err();
+            assert_eq!(error.option(), Some("outputs"));
+            error.to_string()
+        };
+        assert!(error(FrontEnd::Flags).starts_with("--output takes"));
+        assert!(error(FrontEnd::Rust).starts_with("`Command::output` takes"));
+        assert!(error(FrontEnd::Python).starts_with("`outputs` takes"));
     }
 }

@@ -5,13 +5,17 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use client::{DraftInput, InputFrom};
-use node::text::tidy_path;
+use node::text::{is_url, tidy_path};
 use proto::description::ResultsInput;
+use proto::ids::FileId;
+use uuid::Uuid;
 
 use crate::error::{Error, Result};
+use crate::remote::{ImageSource, Import, Location};
 use crate::source::{Root, Source};
 
-/// The origin of an input. A path or a string is local; a [`Source`] is in the cluster.
+/// The origin of an input. A path or a string is local unless it is a URL; a [`Source`] is in the
+/// cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Input {
@@ -19,11 +23,23 @@ pub enum Input {
     Local(PathBuf),
     /// A stored file or folder, or the outputs of a job.
     Stored(Source),
+    /// An object or prefix in S3, or a file on the web, which workers import when the job is submitted.
+    Url(String),
+    /// The outputs of a job with all its retries.
+    Job {
+        /// A text as [`Command::after_job`](crate::Command::after_job) takes it.
+        job: String,
+        /// Empty, or `TASK[/PATH]`.
+        path: String,
+    },
 }
 
 impl<P: AsRef<Path>> From<P> for Input {
     fn from(path: P) -> Input {
-        Input::Local(path.as_ref().to_owned())
+        match path.as_ref().to_str().filter(|it| is_url(it.as_bytes())) {
+            Some(url) => Input::Url(url.to_owned()),
+            None => Input::Local(path.as_ref().to_owned()),
+        }
     }
 }
 
@@ -46,12 +62,43 @@ pub(super) enum Drafted {
 }
 
 impl Input {
+    /// Parses a value of `--input`: `name:NAME[/PATH]`, `file:UUID[/PATH]`, `job:JOB[/TASK[/PATH]]`, a
+    /// URL, or else a local path.
+    pub fn parse(text: impl AsRef<OsStr>) -> Result<Input> {
+        let text = text.as_ref();
+        let not_text = || Error::invalid(format!("{text:?} is not UTF-8"));
+        if let Some(rest) = text.as_bytes().strip_prefix(b"job:") {
+            let rest = String::from_utf8(tidy_path(rest)).map_err(|_| not_text())?;
+            let (job, path) = rest.split_once('/').unwrap_or((&rest, ""));
+            check_task(job, path)?;
+            return Ok(Input::Job { job: job.to_owned(), path: path.to_owned() });
+        } else if is_url(text.as_bytes()) {
+            let url = text.to_str().ok_or_else(not_text)?;
+            return Location::parse(split_url(url, true).0)
+                .map(|_| url.into())
+                .map_err(Error::from);
+        }
+        Input::parse_software(text)
+    }
+
+    /// Parses a value of `--image` or `--conda`: an address in the cluster, or else what is imported.
+    #[doc(hidden)]
+    pub fn parse_software(text: impl AsRef<OsStr>) -> Result<Input> {
+        let text = text.as_ref();
+        Ok(if Source::has_prefix(text) { Source::parse(text)?.into() } else { text.into() })
+    }
+
     /// Returns the last part of the path, unless it is a UUID or differs from task to task.
     #[doc(hidden)]
     #[must_use]
     pub fn usual_name(&self, has_table: bool) -> Option<OsString> {
         match self {
+            Input::Job { job, path } => {
+                let last = if path.is_empty() { job } else { path.rsplit('/').next()? };
+                (!last.contains('{')).then(|| last.into())
+            }
             _ if has_placeholder(self.path(), has_table) => None,
+            Input::Url(url) => Location::parse(url).ok()?.file_name().map(OsString::from),
             // `.` has a name only once it is resolved.
             Input::Local(path) => path
                 .file_name()
@@ -66,10 +113,16 @@ impl Input {
         match self {
             Input::Local(path) => path.as_os_str().as_bytes(),
             Input::Stored(source) => &source.path,
+            Input::Url(text) | Input::Job { path: text, .. } => text.as_bytes(),
         }
     }
 
-    pub(super) fn draft(&self, name: &str, has_table: bool) -> Result<Drafted> {
+    pub(super) fn draft(
+        &self,
+        name: &str,
+        has_table: bool,
+        imports: &mut Imports,
+    ) -> Result<Drafted> {
         let name = String::from_utf8_lossy(&tidy_path(name.as_bytes())).into_owned();
         let wrong = |why: &str| Error::invalid(format!("the input {name:?} {why}"));
         let text = |path: Vec<u8>| String::from_utf8(path).map_err(|_| wrong("is not UTF-8"));
@@ -89,6 +142,17 @@ impl Input {
                 }
                 (InputFrom::Local(OsString::from_vec(folder).into()), entry)
             }
+            Input::Url(url) => {
+                let (shared, entry) = split_url(url, has_table);
+                let location = Location::parse(shared)?;
+                if !entry.is_empty() && matches!(location, Location::Web { .. }) {
+                    let text = "the URL of a web server is one file, and cannot have a placeholder";
+                    return Err(Error::invalid(text));
+                }
+                let entry = text(tidy_path(entry.as_bytes()))?;
+                return Ok(Drafted::Files(imports.add(name, Import::Data(location), entry)));
+            }
+            Input::Job { job, path } => return results(name, job, path.clone()),
             Input::Stored(source) => {
                 let (path, entry) = match is_divided {
                     true => (Vec::new(), source.path.clone()),
@@ -98,18 +162,7 @@ impl Input {
                     Root::Name(name) => (InputFrom::Name { name: name.clone(), path }, entry),
                     Root::File(file) => (InputFrom::File { file: *file, path }, entry),
                     Root::Job(job) => {
-                        let job = job.parse().map_err(|_| {
-                            wrong("names its job without a UUID")
-                                .with_hint("use Cluster::job and Job::outputs")
-                        })?;
-                        let path = text(source.path.clone())?;
-                        let task = path.split('/').next().unwrap_or_default();
-                        if !task.is_empty() && !task.contains('{') && task.parse::<u64>().is_err() {
-                            return Err(wrong("names no task").with_hint(format!(
-                                "write job:JOB for all tasks, or job:JOB/{{task}}/{path} for the task of the same index"
-                            )));
-                        }
-                        return Ok(Drafted::Results(ResultsInput { name, job, path }));
+                        return results(name.clone(), job, text(source.path.clone())?);
                     }
                 }
             }
@@ -117,6 +170,74 @@ impl Input {
         let entry = text(entry)?;
         Ok(Drafted::Files(DraftInput { name, from, entry }))
     }
+}
+
+/// The imports of one command. Until one is done, the draft has a random UUID in its place.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Imports(pub(super) Vec<(FileId, Import)>);
+
+impl Imports {
+    /// Returns the input that an import becomes.
+    pub(super) fn add(&mut self, name: String, import: Import, entry: String) -> DraftInput {
+        let file = FileId(Uuid::new_v4().as_u128());
+        self.0.push((file, import));
+        DraftInput { name, from: InputFrom::File { file, path: Vec::new() }, entry }
+    }
+}
+
+impl Input {
+    /// Returns the import that makes this an image, unless it is stored.
+    pub(super) fn image_import(&self) -> Result<Option<Import>> {
+        let source = self.outside().map(ImageSource::parse).transpose();
+        Ok(source.map_err(|it| Error::from(it).about("image"))?.map(Import::Image))
+    }
+
+    /// Returns the import that makes this a conda environment, unless it is stored.
+    pub(super) fn conda_import(&self) -> Result<Option<Import>> {
+        match self.outside() {
+            Some(file) if !file.is_file() => {
+                Err(Error::invalid(format!("--conda {} is not a file", file.display()))
+                    .with_hint("describe the environment: conda env export >environment.yml")
+                    .about("conda"))
+            }
+            file => Ok(file.map(|it| Import::Conda(it.into()))),
+        }
+    }
+
+    fn outside(&self) -> Option<&Path> {
+        match self {
+            Input::Local(path) => Some(path),
+            Input::Url(url) => Some(url.as_ref()),
+            Input::Stored(_) | Input::Job { .. } => None,
+        }
+    }
+}
+
+fn results(name: String, job: &str, path: String) -> Result<Drafted> {
+    check_task(job, &path)?;
+    let job = job.parse().map_err(|_| {
+        Error::invalid(format!("the input {name:?} names its job without a UUID"))
+            .with_hint("Cluster::submit finds such a job")
+    })?;
+    Ok(Drafted::Results(ResultsInput { name, job, path }))
+}
+
+fn check_task(job: &str, path: &str) -> Result<()> {
+    let task = path.split('/').next().unwrap_or_default();
+    if task.is_empty() || task.contains('{') || task.parse::<u64>().is_ok() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the input \"job:{job}/{path}\" names no task")).with_hint(format!(
+        "write job:{job} for all tasks, or job:{job}/{{task}}/{path} for the task of the same index"
+    )))
+}
+
+/// Splits a URL before the first part of its path that has a placeholder.
+fn split_url(url: &str, has_table: bool) -> (&str, &str) {
+    let is_placeholder =
+        |at: &usize| has_table || ["{index}", "{line}"].iter().any(|it| url[*at..].starts_with(it));
+    let first = url.match_indices('{').map(|it| it.0).find(is_placeholder);
+    url.split_at(first.and_then(|at| url[..at].rfind('/')).map_or(url.len(), |at| at + 1))
 }
 
 fn has_placeholder(path: &[u8], has_table: bool) -> bool {
@@ -144,7 +265,7 @@ mod tests {
             (name("b"), Some(("n/b", ""))),
             (Source::job(uuid::Uuid::max()).join("out").into(), None),
         ] {
-            let found = input.draft("a", false).ok().map(|it| match it {
+            let found = input.draft("a", false, &mut Imports::default()).ok().map(|it| match it {
                 Drafted::Files(DraftInput { from: InputFrom::Local(path), entry, .. }) => {
                     (path.display().to_string(), entry)
                 }

@@ -46,6 +46,11 @@ struct State {
     env_vars: BTreeMap<String, String>,
 }
 
+/// Returns a text that changes whenever the environment of this file would be built anew.
+pub fn key_of(file: &Path) -> Result<String> {
+    Ok(Recipe::read(file).map_err(|it| it.at(file.display()))?.key())
+}
+
 impl Transfers<'_> {
     pub(crate) fn import_conda(&mut self, file: &Path) -> Result<Pointer> {
         let recipe = Recipe::read(file)?;

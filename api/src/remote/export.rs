@@ -9,7 +9,6 @@ use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;
 use proto::tree::{Folder, Node};
 
-use crate::Source;
 use crate::blocking::Job;
 use crate::remote::error::{Error, Result, fail};
 use crate::remote::jobs::{Remote, Step, Transfers, Work};
@@ -17,6 +16,7 @@ use crate::remote::location::{Location, S3Location, check_key};
 use crate::remote::order::{Listing, OBJECTS, Order, PIECE_BYTES, Part, Upload, batches, quoted};
 use crate::remote::outline::shown;
 use crate::view::JobState;
+use crate::{ErrorKind, Source};
 
 /// The most parts that S3 takes for one object.
 const PARTS: u64 = 10_000;
@@ -55,7 +55,7 @@ impl Transfers<'_> {
             .begin(self, overwrites)
             .and_then(|is_resumed| export.send(self, is_resumed && !overwrites));
         let Export { to, uploads, jobs, can_resume, .. } = export;
-        if matches!(&result, Err(Error::Cluster(it)) if it.kind() == crate::ErrorKind::Unreachable)
+        if matches!(&result, Err(Error::Cluster(it)) if [ErrorKind::Unreachable, ErrorKind::NotEnded].contains(&it.kind()))
         {
             return result;
         }

@@ -10,7 +10,7 @@ pub mod reference;
 mod sif;
 mod stack;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use client::{FolderOptions, Links};
 use proto::description::VARIABLES_FILE;
@@ -22,32 +22,8 @@ use self::stack::Stack;
 use crate::remote::error::{Error, Result, fail};
 use crate::remote::jobs::{Remote, Step, Transfers, Work};
 use crate::remote::order::{Identity, Image, Layer, Order};
+use crate::remote::origin::ImageSource;
 use crate::remote::outline::Outline;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ImageSource {
-    /// `docker://NAME`.
-    Registry(String),
-    /// An archive, a `.sif` or a root folder.
-    Local(PathBuf),
-}
-
-impl ImageSource {
-    pub fn parse(given: &Path) -> Result<ImageSource> {
-        match given.to_str().filter(|it| it.starts_with("docker://")) {
-            Some(text) => Reference::parse(text).map(|_| ImageSource::Registry(text.into())),
-            None if given.is_file() || given.is_dir() => Ok(ImageSource::Local(given.into())),
-            None if node::text::is_url(given.as_os_str().as_encoded_bytes()) => Err(Error::Invalid(
-                "the URL of an image begins with docker://; fetch a copy of an archive or a .sif, \
-                 with `apptainer pull` or, from S3 and the web, `remuda get $(remuda put URL) PATH`".into(),
-            )),
-            None => Err(Error::Invalid(format!(
-                "there is no file {}: an image is docker://NAME, an archive, a .sif, a folder or name:NAME",
-                given.display()
-            ))),
-        }
-    }
-}
 
 impl Transfers<'_> {
     pub(crate) fn import_image(&mut self, source: &ImageSource) -> Result<Pointer> {

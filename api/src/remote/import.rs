@@ -1,38 +1,17 @@
 //! Brings objects and web files into the cluster. Their content does not pass through the client.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::path::PathBuf;
 
 use client::StoredFile;
 use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 
 use crate::remote::error::{Result, fail};
-use crate::remote::image::ImageSource;
 use crate::remote::jobs::{Remote, Step, Transfers};
 use crate::remote::location::Location;
 use crate::remote::order::{CHANGED, Listing, OBJECTS, Object, Order, Piece, batches, cut};
+use crate::remote::origin::Import;
 use crate::remote::outline::{Outline, parts};
-
-/// Something that becomes a stored file or tree.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Import {
-    Data(Location),
-    Image(ImageSource),
-    /// The file of a conda environment.
-    Conda(PathBuf),
-}
-
-impl fmt::Display for Import {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Import::Data(location) => location.fmt(f),
-            Import::Image(ImageSource::Registry(reference)) => reference.fmt(f),
-            Import::Image(ImageSource::Local(path)) | Import::Conda(path) => path.display().fmt(f),
-        }
-    }
-}
 
 impl Transfers<'_> {
     /// Stores data or software, and gives it a name once all of it is durable.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::{Client, StoredFile};
+use client::{Client, NoteKind, Notes, StoredFile};
 use proto::description::QUESTION_CPU_MILLI;
 use proto::digest::Digest;
 use proto::ids::JobId;
@@ -17,7 +17,7 @@ use crate::remote::credentials::{self, ENDPOINT};
 use crate::remote::error::{Error, Result, fail};
 use crate::remote::order::{ANSWER, EXIT_NOT_REFUSED, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order};
 use crate::view::JobStatus;
-use crate::{Command, Limits, Source};
+use crate::{Command, Limits, Source, Transferred};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -30,11 +30,31 @@ const ASKING_LOOKS: u32 = 6;
 /// The most tasks at a time for a web server, which is not built for a whole cluster.
 const WEB_TASKS: u64 = 2;
 
-/// The receiver of a transfer's progress and remarks.
+/// The front end that waits for a transfer or an upload, and hears of its progress.
 pub trait Watcher {
-    /// Reports on a job. Calling `bytes` asks the workers.
-    fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64);
     fn note(&mut self, text: &str);
+
+    /// Reports on a job. Calling `bytes` asks the workers.
+    fn advance(&mut self, _job: &str, _bytes: &dyn Fn() -> u64, _total_bytes: u64) {}
+
+    /// Reports on local files.
+    fn stored(&mut self, _so_far: Transferred) {}
+
+    /// Returns true once nobody waits any longer. Jobs that a repetition can take up go on.
+    fn has_left(&self) -> bool {
+        false
+    }
+
+    /// Returns false if the variables and files of this process are not the user's.
+    fn is_local(&self) -> bool {
+        true
+    }
+}
+
+impl Watcher for Notes {
+    fn note(&mut self, text: &str) {
+        self.add(NoteKind::Transfer, [text.to_owned()]);
+    }
 }
 
 /// The transfers of one command.
@@ -142,7 +162,7 @@ impl<'a> Transfers<'a> {
     pub(crate) fn remote(&mut self, url: String) -> Result<Remote> {
         let secret = credentials::choose(self.client.secrets()?.into_iter().map(|it| it.0), &url);
         let remote = Remote { url, secret };
-        if remote.secret.is_none() && remote.url.starts_with("s3://") {
+        if remote.secret.is_none() && remote.url.starts_with("s3://") && self.watcher.is_local() {
             // Amazon may have a stranger's bucket of that name.
             let advice = remote.advice(true);
             if credentials::variables().contains_key(ENDPOINT) {
@@ -300,6 +320,17 @@ impl<'a> Transfers<'a> {
             asked.unwrap_or_default().tasks.into_iter().map(|it| it.1)
         };
         while job.wait_timeout(LOOK_INTERVAL)?.is_none() {
+            if self.watcher.has_left() {
+                if step.key.is_none() {
+                    job.cancel()?;
+                    // It can only be forgotten once its tasks have stopped.
+                    let _ = job.wait_timeout(LOOK_INTERVAL).and_then(|_| job.forget());
+                }
+                let text = format!("{} has not ended yet", step.name());
+                return Err(crate::Error::new(crate::ErrorKind::NotEnded, text)
+                    .with_hint("ask again, or wait longer")
+                    .into());
+            }
             let JobStatus { tasks, done, running, .. } = job.status()?;
             look_count += 1;
             if look_count == QUIET_LOOKS && done + running == 0 {

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use client::Lineage;
 use node::text::quoted;
-use proto::description::{ALL_CPUS, Array, IN_START_FOLDER, JobDescription, Program, Runtime};
+use proto::description::{
+    ALL_CPUS, Array, CONDA_INPUT, IMAGE_INPUT, IN_START_FOLDER, InputSource, JobDescription,
+    Options, Program, Runtime,
+};
 use proto::status::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -14,6 +17,7 @@ use super::numbers::seconds;
 use super::text::short_line;
 use crate::blocking::Job;
 use crate::error::Result;
+use crate::options::Settings;
 
 /// The most characters of a command that a view shows.
 const SHOWN: usize = 1_000;
@@ -38,6 +42,14 @@ pub struct Description {
     pub resources: BTreeMap<String, u64>,
     /// The number of times that a failed task runs again.
     pub retries: u32,
+    /// The plain options that differ from their defaults.
+    pub options: Settings,
+    /// The address of each input, by its name.
+    pub inputs: BTreeMap<String, String>,
+    /// The address of the container image.
+    pub image: Option<String>,
+    /// The address of the conda environment.
+    pub conda: Option<String>,
     /// The numbers of the tasks, if the job runs a program for a whole array.
     #[serde(skip)]
     pub(super) array: Option<Array>,
@@ -48,8 +60,9 @@ impl Job {
     /// Returns the job's program and requests. After retries, they are those of the newest.
     pub fn description(&self) -> Result<Description> {
         let (client, newest) = (self.client(), self.whole()?.newest().id());
-        let job = client.whole_description(client.describe_fully(newest)?.0.description)?;
-        Ok(Description::of(&job, &client.labels(newest)?.program))
+        let full = client.describe_fully(newest)?.0;
+        let (options, job) = (full.options(), client.whole_description(full.description)?);
+        Ok(Description::of(&job, &options, &client.labels(newest)?.program))
     }
 
     /// Returns the description that advice refers to. A limit is the highest that a task has reached,
@@ -57,8 +70,8 @@ impl Job {
     pub(super) fn advised(&self, whole: &Lineage, newest: &Description) -> Result<Description> {
         let mut parts = Vec::new();
         for part in whole.parts().iter().filter(|_| whole.has_retries()) {
-            parts
-                .push(Description::of(&self.client().describe_fully(part.id())?.0.description, ""));
+            let full = self.client().describe_fully(part.id())?.0;
+            parts.push(Description::of(&full.description, &full.options(), ""));
         }
         let reached = |cause| {
             whole.outcomes(0..u64::MAX).filter(move |it| it.0.cause == cause).map(|it| &parts[it.1])
@@ -82,7 +95,7 @@ impl Job {
 }
 
 impl Description {
-    pub(super) fn of(job: &JobDescription, local_name: &str) -> Description {
+    pub(super) fn of(job: &JobDescription, options: &Options, local_name: &str) -> Description {
         // A placeholder needs no quotes.
         let word = |bytes: &Vec<u8>| match String::from_utf8_lossy(bytes) {
             word if !quoted(&word.replace(['{', '}'], "")).starts_with('\'') => word.into_owned(),
@@ -108,7 +121,14 @@ impl Description {
             Runtime::Calls(calls) => format!("(calls in Python {})", calls.version),
             _ => "(no program)".to_owned(),
         };
+        let mut inputs = inputs(job, options);
+        let mut software = |name| options.is_software(name).then(|| inputs.remove(name)).flatten();
+        let (image, conda) = (software(IMAGE_INPUT), software(CONDA_INPUT));
         Description {
+            options: Settings::of(job, options),
+            inputs,
+            image,
+            conda,
             command: short_line(command.as_bytes(), SHOWN),
             is_python: matches!(job.runtime, Runtime::Calls(_)),
             cpus: (job.cpu_milli != ALL_CPUS).then(|| f64::from(job.cpu_milli) / 1_000.0),
@@ -123,4 +143,22 @@ impl Description {
             }),
         }
     }
+}
+
+fn inputs(job: &JobDescription, options: &Options) -> BTreeMap<String, String> {
+    let address =
+        |root: String, path: &str| if path.is_empty() { root } else { format!("{root}/{path}") };
+    let files = job.inputs.iter().map(|it| {
+        let root = match &it.source {
+            InputSource::Name(name) => format!("name:{name}"),
+            InputSource::File { file, .. } | InputSource::Tree { tree: file, .. } => {
+                format!("file:{file}")
+            }
+        };
+        (it.name.clone(), address(root, &it.entry))
+    });
+    let results = options.results.iter();
+    files
+        .chain(results.map(|it| (it.name.clone(), address(format!("job:{}", it.job), &it.path))))
+        .collect()
 }

@@ -1,6 +1,7 @@
 //! The reasons for the state of a job or task. Nodes send a code, a number and the node concerned;
 //! `sentences.rs` puts them into words.
 
+mod display;
 mod sentences;
 
 use client::logic::explain::ReportedReason;

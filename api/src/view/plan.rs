@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{CheckedDraft, DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
+use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
 use proto::description::{
     ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, STDIN_INPUT, Start,
     UMASK_VARIABLE, WORKDIR_INPUT,
 };
+use proto::ids::JobId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -16,6 +17,7 @@ use super::numbers::seconds;
 use super::words::ProgramOrigin;
 use crate::command::CheckedCommand;
 use crate::error::Result;
+use crate::options::Settings;
 
 /// The job that a command would submit.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -104,6 +106,8 @@ pub struct Plan {
     pub image: Option<String>,
     /// The conda environment.
     pub conda: Option<String>,
+    /// The plain options that differ from their defaults.
+    pub options: Settings,
     /// The most files to upload. Data that the cluster already has is not sent again.
     pub upload_files: u64,
     /// The total size of these files.
@@ -114,7 +118,7 @@ pub struct Plan {
     /// The file of the lines, if it is uploaded as it is.
     #[serde(skip)]
     pub lines_file: Option<PathBuf>,
-    /// Remarks for people about the entries of uploaded folders.
+    /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
     #[serde(skip)]
     pub notes: Vec<String>,
 }
@@ -136,22 +140,37 @@ pub struct PlannedInput {
 impl CheckedCommand {
     /// Describes the job, and measures its uploads. This blocks while it walks the local folders.
     pub fn plan(&self) -> Result<Plan> {
-        let (survey, notes) = self.draft.survey_with_notes()?;
-        Ok(plan(&self.draft, &survey, notes))
+        self.plan_with(&|job| job.to_string())
+    }
+
+    /// `name_of` shows a job that this one needs.
+    pub(crate) fn plan_with(&self, name_of: NameOf<'_>) -> Result<Plan> {
+        let (survey, remarks) = self.draft.survey_with_notes()?;
+        let remarks = remarks.iter().map(|it| self.front_end.spell(it));
+        Ok(plan(self, &survey, self.notes().iter().cloned().chain(remarks).collect(), name_of))
     }
 }
 
-fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
-    let options = draft.options();
+type NameOf<'a> = &'a dyn Fn(JobId) -> String;
+
+fn plan(
+    command: &CheckedCommand,
+    survey: &Survey,
+    notes: Vec<String>,
+    name_of: NameOf<'_>,
+) -> Plan {
+    let (draft, options) = (&command.draft, command.draft.options());
     let after = |is_any_end| {
         options
             .after
             .iter()
             .filter(|it| it.is_any_end == is_any_end)
-            .map(|it| it.job.to_string())
+            .map(|it| name_of(it.job))
             .collect()
     };
-    let own = |name: &str| draft.draft().inputs.iter().find(|it| it.name == name).map(source);
+    let own = |name: &str| {
+        draft.draft().inputs.iter().find(|it| it.name == name).map(|it| source(it, command))
+    };
     let (settings, whole) = (draft.settings(), survey.whole());
     let (program, arguments) = match &draft.draft().work {
         Work::Noop(_) => (None, Vec::new()),
@@ -174,7 +193,7 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         program,
         program_from,
         arguments,
-        inputs: inputs(draft, survey),
+        inputs: inputs(command, survey, name_of),
         registers: settings.registers.clone(),
         outputs: settings.outputs.clone(),
         environment: settings
@@ -216,6 +235,7 @@ fn plan(draft: &CheckedDraft, survey: &Survey, notes: Vec<String>) -> Plan {
         conda: own(CONDA_INPUT).filter(|_| options.has_conda),
         access: options.has_access,
         time_request: options.time_request.map(|it| it.to_std()),
+        options: Settings::of(settings, options),
         upload_files: whole.files,
         upload_bytes: whole.bytes,
         program_bytes: survey.program.map(|it| it.bytes),
@@ -235,17 +255,18 @@ fn describe(program: &DraftProgram) -> (String, ProgramOrigin) {
     }
 }
 
-fn inputs(draft: &CheckedDraft, survey: &Survey) -> Vec<PlannedInput> {
+fn inputs(command: &CheckedCommand, survey: &Survey, name_of: NameOf<'_>) -> Vec<PlannedInput> {
+    let draft = &command.draft;
     let files =
         draft.draft().inputs.iter().zip(&survey.inputs).map(|(input, extent)| PlannedInput {
             name: input.name.clone(),
-            source: source(input),
+            source: source(input, command),
             files: extent.map(|it| it.files),
             bytes: extent.map(|it| it.bytes),
         });
     let results = draft.options().results.iter().map(|it| PlannedInput {
         name: it.name.clone(),
-        source: format!("job:{}/{}", it.job, it.path).trim_end_matches('/').to_owned(),
+        source: format!("job:{}/{}", name_of(it.job), it.path).trim_end_matches('/').to_owned(),
         files: None,
         bytes: None,
     });
@@ -270,7 +291,7 @@ fn lossy(bytes: &[u8]) -> String {
 }
 
 /// Formats an input's source as the user would write it.
-fn source(input: &DraftInput) -> String {
+fn source(input: &DraftInput, command: &CheckedCommand) -> String {
     let inside = |root: String, path: &[u8]| match path {
         [] => root,
         path => format!("{root}/{}", String::from_utf8_lossy(path)),
@@ -278,6 +299,9 @@ fn source(input: &DraftInput) -> String {
     let whole = match &input.from {
         InputFrom::Local(path) => path.display().to_string(),
         InputFrom::Name { name, path } => inside(format!("name:{name}"), path),
+        InputFrom::File { file, .. } if let Some(import) = command.import_of(*file) => {
+            import.to_string().trim_end_matches('/').to_owned()
+        }
         InputFrom::File { file, path } => inside(format!("file:{file}"), path),
     };
     inside(whole, input.entry.as_bytes())

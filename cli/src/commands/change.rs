@@ -3,10 +3,10 @@
 use node::text::first_few;
 use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
+use remuda::flags::OutputArgs;
 use remuda::view::{JobState, JobStatus};
 use terminal::connect::{OrFail, cluster};
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output;
 
 use super::jobs::show;

@@ -1,10 +1,10 @@
 //! `remuda df`: shows the used and free space of the storage nodes, and the use of owners.
 
 use node::display::format_bytes;
+use remuda::flags::OutputArgs;
 use remuda::view::{Owner, RingState, Storage};
 use terminal::connect::cluster;
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

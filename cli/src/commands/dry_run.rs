@@ -4,6 +4,27 @@ use remuda::view::{Plan, ProgramOrigin};
 use terminal::failure::Failure;
 use terminal::output::{self, json};
 
+/// The plain options that have a line in words. Each other one that is set is shown as its flag.
+const IN_WORDS: [&str; 17] = [
+    "access",
+    "at-most",
+    "cpus",
+    "hold",
+    "keep-scratch",
+    "max-crashes",
+    "max-fails",
+    "mem",
+    "only-changed",
+    "output",
+    "priority",
+    "register",
+    "resource",
+    "retries",
+    "secret",
+    "time-limit",
+    "writable-inputs",
+];
+
 pub(super) fn print(plan: &Plan, as_json: bool) -> Result<(), Failure> {
     if as_json { json::print(plan) } else { output::print(&text(plan)) }
 }
@@ -67,6 +88,9 @@ fn text(shown: &Plan) -> String {
     if shown.writable_inputs {
         lines.push(("inputs", "each task may modify its own copy".to_owned()));
     }
+    let others = shown.options.words();
+    let others = others.iter().filter(|(flag, _)| !IN_WORDS.contains(&flag.as_str()));
+    lines.extend(others.map(|(flag, value)| (flag.as_str(), value.clone())));
     let upload = match shown.upload_files {
         0 => "nothing".to_owned(),
         files => format!("at most {}", amount(files, shown.upload_bytes)),

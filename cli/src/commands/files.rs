@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use node::stop::Stop;
-use remuda::remote::{ImageSource, Import, Location, S3Location, Transfers};
+use remuda::remote::{S3Location, Transfers};
 use remuda::{Source, Upload};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::{Context, Failure};
@@ -15,15 +15,8 @@ use terminal::output::progress::{RemoteBar, TransferBar};
 use super::jobs::kept_text;
 use crate::flags::{Cat, Get, Put};
 
-/// Returns true if `text` has the prefix of a source, as opposed to a plain name or local path.
-pub(super) fn is_source(text: &OsStr) -> bool {
-    ["name:", "file:", "job:"]
-        .iter()
-        .any(|kind| text.as_encoded_bytes().starts_with(kind.as_bytes()))
-}
-
 /// Returns `text` if it is the URL of data outside the cluster.
-pub(super) fn url_of(text: &OsStr) -> Result<Option<&str>, Failure> {
+fn url_of(text: &OsStr) -> Result<Option<&str>, Failure> {
     let url = node::text::is_url(text.as_encoded_bytes()).then(|| text.to_str());
     url.map(|it| it.ok_or_else(|| Failure::usage(format!("{text:?} is not UTF-8")))).transpose()
 }
@@ -40,17 +33,19 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
     name.map(proto::name::key).transpose().map_err(|error| Failure::usage(error.to_string()))?;
-    let import = match url_of(path.as_os_str())? {
-        _ if flags.image => Some(Import::Image(ImageSource::parse(path)?)),
-        _ if flags.conda => Some(Import::Conda(path.clone())),
-        url => url.map(Location::parse).transpose()?.map(Import::Data),
+    let mut upload = match (flags.image, flags.conda) {
+        (true, _) => Upload::image(path),
+        (_, true) => Upload::conda(path),
+        _ => Upload::new(path),
     };
-    let (file, notes) = if let Some(import) = import {
+    upload.replicas(replicas).keep_times(flags.times).keep_links(flags.keep_links);
+    if let Some(name) = name {
+        upload.name(name);
+    }
+    let (file, notes) = if let Some(import) = upload.import()? {
         let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
-        (
-            Transfers::new(&cluster, replicas, &mut bar).import(&import, name)?.file.to_uuid(),
-            Vec::new(),
-        )
+        let stored = Transfers::new(&cluster, replicas, &mut bar).import(&import, name)?;
+        (stored.file.to_uuid(), Vec::new())
     } else if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
         let outputs = Source::parse(path)?;
         let name = name.ok_or_else(|| {
@@ -63,9 +58,6 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         // A wrong path is reported even if no cluster is found.
         path.metadata()
             .map_err(|error| Failure::usage(format!("look at {}: {error}", path.display())))?;
-        let mut upload = Upload::new(path);
-        upload.replicas(replicas).keep_times(flags.times).keep_links(flags.keep_links);
-        name.map(|name| upload.name(name));
         let mut bar = TransferBar::default();
         cluster(&flags.cluster_args)?
             .upload(&upload, |so_far| bar.show(so_far))

@@ -5,10 +5,10 @@ use std::time::UNIX_EPOCH;
 
 use node::clock::time_of_day;
 use node::display::utc;
+use remuda::flags::OutputArgs;
 use remuda::view::NodeUpdate;
 use terminal::connect::cluster;
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output::{self, json};
 
 /// Prints one line per update until interrupted. JSON output has every update; text output skips

@@ -1,9 +1,9 @@
 //! `remuda health`: prints one line per tier, and names the nodes that have trouble.
 
+use remuda::flags::OutputArgs;
 use remuda::view::{Health, HealthState};
 use terminal::connect::cluster;
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

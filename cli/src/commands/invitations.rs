@@ -13,9 +13,9 @@ use proto::status::{KeyRole, Role};
 use proto::time::Duration;
 use remuda::admin::keys::{self, DAY, accept, connect_as};
 use remuda::admin::masters;
+use remuda::flags::ClusterArgs;
 use terminal::connect::connect;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use crate::flags::{Invite, Join};

@@ -5,6 +5,7 @@ use node::display::{date, span};
 use proto::time::Duration;
 use remuda::ErrorKind;
 use remuda::blocking::Cluster;
+use remuda::flags::Numbers;
 use remuda::view::{JobFilter, JobStatus};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
@@ -12,7 +13,6 @@ use terminal::output::human::Table;
 use terminal::output::style::Stream;
 use terminal::output::{self, json, style};
 
-use super::submit::Numbers;
 use crate::flags::{Cancel, Jobs, OneJob, Status};
 
 /// The number of jobs that are listed by default.

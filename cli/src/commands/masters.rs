@@ -1,9 +1,9 @@
 //! `remuda cluster masters` and `remuda cluster remove`: list and remove members of the Raft group.
 
 use remuda::admin::masters::{self, members, summaries};
+use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::Failure;
-use terminal::flags::ClusterArgs;
 use terminal::output;
 use terminal::output::human::Table;
 

@@ -8,14 +8,14 @@ use terminal::failure::Failure;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 
-use super::files::{is_source, job_of};
+use super::files::job_of;
 use crate::flags::{Ls, Rm};
 
 /// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     let (text, as_json) = (&flags.source, flags.listing.json);
     // No name has a slash, so a URL would give an empty list.
-    if !is_source(text) && !node::text::is_url(text.as_encoded_bytes()) {
+    if !Source::has_prefix(text) && !node::text::is_url(text.as_encoded_bytes()) {
         let prefix =
             text.to_str().ok_or_else(|| Failure::usage(format!("no name begins with {text:?}")))?;
         let names = cluster(&flags.listing.cluster_args)?.names(prefix)?;

@@ -3,9 +3,9 @@
 
 use proto::status::Role;
 use remuda::admin::nodes::{described, gone, named};
+use remuda::flags::OutputArgs;
 use terminal::connect::{OrFail, cluster};
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

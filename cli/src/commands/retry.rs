@@ -1,12 +1,12 @@
 //! `remuda retry`: creates a new job from the failed or cancelled tasks of another job.
 
 use remuda::Retry;
+use remuda::flags::{script, variables};
 use remuda::view::Retried;
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::{self, json};
 
-use super::submit::{limits, script, variables};
 use super::waiting::wait_for;
 use crate::flags;
 
@@ -25,7 +25,7 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
         (false, true) => (Retry::cancelled(), "cancelled"),
         (_, false) => (Retry::failed(), "failed"),
     };
-    retry.limits(&limits(&flags.limits)?);
+    retry.limits(&flags.limits);
     if let Some(name) = &flags.name {
         retry.name(name);
     }

@@ -3,10 +3,10 @@
 use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::Uuid;
+use remuda::flags::OutputArgs;
 use remuda::view::RingNode;
 use terminal::connect::{OrFail, cluster};
 use terminal::failure::Failure;
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

@@ -26,7 +26,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         let _ = node::descriptors::raise();
     }
     match flags.command {
-        Command::Submit(flags) => submit::run(&flags),
+        Command::Submit(flags) => submit::run(*flags),
         Command::Wait(flags) => jobs::wait(&flags),
         Command::Status(flags) => jobs::status(&flags),
         Command::Jobs(flags) => jobs::list(&flags),

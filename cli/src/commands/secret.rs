@@ -7,10 +7,10 @@ use crossterm::terminal::disable_raw_mode;
 use node::display::span;
 use proto::secret::{MASKED_BYTES, VALUE_BYTES, check_name};
 use proto::time::Duration;
+use remuda::flags::OutputArgs;
 use remuda::view::WorkerTrust;
 use terminal::connect::cluster;
 use terminal::failure::{Context, Failure};
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

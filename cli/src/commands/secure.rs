@@ -3,9 +3,9 @@
 use std::io::IsTerminal;
 
 use remuda::admin::secure::Offers;
+use remuda::flags::ClusterArgs;
 use terminal::connect::connect;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 use terminal::output;
 use terminal::output::human::Table;
 

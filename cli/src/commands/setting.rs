@@ -3,9 +3,9 @@
 use client::logic::jobs::Write;
 use master::logic::replicated::collections::{PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::merges::{MERGE_AT, MERGE_AT_KEY};
+use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::Failure;
-use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use crate::flags::Setting;

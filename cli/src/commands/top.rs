@@ -13,9 +13,9 @@ use crossterm::event::{self, KeyCode, KeyModifiers};
 use node::stop::Stop;
 use remuda::Uuid;
 use remuda::blocking::Cluster;
+use remuda::flags::ClusterArgs;
 use terminal::connect::cluster;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use self::screen::{Overview, Screen};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use proto::messages::owner::OwnerSet;
 use proto::time::Duration;
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::{duration_or_zero, number};
 
 /// `remuda invite`.

@@ -4,12 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use remuda::Limits;
+use remuda::flags::OutputArgs;
+use remuda::flags::local_path;
 use remuda::view::Cause;
-use terminal::flags::OutputArgs;
 use terminal::quantity::number;
-
-use super::Limits;
-use super::submit::local_path;
 
 const REPAIR: &str = "Repair";
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
 
 /// `remuda cluster`.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 
 /// `remuda dashboard`.
 #[derive(Debug, Args)]

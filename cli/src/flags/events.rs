@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use remuda::flags::OutputArgs;
 use remuda::view::EventKind;
-use terminal::flags::OutputArgs;
 use terminal::quantity::number;
 
 /// `remuda events`.

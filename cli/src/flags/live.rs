@@ -1,7 +1,7 @@
 //! The flags of `remuda logs` and `remuda progress`.
 
 use clap::Args;
-use terminal::flags::ClusterArgs;
+use remuda::flags::ClusterArgs;
 
 /// `remuda logs`.
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! The flags of `remuda nodes`, `remuda health` and `remuda doctor`.
 
 use clap::{Args, Subcommand};
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 
 /// `remuda nodes`.
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use proto::time::Duration;
-use terminal::flags::OutputArgs;
+use remuda::flags::OutputArgs;
 use terminal::quantity::{duration, register};
 
 /// The subcommands of `remuda register`.

@@ -1,7 +1,7 @@
 //! The flags of `remuda ring`.
 
 use clap::{Args, Subcommand};
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
 
 /// `remuda ring`.

@@ -1,7 +1,7 @@
 //! The flags of `remuda secret`.
 
 use clap::{Args, Subcommand};
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 
 /// The subcommands of `remuda secret`.
 #[derive(Debug, Subcommand)]

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use proto::limits::TASKS_PER_JOB;
-use terminal::flags::{ClusterArgs, OutputArgs};
+use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
 
 /// `remuda explain`.

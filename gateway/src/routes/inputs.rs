@@ -1,42 +1,120 @@
-//! The queries that several routes take.
+//! The queries and bodies that several routes take.
 //!
 //! Every query and body refuses unknown fields, so that a misspelled filter never selects everything.
 
+use std::borrow::Cow;
+use std::fmt;
 use std::time::Duration;
 
-use remuda::Limits;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use remuda::{Limits, Settings, Source};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::{DeserializeOwned, Error, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
 
-use crate::problem::{Code, Result};
+use crate::problem::{self, Code, Problem};
+
+/// It is below the 60 s after which nginx gives up.
+const USUAL_WAIT: Duration = Duration::from_secs(50);
+const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
 
-/// Parses the limits that a retry and a submission share.
-pub(super) fn limits(mem: Option<&str>, time_limit: Option<&str>) -> Result<Limits> {
-    let mut limits = Limits::new();
-    if let Some(text) = mem {
-        limits.memory(
-            node::units::bytes(text)
-                .map_err(|rule| Code::Invalid.because(format!("mem: {rule}")))?,
-        );
-    }
-    if let Some(text) = time_limit {
-        limits.time_limit(duration("time_limit", text)?);
-    }
-    Ok(limits)
+/// A body with fields of its own, and with declared options.
+pub(super) struct WithOptions<T, O>(pub(super) T, pub(super) O);
+
+/// The declared options that a body takes.
+pub(super) trait Declared: JsonSchema + Sized {
+    fn take_from(fields: &mut Map<String, Value>) -> remuda::Result<Self>;
 }
 
-pub(super) fn duration(name: &str, text: &str) -> Result<Duration> {
+impl Declared for Settings {
+    fn take_from(fields: &mut Map<String, Value>) -> remuda::Result<Settings> {
+        Settings::take_from(fields)
+    }
+}
+
+impl Declared for Limits {
+    fn take_from(fields: &mut Map<String, Value>) -> remuda::Result<Limits> {
+        Limits::take_from(fields)
+    }
+}
+
+/// With serde's `flatten`, unknown fields would pass.
+impl<'de, T: DeserializeOwned, O: Declared> Deserialize<'de> for WithOptions<T, O> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut fields = deserializer.deserialize_map(Fields)?;
+        let options = O::take_from(&mut fields).map_err(D::Error::custom)?;
+        Ok(WithOptions(T::deserialize(fields).map_err(D::Error::custom)?, options))
+    }
+}
+
+/// Reads an object, and refuses a field that is there twice.
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Map<String, Value>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut given: A) -> Result<Self::Value, A::Error> {
+        let mut fields = Map::new();
+        while let Some((name, value)) = given.next_entry::<String, Value>()? {
+            if fields.insert(name.clone(), value).is_some() {
+                return Err(A::Error::custom(format!("duplicate field `{name}`")));
+            }
+        }
+        Ok(fields)
+    }
+}
+
+impl<T: JsonSchema, O: Declared> JsonSchema for WithOptions<T, O> {
+    fn schema_name() -> Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let (mut schema, options) = (T::json_schema(generator), O::json_schema(generator));
+        let declared = options.get("properties").and_then(Value::as_object).cloned();
+        if let Some(Value::Object(own)) = schema.get_mut("properties") {
+            own.extend(declared.unwrap_or_default());
+        }
+        schema
+    }
+}
+
+/// Parses the time after which a wait is answered with 408.
+pub(super) fn timeout(text: Option<&str>) -> problem::Result<Duration> {
+    Ok(text.map_or(Ok(USUAL_WAIT), |it| duration("timeout", it))?.min(LONGEST_WAIT))
+}
+
+pub(super) fn duration(name: &str, text: &str) -> problem::Result<Duration> {
     Ok(node::units::duration(text)
         .map_err(|rule| Code::Invalid.because(format!("{name}: {rule}")))?
         .to_std())
 }
 
 /// Checks the `limit` of a list.
-pub(super) fn page_size(limit: Option<u32>) -> Result<u32> {
+pub(super) fn page_size(limit: Option<u32>) -> problem::Result<u32> {
     let size = Some(limit.unwrap_or(100)).filter(|it| (1..=1_000).contains(it));
     size.ok_or_else(|| Code::Invalid.because("the limit is from 1 to 1000"))
+}
+
+/// Refuses a program that would be uploaded from this machine.
+pub(super) fn installed(program: &str) -> problem::Result<&str> {
+    if program.contains('/') && !program.starts_with('/') {
+        return Err(Code::Invalid
+            .because(format!("the program {program:?} is a relative path"))
+            .hint("send its text as `script`, or upload it and name it in `inputs`"));
+    }
+    Ok(program)
+}
+
+pub(super) fn stored(text: &str) -> problem::Result<Source> {
+    let hint = "upload it first with PUT /api/v1/names/NAME, and write name:NAME";
+    text.parse().map_err(|error| Problem::from(error).hint(hint))
 }

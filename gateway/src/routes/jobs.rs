@@ -1,11 +1,13 @@
 //! The routes of jobs and their tasks.
 
+use std::collections::BTreeMap;
+
 use remuda::view::{Cause, JobSearch, JobState, JobStatus, Retried, Stream, TaskRun, TaskState};
-use remuda::{Retry, Uuid};
+use remuda::{Limits, Retry, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::inputs::{Nothing, limits, page_size};
+use super::inputs::{Nothing, WithOptions, installed, page_size};
 use crate::call::Call;
 use crate::problem::{Code, Result};
 use crate::route::{Pace, Route};
@@ -89,10 +91,14 @@ struct NewRetry {
     cause: Option<Cause>,
     /// Only tasks with this exit code.
     exit_code: Option<i32>,
-    /// A new memory limit, such as `4G`.
-    mem: Option<String>,
-    /// A new time limit, such as `1h30m`.
-    time_limit: Option<String>,
+    /// The name of the new job. The default is that of the old one.
+    name: Option<String>,
+    /// The text of a repaired script.
+    script: Option<String>,
+    /// A repaired program that the workers have, and its arguments. With `script`, only the arguments.
+    command: Option<Vec<String>>,
+    /// Variables to add or change.
+    env: Option<BTreeMap<String, String>>,
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -209,13 +215,22 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
     Ok(runs)
 }
 
-fn retry(call: &Call, new: NewRetry) -> Result<Retried> {
-    let NewRetry { job, cancelled, cause, exit_code, mem, time_limit } = new;
+fn retry(call: &Call, WithOptions(new, limits): WithOptions<NewRetry, Limits>) -> Result<Retried> {
+    let NewRetry { job, cancelled, cause, exit_code, name, script, command, env } = new;
     let mut retry = if cancelled == Some(true) { Retry::unsuccessful() } else { Retry::failed() };
-    retry.for_remote_user().limits(&limits(mem.as_deref(), time_limit.as_deref())?);
+    retry.for_remote_user().limits(&limits);
     job.map(|it| retry.id(it));
     cause.map(|it| retry.cause(it));
     exit_code.map(|it| retry.exit_code(it));
+    name.map(|it| retry.name(it));
+    for (name, value) in env.unwrap_or_default() {
+        retry.env(name, value);
+    }
+    match (script, &command.unwrap_or_default()[..]) {
+        (Some(script), arguments) => _ = retry.script(script, arguments),
+        (None, [program, arguments @ ..]) => _ = retry.program(installed(program)?, arguments),
+        (None, []) => {}
+    }
     let job = call.job()?.retry(&retry)?;
     Ok(job.ok_or_else(|| Code::NotFound.because("the job has no such tasks"))?.status()?.into())
 }

@@ -1,32 +1,28 @@
 //! The routes that submit a job, await it, and send its accounting.
 //!
-//! A submission must never name a path of this machine. So it has only scripts, installed programs and
-//! stored inputs, and the only calls into `Command` here are those that read no local file.
+//! A submission must never name a path of this machine. The check of a command that is written by
+//! [`FrontEnd::Http`] refuses each.
 
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
-use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use remuda::view::{Accounting, JobStatus};
-use remuda::{Command, Source, Uuid};
+use remuda::{Command, Flow, FrontEnd, Input, Settings, Source, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::inputs::{Nothing, duration, limits};
+use super::inputs::{self, Nothing, WithOptions, installed, stored};
+use super::transfers::Waiter;
 use crate::call::Call;
 use crate::pipe;
-use crate::problem::{Code, Problem, Result};
-use crate::route::{Output, Route, json, json_response};
+use crate::problem::{Code, Result};
+use crate::route::{Output, Pace, Route, json, json_response};
 
 /// The largest stored file of lines, which the server holds in memory.
 const LINES_BYTES: u64 = 8 << 20;
-
-/// It is below the 60 s after which nginx gives up.
-const USUAL_WAIT: Duration = Duration::from_secs(50);
-const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
 /// A job. The fields mean the same as the options of `remuda submit`.
 #[derive(Default, Deserialize, JsonSchema)]
@@ -47,39 +43,32 @@ struct NewJob {
     /// A stored CSV or TSV file of at most 8 MiB, with one row for each task.
     table: Option<String>,
     env: BTreeMap<String, String>,
-    /// `name:NAME[/PATH]`, `file:UUID[/PATH]` or `job:UUID[/TASK[/PATH]]` for each input.
+    /// For each input: `name:NAME[/PATH]`, `file:UUID[/PATH]`, `job:JOB[/TASK[/PATH]]` or a URL.
     inputs: BTreeMap<String, String>,
-    /// A stored file.
+    /// A stored file or a URL.
     stdin: Option<String>,
-    /// Patterns of files to keep, such as `*.csv`.
-    outputs: Vec<String>,
-    /// The names of your secrets that tasks get as variables.
-    secrets: Vec<String>,
-    /// Lets tasks use the cluster in your name.
-    access: bool,
-    /// A container image that `remuda put --image` has stored, such as `name:py312`.
+    /// A container image: `docker://NAME`, or a stored one such as `name:py312`.
     image: Option<String>,
     /// A conda environment that `remuda put --conda` has stored.
     conda: Option<String>,
-    cpus: Option<f64>,
-    /// Such as `4G`.
-    mem: Option<String>,
-    /// Such as `1h30m`.
-    time_limit: Option<String>,
-    /// Such as `{"gpu": 1}`.
-    resources: BTreeMap<String, u64>,
-    at_most: Option<u64>,
-    /// A task that has run this many times as long as the median gets a second attempt.
-    duplicate_after: Option<u32>,
-    retries: Option<u32>,
-    max_fails: Option<u64>,
-    after: Vec<Uuid>,
-    after_any: Vec<Uuid>,
-    hold: bool,
-    priority: Option<i32>,
+    /// The jobs that must be done first, by their UUIDs or names.
+    after: Vec<String>,
+    /// The jobs that must have ended first.
+    after_any: Vec<String>,
     name: String,
-    replicas: u8,
+    /// Submit nothing if an equal job is done, runs or waits, and answer with that job.
+    reuse: bool,
+    /// Also take the options in the script's `#REMUDA` lines. The fields win.
+    directives: Option<bool>,
+    /// The umask of the tasks, such as `027`. The default is the server's.
+    #[schemars(pattern("^0?[0-7]{3}$"))]
+    umask: Option<String>,
+    /// The longest wait for imports, at most `1h`. The default is `50s`. After it, the answer is 408
+    /// and nothing is submitted; the same request goes on with the imports.
+    timeout: Option<String>,
 }
+
+type Body = WithOptions<NewJob, Settings>;
 
 /// The receipt of a submission.
 #[derive(Serialize, JsonSchema)]
@@ -89,6 +78,8 @@ struct Accepted {
     tasks: u64,
     /// Warnings about likely mistakes.
     notes: Vec<String>,
+    /// The kind of each note, such as `program` or `reuse`.
+    note_kinds: Vec<&'static str>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -100,20 +91,27 @@ struct WaitQuery {
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("POST /api/v1/jobs", "Submit a job", |call, new| submit(call, new, None)),
+        Route::new("POST /api/v1/jobs", "Submit a job", |call, new| submit(call, &new, None))
+            .paced(Pace::Transfer),
+        Route::new(
+            "POST /api/v1/plans",
+            "Check and describe a job, without submitting it",
+            |call, new| Ok(call.cluster().plan(&[command(call, &new)?])?.remove(0)),
+        ),
         Route::new(
             "PUT /api/v1/jobs/{job}",
             "Submit a job under a UUID of your choice; safe to repeat",
             |call, new| {
                 submit(
                     call,
-                    new,
+                    &new,
                     Some(call.part("job").map_err(|it| {
                         it.hint("a new job needs a UUID; or use POST /api/v1/jobs")
                     })?),
                 )
             },
-        ),
+        )
+        .paced(Pace::Transfer),
         Route::stream(
             "GET /api/v1/jobs/{job}/wait",
             "Wait until a job has ended, in any way",
@@ -129,53 +127,78 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn submit(call: &Call, new: NewJob, id: Option<Uuid>) -> Result<Accepted> {
-    let mut command = program(&new)?;
-    set_tasks(call, &new, &mut command)?;
-    let mut limits = limits(new.mem.as_deref(), new.time_limit.as_deref())?;
-    new.cpus.map(|it| limits.cpus(it));
-    new.at_most.map(|it| limits.at_most(it));
-    new.duplicate_after.map(|it| limits.duplicate_after(it));
-    new.retries.map(|it| limits.retries(it));
-    new.resources
-        .into_iter()
-        .fold(&mut limits, |limits, (name, amount)| limits.resource(name, amount));
-    for (name, source) in &new.inputs {
-        command.input(name, stored(source)?);
+fn submit(call: &Call, body: &Body, id: Option<Uuid>) -> Result<Accepted> {
+    let (mut command, cluster) = (command(call, body)?, call.cluster());
+    match id {
+        Some(_) if body.0.reuse => {
+            return Err(Code::Invalid.because("`reuse` chooses the UUID: use POST"));
+        }
+        Some(id) => _ = command.id(id),
+        None => {}
     }
-    new.stdin.as_deref().map(stored).transpose()?.map(|it| command.stdin(it));
-    new.image.as_deref().map(stored).transpose()?.map(|it| command.image(it));
+    let mut waiter = Waiter::new(body.0.timeout.as_deref())?;
+    let flow = Flow::check(&[command], &|| Ok(cluster.clone()))?;
+    let tasks = flow.task_count();
+    let job = flow.submit(cluster, &mut waiter)?.remove(0);
+    let mut notes = waiter.notes;
+    notes.append(job.notes_with_kinds());
+    let note_kinds = notes.iter().map(|it| it.0.name()).collect();
+    Ok(Accepted { job: job.id(), tasks, notes: notes.texts().to_vec(), note_kinds })
+}
+
+fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
+    let mut command = program(new)?;
+    command.written_by(FrontEnd::Http, None).settings(settings);
+    set_tasks(call, new, &mut command)?;
+    for (name, source) in &new.inputs {
+        command.input(name, input(source)?);
+    }
+    for (name, value) in &new.env {
+        command.env(name, value);
+    }
+    for text in &new.after {
+        match text.parse() {
+            Ok(job) => command.after(job),
+            Err(_) => command.after_job(text),
+        };
+    }
+    for text in &new.after_any {
+        match text.parse() {
+            Ok(job) => command.after_any(job),
+            Err(_) => command.after_any_job(text),
+        };
+    }
+    new.stdin.as_deref().map(input).transpose()?.map(|it| command.stdin(it));
+    new.image.as_ref().map(Input::parse_software).transpose()?.map(|it| command.import_image(it));
     new.conda.as_deref().map(stored).transpose()?.map(|it| command.conda(it));
-    new.env.into_iter().fold(&mut command, |command, (name, value)| command.env(name, value));
-    new.outputs.into_iter().fold(&mut command, Command::output);
-    new.secrets.into_iter().fold(&mut command, Command::secret).access(new.access);
-    new.after.into_iter().fold(&mut command, Command::after);
-    new.after_any.into_iter().fold(&mut command, Command::after_any);
-    new.max_fails.map(|it| command.max_fails(it));
-    new.priority.map(|it| command.priority(it));
-    id.map(|it| command.id(it));
-    let checked =
-        command.limits(&limits).hold(new.hold).name(new.name).replicas(new.replicas).check()?;
-    let tasks = checked.task_count();
-    let job = call.cluster().submit_checked(checked, |_| {})?;
-    Ok(Accepted { job: job.id(), tasks, notes: job.notes().to_vec() })
+    new.umask.as_deref().map(umask).transpose()?.map(|it| command.umask(it));
+    new.directives.map(|it| command.directives(it));
+    new.reuse.then(|| command.reuse());
+    (!new.name.is_empty()).then(|| command.name(&new.name));
+    Ok(command)
 }
 
 fn program(new: &NewJob) -> Result<Command> {
-    let (mut command, arguments) = match (&new.script, new.command.split_first()) {
-        (Some(script), _) => (Command::script(script.as_bytes()), &new.command[..]),
-        (None, None) => {
-            return Err(Code::Invalid.because("the job needs a `command` or a `script`"));
-        }
-        (None, Some((program, _))) if program.contains('/') && !program.starts_with('/') => {
-            return Err(Code::Invalid
-                .because(format!("the program {program:?} is a relative path"))
-                .hint("send its text as `script`, or upload it and name it in `inputs`"));
-        }
-        (None, Some((program, arguments))) => (Command::new(program), arguments),
+    let (mut command, arguments) = match (&new.script, &new.command[..]) {
+        (Some(script), arguments) => (Command::script(script.as_bytes()), arguments),
+        (None, [program, arguments @ ..]) => (Command::new(installed(program)?), arguments),
+        (None, []) => return Err(Code::Invalid.because("the job needs a `command` or a `script`")),
     };
     command.args(arguments);
     Ok(command)
+}
+
+fn input(text: &str) -> Result<Input> {
+    Ok(match Input::parse(text)? {
+        Input::Job { job, path } if let Ok(id) = job.parse() => Source::job(id).join(path).into(),
+        Input::Local(_) => stored(text)?.into(),
+        other => other,
+    })
+}
+
+fn umask(text: &str) -> Result<u32> {
+    let mask = u32::from_str_radix(text, 8).ok().filter(|it| *it <= 0o777);
+    mask.ok_or_else(|| Code::Invalid.because("umask: expected three octal digits, such as 027"))
 }
 
 fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
@@ -206,13 +229,8 @@ fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-fn stored(text: &str) -> Result<Source> {
-    let hint = "upload it first with PUT /api/v1/names/NAME, and write name:NAME";
-    text.parse().map_err(|error| Problem::from(error).hint(hint))
-}
-
 async fn wait(call: Call, WaitQuery { timeout }: WaitQuery, _: Request) -> Result<Response> {
-    let timeout = timeout.map_or(Ok(USUAL_WAIT), |it| duration("timeout", &it))?.min(LONGEST_WAIT);
+    let timeout = inputs::timeout(timeout.as_deref())?;
     let (shared, holder) = (call.shared.clone(), call.holder.clone());
     let _permit = shared.stream_permit()?;
     let mut status = shared.view_threads.run(move || Ok(call.job()?.status()?)).await?;

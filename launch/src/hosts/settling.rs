@@ -17,10 +17,10 @@ use remuda::admin::drain::{self, Until};
 use remuda::admin::ring::RingChange;
 use remuda::admin::{keys, masters, nodes};
 use remuda::blocking::Cluster;
+use remuda::flags::ClusterArgs;
 use remuda::view::{HealthState, KeyState};
 use terminal::connect::{OrFail, cluster};
 use terminal::failure::Failure;
-use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use super::record::Host;

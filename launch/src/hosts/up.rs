@@ -8,8 +8,8 @@ use node::stop::Stop;
 use proto::access::with_key;
 use proto::status::Role;
 use proto::time::Duration;
+use remuda::flags::ClusterArgs;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 use terminal::output;
 
 use super::record::{BALANCERS, Files, Host, Record, assign_tiers};
@@ -422,6 +422,7 @@ impl Run {
     fn conclude(self, python: &Python) -> Result<(), Failure> {
         let cluster_args = ClusterArgs { cluster: Some(self.files.key.display().to_string()) };
         let diagnosis = terminal::connect::cluster(&cluster_args)
+            .map_err(Failure::from)
             .and_then(|it| terminal::diagnosis::print(&it.diagnose()?, false));
         let first = self.record.hosts.first().map_or("", |it| &it.name);
         output::notes(match self.record.hosts.len() {

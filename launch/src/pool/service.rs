@@ -8,10 +8,10 @@ use node::clock::{Clock, time_of_day};
 use node::stop::Stop;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
+use remuda::flags::OutputArgs;
 use remuda::view;
 use terminal::connect::{OrFail, cluster, find};
 use terminal::failure::{Context, Failure};
-use terminal::flags::OutputArgs;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 

@@ -6,9 +6,9 @@ use node::keys::{KEY_ENTRY, NODE_FILE};
 use node::stop::Stop;
 use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
+use remuda::flags::ClusterArgs;
 use terminal::connect::find;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 
 /// `named` is the value of `--cluster`.
 pub(super) fn run(config: &Config, named: Option<&str>, stop: &Stop) -> Result<(), Failure> {

@@ -101,9 +101,9 @@ impl TransferBar {
     }
 }
 
-/// The bar of a transfer that workers carry out.
+/// The bar of a transfer that workers carry out, or of the uploads of a job.
 #[derive(Debug, Default)]
-pub struct RemoteBar(Option<Progress>);
+pub struct RemoteBar(Option<Progress>, TransferBar);
 
 impl remuda::remote::Watcher for RemoteBar {
     fn advance(&mut self, job: &str, bytes: &dyn Fn() -> u64, total_bytes: u64) {
@@ -117,6 +117,10 @@ impl remuda::remote::Watcher for RemoteBar {
             // A task that stores its outputs no longer reports.
             progress.bar.set_position(bytes().max(progress.bar.position()));
         }
+    }
+
+    fn stored(&mut self, so_far: Transferred) {
+        self.1.show(so_far);
     }
 
     fn note(&mut self, text: &str) {

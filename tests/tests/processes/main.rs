@@ -35,6 +35,7 @@ mod faults;
 mod figures;
 mod files;
 mod flows;
+mod front_ends;
 mod garbage;
 mod gateway;
 mod groups;

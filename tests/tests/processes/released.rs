@@ -130,6 +130,14 @@ fn routes_metrics_and_chart_values_of_every_release_are_still_there() {
     let dashboard = Dashboard::of(&cluster, &[]);
     let mut today = leaves("", &dashboard.ask("GET /openapi.json", "").json());
     today.extend(chart_values(&repository("")));
+    // These fields still take all that they did, and now also a job's name.
+    for (route, field) in ["/api/v1/jobs post", "/api/v1/jobs/{job} put"]
+        .into_iter()
+        .flat_map(|it| [(it, "after"), (it, "after_any")])
+    {
+        let schema = "requestBody content application/json schema properties";
+        today.insert(format!(r#" paths {route} {schema} {field} items format = "uuid""#));
+    }
     for root in RELEASED.into_iter().filter(|format| *format >= 3).map(interfaces) {
         let read = |name| fs::read_to_string(root.path().join(name)).unwrap();
         let routes = leaves("", &serde_json::from_str(&read("openapi.json")).unwrap());

@@ -27,7 +27,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("transfer", &["proto", "node", "client", "remuda"]),
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
-    ("python", &["proto", "node", "client"]),
+    ("python", &["proto", "node", "client", "remuda"]),
     ("terminal", &["proto", "node", "client", "remuda"]),
     (
         "launch",
@@ -76,7 +76,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("zmq", &["node", "cluster-tests"]),
     ("zmq-sys", &["node"]),
     ("fuser", &["mount"]),
-    ("clap", &["terminal", "launch", "bench", "cli", "cluster-tests"]),
+    ("clap", &["remuda", "terminal", "launch", "bench", "cli", "cluster-tests"]),
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),
@@ -473,4 +473,34 @@ fn the_rules_find_what_they_forbid() {
     let page = Source::planted("docs/a.md", concat!("TO", "DO: more\n", "MASTO", "DON\n"));
     assert_eq!(mentions(&page, LEFT_OPEN).len(), 1);
     assert_eq!(named_targets("`make sim SEED=1`\n```\nmake test # all\n```\n"), ["sim", "test"]);
+}
+
+/// Returns the public methods that files add to a type, without the hidden ones.
+fn methods_of<'a>(owner: &str, files: impl Iterator<Item = &'a Source>) -> BTreeSet<String> {
+    let head = format!("\nimpl {owner} {{\n");
+    let bodies =
+        files.flat_map(|it| it.text.split(&head).skip(1)).filter_map(|it| it.split("\n}\n").next());
+    let items = bodies.flat_map(|it| it.split("\n\n")).filter(|it| !it.contains("#[doc(hidden)]"));
+    let heads = items.filter_map(|it| it.split_once("pub fn ").or(it.split_once("pub async fn ")));
+    heads.filter_map(|it| Some(format!("{owner}::{}", it.1.split(['(', '<']).next()?))).collect()
+}
+
+#[test]
+fn each_blocking_method_has_an_async_twin() {
+    // The first is for admins. A scan is the state behind a report that is read in steps.
+    let exceptions = ["Cluster::trust_workers", "Job::scan"];
+    let files = rust_files();
+    let mut found = Vec::new();
+    for (owner, twin) in [("Cluster", "api/src/cluster.rs"), ("Job", "api/src/job.rs")] {
+        let is_blocking = |it: &&Source| it.path.starts_with("api/src/") && it.path != twin;
+        let (blocking, twins) = (
+            methods_of(owner, files.iter().filter(is_blocking)),
+            methods_of(owner, files.iter().filter(|it| it.path == twin)),
+        );
+        assert!(twins.len() > 20, "{twins:?}");
+        found.extend(
+            blocking.difference(&twins).filter(|it| !exceptions.contains(&it.as_str())).cloned(),
+        );
+    }
+    none("a blocking method without a twin", found);
 }

@@ -61,7 +61,10 @@ fn flags(
         tally.add(&entry);
     }
     let usage = tally.usage(&Roster::default(), Vec::new(), true);
-    advice(&status, &Description::of(&job, ""), &[], &usage).into_iter().map(|it| it.flag).collect()
+    advice(&status, &Description::of(&job, &Default::default(), ""), &[], &usage)
+        .into_iter()
+        .map(|it| it.flag)
+        .collect()
 }
 
 #[test]

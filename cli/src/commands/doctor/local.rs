@@ -6,9 +6,9 @@ use launch::serve::lasting_data;
 use node::checks::{self, Finding};
 use node::keys::{Credentials, KEY_ENTRY};
 use proto::status::Role;
+use remuda::flags::ClusterArgs;
 use terminal::connect::find;
 use terminal::failure::{Context, Failure};
-use terminal::flags::ClusterArgs;
 
 /// Checks this machine. If an invitation or a cluster is given, also connects to its masters.
 pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {

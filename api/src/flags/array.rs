@@ -4,35 +4,36 @@ use std::ops::Range;
 
 use proto::description::Array;
 use proto::limits::TASKS_PER_JOB;
-use terminal::failure::Failure;
+
+use crate::error::{Error, Result};
 
 /// The maximum number of separate runs in a list. They must fit into a job description.
 const RUNS: u64 = 400_000;
 
 /// The value of `--array`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Numbers {
+pub struct Numbers {
     /// The value, as errors name it.
     text: String,
     /// The first number, step and count of each comma-separated part.
     parts: Vec<(Array, u64)>,
-    pub(super) at_most: Option<u64>,
+    pub(crate) at_most: Option<u64>,
 }
 
 impl Numbers {
-    pub(super) fn parse(text: &str) -> Result<Numbers, Failure> {
+    pub(crate) fn parse(text: &str) -> Result<Numbers> {
         Numbers::named("--array", text)
     }
 
     /// Parses the tasks of `JOB/TASKS`.
-    pub(crate) fn tasks(text: &str) -> Result<Vec<Range<u64>>, Failure> {
+    pub fn tasks(text: &str) -> Result<Vec<Range<u64>>> {
         let numbers = Numbers::named("the tasks", text)?;
         numbers
             .at_most
             .map_or_else(|| numbers.runs(0), |_| Err(numbers.wrong("% has no meaning here")))
     }
 
-    fn named(name: &str, text: &str) -> Result<Numbers, Failure> {
+    fn named(name: &str, text: &str) -> Result<Numbers> {
         let mut numbers =
             Numbers { text: format!("{name} {text:.80}"), parts: Vec::new(), at_most: None };
         let (list, most) =
@@ -47,16 +48,16 @@ impl Numbers {
     }
 
     /// Returns the array and its count, if the value has a single part.
-    pub(super) fn as_array(&self) -> Option<(Array, u64)> {
+    pub(crate) fn as_array(&self) -> Option<(Array, u64)> {
         self.parts.first().copied().filter(|_| self.parts.len() == 1)
     }
 
-    pub(super) fn lowest(&self) -> u64 {
+    pub(crate) fn lowest(&self) -> u64 {
         self.parts.iter().map(|(array, _)| array.first).min().unwrap_or(0)
     }
 
     /// Returns the numbers minus `base`, as ascending runs.
-    pub(super) fn runs(&self, base: u64) -> Result<Vec<Range<u64>>, Failure> {
+    pub(crate) fn runs(&self, base: u64) -> Result<Vec<Range<u64>>> {
         let mut all = Vec::new();
         for &(Array { first, step }, count) in &self.parts {
             let (first, (pieces, length)) =
@@ -87,9 +88,10 @@ impl Numbers {
         Ok(runs)
     }
 
-    fn wrong(&self, why: &str) -> Failure {
-        Failure::usage(format!("{}: {why}", self.text))
-            .hint("write ranges or numbers, such as 0-999, 0-999:10 or 1,3,7-9")
+    fn wrong(&self, why: &str) -> Error {
+        Error::invalid(format!("{}: {why}", self.text))
+            .with_hint("write ranges or numbers, such as 0-999, 0-999:10 or 1,3,7-9")
+            .about("array")
     }
 }
 

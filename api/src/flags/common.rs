@@ -1,6 +1,9 @@
 //! The flags that most commands have.
 
+use std::path::PathBuf;
+
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 
 /// Which cluster is meant.
 #[derive(Clone, Debug, Args)]
@@ -20,4 +23,14 @@ pub struct OutputArgs {
     pub json: bool,
     #[command(flatten)]
     pub cluster_args: ClusterArgs,
+}
+
+/// Parses a path that this machine reads, which a user might take for an input.
+pub fn local_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| {
+        match node::text::is_url(path.as_os_str().as_encoded_bytes()) {
+            true => Err("this takes no URL; fetch a copy: remuda get $(remuda put URL) PATH"),
+            false => Ok(path),
+        }
+    })
 }

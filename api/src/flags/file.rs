@@ -1,4 +1,4 @@
-//! Reads `--file`, a TOML file with one `[[job]]` table per job.
+//! Reads a job file: a TOML file with one `[[job]]` table per job.
 //!
 //! Each key is a flag of `remuda submit` without its dashes, and `command` is the part after `--`.
 
@@ -6,14 +6,12 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use node::text;
-use terminal::failure::Failure;
 use toml::{Table, Value};
 
-use super::draft::Planned;
-use super::layers::standard_input;
-use super::needed::Finder;
-use super::{draft, layers};
-use crate::flags::Submit;
+use super::reading::{standard_input, start_of};
+use super::submit::Submit;
+use crate::command::Command;
+use crate::error::{Error, Result};
 
 /// The maximum size of the file.
 const FILE_BYTES: u64 = 16 << 20;
@@ -21,57 +19,52 @@ const FILE_BYTES: u64 = 16 << 20;
 /// The flags that apply to the whole command and not to one job.
 const NOT_OF_A_JOB: [&str; 5] = ["file", "wait", "dry-run", "json", "cluster"];
 
-/// Reads and checks every job of the file.
-pub(super) fn plan(
-    path: &Path,
-    flags: &Submit,
-    finder: &mut Finder<'_>,
-) -> Result<Vec<Planned>, Failure> {
-    let name = if path == Path::new("-") {
-        "standard input".to_owned()
-    } else {
-        path.display().to_string()
-    };
-    let tables = jobs(path, &name)?;
-    let name_of = |table: &Table| {
-        table.get("name").map(|it| scalar(it).unwrap_or_default()).unwrap_or_default()
-    };
-    finder.names = tables.iter().map(name_of).collect();
-    let mut all = Vec::new();
-    for (at, table) in tables.iter().enumerate() {
-        finder.above = at;
-        let label = match finder.names[at].as_str() {
-            "" => format!("job {} of {name}", at + 1),
-            own => format!("job {} ({own}) of {name}", at + 1),
-        };
-        let mut plan = || {
-            let own = words(table).and_then(layers::parse).map_err(Failure::usage)?;
-            let (script, flags) = layers::with_script(layers::over(flags.clone(), own))?;
-            draft::plan(flags, script, finder)
-        };
-        let mut planned = plan().map_err(|failure| failure.within(&label))?;
-        planned.notes.iter_mut().for_each(|note| *note = format!("{label}: {note}"));
-        all.push(planned);
+impl Command {
+    /// Reads the jobs of a file, as `remuda submit --file` does. See
+    /// [`Cluster::submit_all`](crate::Cluster::submit_all).
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Vec<Command>> {
+        Command::default().over_file(path.as_ref(), None)
     }
-    Ok(all)
+
+    /// Returns the jobs of a file. What this command and the flags have counts before the file.
+    #[doc(hidden)]
+    pub fn over_file(&self, path: &Path, flags: Option<&Submit>) -> Result<Vec<Command>> {
+        let name = match path == Path::new("-") {
+            true => "standard input".to_owned(),
+            false => path.display().to_string(),
+        };
+        let command = |(number, table): (u64, &Table)| {
+            let mut command = self.clone();
+            command.origin = match table.get("name").and_then(scalar).unwrap_or_default() {
+                own if own.is_empty() => format!("job {number} of {name}"),
+                own => format!("job {number} ({own}) of {name}"),
+            };
+            let own = words(table).and_then(Submit::parse).map_err(Error::invalid);
+            let filled =
+                own.and_then(|own| command.fill(flags.cloned().into_iter().chain([own]).collect()));
+            filled.map_err(|error| error.verbatim().within(&command.origin))?;
+            Ok(command)
+        };
+        (1..).zip(&jobs(path, &name)?).map(command).collect()
+    }
 }
 
-fn jobs(path: &Path, name: &str) -> Result<Vec<Table>, Failure> {
+fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
     let bytes = match path == Path::new("-") {
         true => standard_input("--file", FILE_BYTES)?,
-        false => layers::start_of(path, FILE_BYTES + 1)
-            .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?,
+        false => start_of(path, FILE_BYTES + 1)
+            .map_err(|error| Error::invalid(format!("cannot read {name}: {error}")))?,
     };
     if bytes.len() as u64 > FILE_BYTES {
-        return Err(Failure::usage(format!("{name} has more than 16 MiB"))
-            .hint("use --table for many tasks"));
+        return Err(Error::invalid(format!("{name} has more than 16 MiB"))
+            .with_hint("use --table for many tasks"));
     }
-    let content =
-        text::decode(&bytes).map_err(|it| Failure::usage(it.sentence(name)).hint(it.hint(name)))?;
+    let content = text::decode(&bytes)
+        .map_err(|it| Error::invalid(it.sentence(name)).with_hint(it.hint(name)))?;
     let mut file: Table = content.parse().map_err(|error: toml::de::Error| {
         let (line, why) =
             text::explain_syntax(&content, error.span().map_or(0, |it| it.start), error.message());
-        Failure::usage(format!("line {line} of {name} is not TOML: {why}"))
+        Error::invalid(format!("line {line} of {name} is not TOML: {why}"))
     })?;
     let jobs = file
         .remove("job")
@@ -82,7 +75,7 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>, Failure> {
         (_, Some(key)) => format!("{name} has the key {key:?} outside a job"),
         (None, None) => format!("{name} has no job"),
     };
-    Err(Failure::usage(why).hint("begin each job with a line [[job]]"))
+    Err(Error::invalid(why).with_hint("begin each job with a line [[job]]"))
 }
 
 /// Converts a table to the equivalent command line.

@@ -1,0 +1,225 @@
+//! Warns about job settings that are valid but probably unintended.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use client::{CheckedDraft, LinesFrom, NoteKind, Notes, Tasks};
+use node::display::format_bytes;
+use proto::description::WORKDIR_INPUT;
+
+use super::builder::{self, Command, Program, Start};
+use super::input::Input;
+use crate::error::Result;
+use crate::flags::start_of;
+use crate::front_end::FrontEnd;
+
+/// A `--workdir` larger than this gets a note about its size.
+const LARGE_BYTES: u64 = 1 << 30;
+
+const SHELLS: [&str; 5] = ["sh", "bash", "dash", "zsh", "ksh"];
+
+impl Command {
+    /// Warns about the text of `--array`.
+    pub(super) fn note_numbers(&mut self, text: &str) {
+        let is_array = matches!(self.tasks, builder::Tasks::Array { .. });
+        let single = text.parse::<u64>().ok().filter(|it| *it > 1 && is_array).map(|count| {
+            format!(
+                "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
+            )
+        });
+        let padded =
+            text.split([',', '-', ':', '%']).find(|it| it.len() > 1 && it.starts_with('0'));
+        let padded = padded.map(|padded| {
+            format!(
+                "{{index}} drops the zeros of {padded}; to keep them: seq -w FIRST LAST | remuda submit --each-line - …"
+            )
+        });
+        self.notes.add(NoteKind::Tasks, single.into_iter().chain(padded));
+    }
+
+    /// Adds the notes that need no cluster.
+    pub(super) fn add_notes(&self, draft: &CheckedDraft, notes: &mut Notes) -> Result<()> {
+        let program =
+            if let Program::Path(path) = &self.program { Some(path.as_os_str()) } else { None };
+        let words = program.into_iter().chain(self.arguments.iter().map(AsRef::as_ref));
+        let words: Vec<String> = words.map(|it| it.to_string_lossy().into_owned()).collect();
+        let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
+        if !has_lines && words.iter().any(|it| it.contains("{line}")) {
+            notes.add(
+                NoteKind::Tasks,
+                ["{line} is not replaced: that needs --each-line FILE".into()],
+            );
+        }
+        let code = program_text(&words).filter(|_| program.is_some());
+        if let Some((language, code)) = code {
+            let is_single = matches!(self.tasks, builder::Tasks::One);
+            notes.add(NoteKind::Program, about_code(language, code, is_single, draft));
+        }
+        if has_lines && code.is_none_or(|(language, _)| language == "sh") {
+            notes.add(NoteKind::Program, about_parallel(&words.join(" ")));
+        }
+        // The remaining notes look at this machine.
+        if self.front_end == FrontEnd::Http || self.is_transfer {
+            return Ok(());
+        }
+        let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
+        let shell_code = code.iter().filter(|(language, _)| *language == "sh");
+        let first_line = first_line(draft).filter(|_| words.iter().any(|it| it == "{line}"));
+        let mut paths = arguments
+            .chain(shell_code.flat_map(|it| read_words(it.1)))
+            .chain(first_line.as_deref());
+        let workdir = if let Start::CopyOf(folder) = &self.start { Some(&**folder) } else { None };
+        if !matches!(self.start, Start::InPlace(_)) {
+            notes.add(NoteKind::Files, paths.find_map(|path| about_path(path, workdir, draft)));
+        }
+        notes.add(NoteKind::Program, about_line_ends(&words, workdir));
+        notes.add(NoteKind::Files, about_workdir(draft)?);
+        if matches!(self.conda, Some(Input::Local(_)))
+            && draft.settings().resources.contains_key("gpu")
+        {
+            notes.add(NoteKind::Program, about_cuda());
+        }
+        Ok(())
+    }
+}
+
+/// A shell does not convert the line endings of a script that it gets as an argument.
+fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
+    let [shell, script, ..] = words else { return None };
+    let path = workdir.unwrap_or(Path::new("")).join(script);
+    let is_of_windows = SHELLS.contains(&shell.as_str())
+        && path.is_file()
+        && start_of(&path, 1 << 16).is_ok_and(|it| it.windows(2).any(|it| it == b"\r\n"));
+    is_of_windows.then(|| {
+        let file = node::text::quoted(script);
+        format!(r"the lines of {script} end as on Windows (CR LF): sed -i 's/\r$//' {file}")
+    })
+}
+
+fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
+    let Some(at) = draft.draft().inputs.iter().position(|it| it.name == WORKDIR_INPUT) else {
+        return Ok(None);
+    };
+    Ok(draft.survey()?.inputs[at].filter(|it| it.bytes > LARGE_BYTES).map(|size| {
+        format!(
+            "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
+            format_bytes(size.bytes)
+        )
+    }))
+}
+
+fn about_cuda() -> Option<String> {
+    let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some()
+        || Path::new("/proc/driver/nvidia").exists();
+    let text = "this machine has no NVIDIA driver, so conda may choose builds without CUDA; set \
+                CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6";
+    (!sees_cuda).then(|| text.to_owned())
+}
+
+/// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
+fn about_parallel(command: &str) -> Option<String> {
+    let mut words = command.split(|it: char| !it.is_alphanumeric());
+    let is_known = words.any(|it| ["parallel", "xargs", "find", "fd", "jq"].contains(&it));
+    let found =
+        ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
+    let found = found.collect::<Vec<_>>().join(" and ");
+    (!found.is_empty() && !is_known).then(|| {
+        format!("Remuda does not replace {found}: the line is {{line}}, and its number {{index}}")
+    })
+}
+
+/// Returns the language and the code of a command such as `sh -c CODE`.
+fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
+    words.iter().enumerate().find_map(|(at, word)| {
+        let name =
+            word.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let (language, letter) = match name {
+            _ if SHELLS.contains(&name) => ("sh", 'c'),
+            "python" | "pypy" => ("python", 'c'),
+            "perl" | "ruby" | "node" | "Rscript" | "julia" => ("other", 'e'),
+            _ => return None,
+        };
+        let rest = &words[at + 1..];
+        let flag = rest.iter().position(|it| {
+            it.starts_with('-') && !it.starts_with("--") && it.to_lowercase().ends_with(letter)
+        })?;
+        Some((language, rest.get(flag + 1)?.as_str()))
+    })
+}
+
+fn about_code(language: &str, code: &str, is_single: bool, draft: &CheckedDraft) -> Vec<String> {
+    let mut notes = Vec::new();
+    let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
+    if has_lines && code.contains("{line}") {
+        let safe = match language {
+            "sh" => "write \"$REMUDA_LINE\"",
+            "python" => "write os.environ[\"REMUDA_LINE\"]",
+            _ => "read the variable REMUDA_LINE",
+        };
+        notes.push(format!("{{line}} is read as program text here: {safe}"));
+    }
+    let mut columns =
+        draft.options().columns.iter().flatten().map(|(_, name)| format!("{{{name}}}"));
+    if let Some(column) = columns.find(|it| code.contains(it)) {
+        let safe = if language == "sh" {
+            format!("write \"$1\" there, and `sh {column}` after the code")
+        } else {
+            "pass it as an argument after the code".into()
+        };
+        notes.push(format!("{column} is read as program text here: {safe}"));
+    }
+    if is_single && code.contains("{index}") {
+        notes.push(
+            "{index} in the program text is replaced by 0; the text of --script is never changed"
+                .into(),
+        );
+    }
+    notes
+}
+
+/// Splits shell code into words, omitting the targets of `>`.
+fn read_words(code: &str) -> impl Iterator<Item = &str> {
+    let commands = code.split([';', '|', '&', '\n']).filter_map(|it| it.split('>').next());
+    commands.flat_map(|it| it.split([' ', '<', '"', '\'']))
+}
+
+fn about_path(text: &str, workdir: Option<&Path>, draft: &CheckedDraft) -> Option<String> {
+    let path =
+        Path::new(text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |it| it.1));
+    if let Some(workdir) = workdir {
+        let is_outside = path.starts_with("..") && workdir.join(path).is_file();
+        return is_outside.then(|| {
+            format!(
+                "{} is outside the folder of --workdir, tasks do not see it: pass it with --input",
+                path.display()
+            )
+        });
+    }
+    let name = path.strip_prefix(".").unwrap_or(path);
+    if path.is_absolute()
+        || !path.is_file()
+        || draft.settings().outputs.iter().any(|it| Path::new(it) == name)
+    {
+        return None;
+    }
+    Some(match draft.draft().inputs.iter().any(|it| name.starts_with(&it.name)) {
+        true => format!(
+            "tasks start in an empty folder, and find {0} as \"$REMUDA_INPUTS/{0}\"",
+            name.display()
+        ),
+        false => format!(
+            "{} is a file of this machine, tasks do not see it: --workdir . takes this folder along",
+            path.display()
+        ),
+    })
+}
+
+fn first_line(draft: &CheckedDraft) -> Option<String> {
+    let start = match &draft.draft().tasks {
+        Tasks::EachLine(LinesFrom::Local(path)) => start_of(path, 4_096).ok()?,
+        Tasks::EachLine(LinesFrom::Memory(text)) => text.iter().take(4_096).copied().collect(),
+        Tasks::Array { .. } => return None,
+    };
+    let line = start.split(|it| *it == b'\n').next()?;
+    Some(std::ffi::OsStr::from_bytes(line).to_string_lossy().into_owned())
+}

@@ -1,0 +1,22 @@
+//! The flags of `remuda submit`, which are also the language of job files and `#REMUDA` lines.
+//!
+//! - `submit.rs` declares the flags that are not plain options.
+//! - `layers.rs` turns flags from several places into one command.
+//! - `file.rs` reads job files, and `directives.rs` the lines of a script.
+//! - `array.rs` and `inputs.rs` parse single values, and `reading.rs` reads scripts and pipes.
+
+mod array;
+mod common;
+mod directives;
+mod file;
+mod inputs;
+mod layers;
+mod reading;
+mod submit;
+
+pub use self::array::Numbers;
+pub use self::common::{ClusterArgs, OutputArgs, local_path};
+pub use self::layers::variables;
+pub use self::reading::script;
+pub(crate) use self::reading::start_of;
+pub use self::submit::Submit;

@@ -1,0 +1,155 @@
+//! The flags of `remuda submit`. Those of plain options come from `options/declarations.rs`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, FromArgMatches};
+use node::units::number;
+use proto::ids::JobId;
+
+use super::common::{OutputArgs, local_path};
+use crate::options::{FILES, ORDER, Settings, TASKS};
+
+const GENERAL: &str = "Options";
+
+const EXAMPLES: &str = "\
+Examples:
+  remuda submit --array 1-100 --wait -- ./simulate.sh {index}
+  remuda submit --name align --table samples.csv --workdir . --output '{sample}.bam' -- ./align.sh {sample}
+  remuda submit --input parts=job:align --wait -- sh -c 'cd \"$REMUDA_INPUTS\"/parts; xargs -I% cat %/stdout <\"$REMUDA_PARTS\"/parts'
+  remuda logs align; remuda get job:align results
+
+Each task starts in an empty folder on a worker, with an empty standard input. It sees no file of this \
+machine unless you use --workdir, --input or --in-place. Remuda keeps its output, the files that it writes \
+to $REMUDA_OUTPUTS, and those that match --output.
+
+A program such as ./x or dir/x is uploaded. An absolute path or a bare name must exist on the workers. A \
+script may set flags in lines such as `#REMUDA --cpus 4` before its first command; the command line wins.
+
+In arguments, --output and the path of an input, {index} is the task's number (0 without --array), {line} its \
+line, and {COLUMN} its field of the table. Inside shell or Python code, use $REMUDA_INDEX and $REMUDA_LINE.";
+
+/// `remuda submit`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Submit {
+    /// A name for the job; a named job is kept until you forget it
+    #[arg(long)]
+    pub(super) name: Option<String>,
+    /// Wait for the job to finish, as `remuda wait` does
+    #[arg(long)]
+    pub wait: bool,
+    /// Check everything and print the job; store and submit nothing
+    #[arg(long, conflicts_with = "wait")]
+    pub dry_run: bool,
+    /// Submit nothing if an equal job is done, runs or waits; print that job's UUID
+    #[arg(long, conflicts_with = "job")]
+    pub(super) reuse: bool,
+    /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
+    /// and `command`
+    #[arg(long, value_name = "FILE", value_parser = local_path(), conflicts_with_all = ["script", "command", "name", "job", "noop"])]
+    pub(super) file: Option<PathBuf>,
+    /// The job's UUID; submitting the same job under it again is harmless [default: a new one]
+    #[arg(long, value_name = "UUID")]
+    pub(super) job: Option<JobId>,
+    #[command(flatten)]
+    pub listing: OutputArgs,
+
+    /// Task numbers: 0-99, 0-99:10 or 1,3,7; a final %4 is --at-most 4. With a list or table, only
+    /// these lines, from 0 [default: one task]
+    #[arg(long, value_name = "NUMBERS", allow_hyphen_values = true, help_heading = TASKS)]
+    pub(super) array: Option<String>,
+    /// One task for each line of this file (- for standard input); `find -print0` works too
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = TASKS)]
+    pub(super) each_line: Option<PathBuf>,
+    /// One task for each row of this CSV or TSV file (- for standard input); its header names the
+    /// columns
+    #[arg(long, value_name = "FILE", conflicts_with = "each_line", value_parser = local_path(), help_heading = TASKS)]
+    pub(super) table: Option<PathBuf>,
+    /// Set a variable for tasks; without =VALUE, to its value here [repeatable]
+    #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = TASKS)]
+    pub(super) environment: Vec<OsString>,
+    /// Run tasks in a container image: docker://NAME, an archive, a .sif, a folder or name:NAME
+    #[arg(long, help_heading = TASKS)]
+    pub(super) image: Option<PathBuf>,
+    /// Run tasks in a conda environment: its file, or name:NAME
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = TASKS)]
+    pub(super) conda: Option<PathBuf>,
+
+    /// Start each task in its own copy of this folder; the command is what you would type there
+    #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = FILES)]
+    pub(super) workdir: Option<PathBuf>,
+    /// Start tasks in the current folder itself, on workers that share it; the folder is not uploaded
+    #[arg(long, conflicts_with = "workdir", help_heading = FILES)]
+    pub(super) in_place: bool,
+    /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, an s3:// or
+    /// https:// URL, name:N[/PATH], file:UUID[/PATH], or job:JOB[/{task}[/PATH]], which waits for
+    /// that job. NAME defaults to the last part of VALUE [repeatable]
+    #[arg(long = "input", value_name = "[NAME=]VALUE", help_heading = FILES)]
+    pub(super) inputs: Vec<OsString>,
+    /// The standard input of tasks: a local file, a URL, name:N, file:UUID, or - for this command's own
+    #[arg(long, value_name = "FILE", help_heading = FILES)]
+    pub(super) stdin: Option<OsString>,
+    /// Run this script (- for standard input), which begins with #!; its arguments follow --
+    #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = FILES)]
+    pub(super) script: Option<PathBuf>,
+    /// Upload the program even if it is a bare name or an absolute path
+    #[arg(long, help_heading = FILES)]
+    pub(super) upload: bool,
+    /// Keep links that lead out of an uploaded folder, instead of uploading their targets
+    #[arg(long, help_heading = FILES)]
+    pub(super) keep_links: bool,
+
+    /// Start only when every task of this job is done, also by `remuda retry` [repeatable]
+    #[arg(long, value_name = "JOB", help_heading = ORDER)]
+    pub(super) after: Vec<String>,
+    /// Start only when this job has ended, in any way [repeatable]
+    #[arg(long, value_name = "JOB", help_heading = ORDER)]
+    pub(super) after_any: Vec<String>,
+
+    #[command(flatten)]
+    pub(super) settings: Settings,
+
+    /// Run tasks that do nothing, for benchmarks; the seed decides their outcomes
+    #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0", help_heading = GENERAL)]
+    #[arg(value_parser = number(0..=u64::MAX, "default: 0"))]
+    #[arg(conflicts_with_all = ["script", "upload", "command"])]
+    pub(super) noop: Option<u64>,
+    /// Shortest duration of a noop task in microseconds
+    #[arg(long, value_name = "US", default_value_t = 0, hide = true, requires = "noop")]
+    #[arg(value_parser = number(0..=u64::MAX, "microseconds"))]
+    pub(super) noop_shortest: u64,
+    /// Longest duration of a noop task in microseconds
+    #[arg(long, value_name = "US", default_value_t = 0, hide = true, requires = "noop")]
+    #[arg(value_parser = number(0..=u64::MAX, "microseconds"))]
+    pub(super) noop_longest: u64,
+    /// Noop tasks of a million that fail
+    #[arg(long, value_name = "N", default_value_t = 0, hide = true, requires = "noop")]
+    #[arg(value_parser = number(0..=u32::MAX, ""))]
+    pub(super) noop_failed: u32,
+    /// Bytes that a noop task prints
+    #[arg(long, value_name = "N", default_value_t = 0, hide = true, requires = "noop")]
+    #[arg(value_parser = number(0..=u32::MAX, ""))]
+    pub(super) noop_printed: u32,
+    /// The program and its arguments
+    #[arg(last = true, value_name = "PROGRAM")]
+    pub(super) command: Vec<OsString>,
+}
+
+impl Submit {
+    /// Parses words as the flags of `remuda submit`. The error is a single line.
+    pub(super) fn parse(words: Vec<OsString>) -> Result<Submit, String> {
+        let command = clap::Command::new("submit").no_binary_name(true).disable_help_flag(true);
+        let parsed = Submit::augment_args(command).try_get_matches_from(words);
+        parsed.and_then(|it| Submit::from_arg_matches(&it)).map_err(|error| {
+            let text = error.render().to_string();
+            let lines = text
+                .lines()
+                .map(str::trim)
+                .take_while(|it| !it.starts_with("Usage:") && !it.starts_with("For more"));
+            let lines: Vec<&str> =
+                lines.filter(|it| !it.is_empty() && !it.contains("use '-- ")).collect();
+            lines.join(" ").trim_start_matches("error: ").to_owned()
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! The methods of the declared options, on [`Command`] and [`Limits`].
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::declarations::all_methods;
+use super::settings::Limits;
+use crate::command::Command;
+
+macro_rules! methods {
+    ($scope:ident, $comment:expr, $key:ident, $method:ident) => {};
+    (Limit, $comment:expr, $key:ident, $method:ident, $value:ty) => {
+        methods!(@on Limits, $comment, $key, $method, $value);
+        methods!(@on Command, $comment, $key, $method, $value);
+    };
+    ($scope:ident, $comment:expr, $key:ident, $method:ident, $value:ty) => {
+        methods!(@on Command, $comment, $key, $method, $value);
+    };
+    (@on $owner:ident, $comment:expr, $key:ident, $method:ident, $value:ty) => {
+        impl $owner {
+            #[doc = $comment]
+            pub fn $method(&mut self, value: $value) -> &mut $owner {
+                self.settings.give(stringify!($key), value.stored());
+                self
+            }
+        }
+    };
+}
+
+all_methods!();
+
+/// The argument of a method in Rust.
+trait Given {
+    fn stored(self) -> Value;
+}
+
+/// CPUs. 0 stands for a number that is out of range.
+impl Given for f64 {
+    fn stored(self) -> Value {
+        json!(u32::try_from((self * 1e3).round() as i64).unwrap_or(0))
+    }
+}
+
+impl Given for Duration {
+    fn stored(self) -> Value {
+        json!(proto::time::Duration::from_std(self))
+    }
+}
+
+macro_rules! stored_as_given {
+    ($($type:ty),+) => {$(
+        impl Given for $type {
+            fn stored(self) -> Value {
+                json!(self)
+            }
+        }
+    )+};
+}
+
+stored_as_given!(bool, u8, u32, u64, i32);

@@ -1,0 +1,62 @@
+//! Generates the keywords of the Python package. `UPDATE=1` rewrites their file.
+
+use std::path::Path;
+
+use super::declarations::{DECLARATIONS, Scope};
+use super::kind::Kind;
+
+const HEAD: &str = r#""""The keywords of the plain options.
+
+Generated from `api/src/options/declarations.rs`, by `UPDATE=1 make test-rust TESTS=keywords`.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable, Mapping
+from typing import TypedDict
+"#;
+
+/// Returns the type of a keyword, and the way in which `_options.py` turns its value into JSON.
+fn python(kind: Kind) -> (&'static str, &'static str) {
+    match kind {
+        Kind::Switch => ("bool", "switch"),
+        Kind::Whole { .. } => ("int | None", "whole"),
+        Kind::Cpus => ("float | str | None", "number"),
+        Kind::Size => ("int | str | None", "size"),
+        Kind::Time | Kind::TimeOrZero => ("float | str | datetime.timedelta | None", "number"),
+        Kind::Texts(_) => ("Iterable[str]", "texts"),
+        Kind::Registers => ("Iterable[int]", "wholes"),
+        Kind::Amounts => ("Mapping[str, int]", "amounts"),
+        Kind::Caps => ("int | Mapping[str, int] | None", "amounts"),
+    }
+}
+
+fn module() -> String {
+    let mut text = HEAD.to_owned();
+    for (scope, class, comment) in [
+        (Scope::Limit, "LimitArguments(TypedDict", "The options that a retry may change"),
+        (Scope::Job, "JobArguments(LimitArguments", "The options of every job"),
+        (Scope::Command, "ProgramArguments(TypedDict", "The options that only programs have"),
+    ] {
+        text += &format!("\n\nclass {class}, total=False):\n    \"\"\"{comment}.\"\"\"\n\n");
+        // `submit_command` has had a parameter `outputs` since its release.
+        for it in DECLARATIONS.iter().filter(|it| it.scope == scope && it.key != "outputs") {
+            text.extend(it.help().split("; ").map(|part| format!("    # {part}\n")));
+            text += &format!("    {}: {}\n", it.key, python(it.kind).0);
+        }
+    }
+    let forms =
+        DECLARATIONS.iter().map(|it| format!("    {:?}: {:?},\n", it.key, python(it.kind).1));
+    format!("{text}\n\nFORMS = {{\n{}}}\n", forms.collect::<String>())
+}
+
+#[test]
+fn the_keywords_are_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/remuda/_declared.py");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(&path, module()).unwrap();
+    }
+    let is_current = std::fs::read_to_string(path).unwrap() == module();
+    assert!(is_current, "run: UPDATE=1 make test-rust TESTS=keywords");
+}
