@@ -430,6 +430,15 @@ mod tests {
     }
 
     #[test]
+    fn a_resource_that_a_script_names_twice_is_refused_unless_it_is_replaced() {
+        let mut command = Command::script("#!/bin/sh\n#REMUDA --resource gpu=1 --resource gpu=2\n");
+        assert_eq!(command.directives(true).check().unwrap_err().option(), Some("resources"));
+        let plan =
+            command.limits(Limits::new().resource("gpu", 3)).check().unwrap().plan().unwrap();
+        assert_eq!(plan.resources["gpu"], 3);
+    }
+
+    #[test]
     fn messages_name_an_option_as_their_reader_does() {
         let error = |reader| {
             let mut command = Command::new("true");

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
 use serde_json::Value;
 
@@ -37,26 +36,25 @@ fn argument(declared: &'static Declaration) -> Arg {
     }
 }
 
-fn read(matches: &ArgMatches, is_wanted: Filter) -> Result<Settings, clap::Error> {
+fn read(matches: &ArgMatches, is_wanted: Filter) -> Settings {
     let mut settings = Settings::default();
     for it in DECLARATIONS.iter().filter(is_wanted) {
         if it.kind == Kind::Switch {
-            settings.0.extend(matches.get_flag(it.key).then_some((it.key, true.into())));
+            settings.values.extend(matches.get_flag(it.key).then_some((it.key, true.into())));
             continue;
         }
         let mut names = BTreeSet::new();
         for value in matches.get_many::<Value>(it.key).into_iter().flatten() {
-            if let Some(name) =
-                it.kind.names(value).into_iter().find(|it| !names.insert(it.clone()))
-            {
-                let text =
-                    format!("{} is there twice\n", format!("--{} {name}", it.flag()).trim_end());
-                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
-            }
+            let repeated = it.kind.names(value).into_iter().filter(|it| !names.insert(it.clone()));
+            settings.repeated.extend(repeated.map(|name| (it.key, name)));
             settings.give(it.key, value.clone());
         }
     }
-    Ok(settings)
+    settings
+}
+
+fn limits_of(settings: Settings) -> Limits {
+    Limits { settings }
 }
 
 type Filter = fn(&&Declaration) -> bool;
@@ -77,7 +75,7 @@ macro_rules! has_flags {
         #[doc(hidden)]
         impl FromArgMatches for $type {
             fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-                read(matches, $is_wanted).map($make)
+                Ok($make(read(matches, $is_wanted)))
             }
 
             fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -87,5 +85,5 @@ macro_rules! has_flags {
     };
 }
 
-has_flags!(Settings, |_| true, |settings| settings);
-has_flags!(Limits, |it| it.scope == Scope::Limit, |settings| Limits { settings });
+has_flags!(Settings, |_| true, std::convert::identity);
+has_flags!(Limits, |it| it.scope == Scope::Limit, limits_of);

@@ -11,7 +11,11 @@ use crate::error::{Error, Result};
 
 /// The plain options of a job that are set. Its JSON has the fields of `POST /api/v1/jobs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings(pub(super) BTreeMap<&'static str, Value>);
+pub struct Settings {
+    pub(super) values: BTreeMap<&'static str, Value>,
+    /// The key and the name of each item that flags gave twice. An upper layer may still replace it.
+    pub(super) repeated: Vec<(&'static str, String)>,
+}
 
 impl Settings {
     /// Returns the options in which a description differs from the defaults.
@@ -22,7 +26,7 @@ impl Settings {
             let default = (it.load)(Described { job: &plain.0, options: &plain.1 });
             (value != default).then_some((it.key, value))
         };
-        Settings(DECLARATIONS.iter().filter_map(changed).collect())
+        Settings { values: DECLARATIONS.iter().filter_map(changed).collect(), repeated: Vec::new() }
     }
 
     /// Returns the value of each flag that would give these options, with the flag.
@@ -35,47 +39,56 @@ impl Settings {
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (&'static Declaration, &Value)> {
-        DECLARATIONS.iter().filter_map(|it| Some((it, self.0.get(it.key)?)))
+        DECLARATIONS.iter().filter_map(|it| Some((it, self.values.get(it.key)?)))
     }
 
     /// Sets an option, or adds items to it.
     pub(crate) fn give(&mut self, key: &'static str, value: Value) {
         let kind = Declaration::find(key).expect("the option is declared").kind;
-        let value = match (kind, self.0.remove(key), value) {
+        let value = match (kind, self.values.remove(key), value) {
             // A released job may have an item twice, and `--reuse` compares that.
             (Kind::Texts(_) | Kind::Registers, Some(Value::Array(older)), Value::Array(newer)) => {
                 older.into_iter().chain(newer).collect()
             }
             (_, older, newer) => kind.merged(older.unwrap_or_default(), newer),
         };
-        self.0.insert(key, value);
+        self.values.insert(key, value);
     }
 
     /// Takes over the options that are set in `newer`.
     pub(crate) fn merge(&mut self, newer: &Settings) {
         for (it, value) in newer.entries() {
-            let older = self.0.remove(it.key).unwrap_or_default();
-            self.0.insert(it.key, it.kind.merged(older, value.clone()));
+            let older = self.values.remove(it.key).unwrap_or_default();
+            self.values.insert(it.key, it.kind.merged(older, value.clone()));
+            let replaced = it.kind.names(value);
+            self.repeated.retain(|(key, name)| *key != it.key || !replaced.contains(name));
         }
+        self.repeated.extend_from_slice(&newer.repeated);
     }
 
     /// Returns the CPUs in thousandths, if they are set.
     pub(crate) fn cpu_milli(&self) -> Option<u32> {
-        serde_json::from_value(self.0.get("cpus")?.clone()).ok()
+        serde_json::from_value(self.values.get("cpus")?.clone()).ok()
     }
 
     /// Returns true if the running tasks of the job itself are limited.
     pub(crate) fn has_own_cap(&self) -> bool {
-        self.0.get("at_most").is_some_and(|it| Kind::Caps.names(it).contains(&String::new()))
+        self.values.get("at_most").is_some_and(|it| Kind::Caps.names(it).contains(&String::new()))
     }
 
-    /// Fails for values of Rust's methods that the masters would read as "no limit".
+    /// Fails for repeated flags, and for values that the masters would read as "no limit".
     pub(crate) fn check(&self) -> Result<()> {
+        if let Some((key, name)) = self.repeated.first() {
+            let flag = Declaration::find(key).map(Declaration::flag).unwrap_or_default();
+            let given = format!("--{flag} {name}");
+            return Err(Error::invalid(format!("{} is there twice", given.trim_end())).about(key));
+        }
         let zeros = [
             ("cpus", "a task takes from 0.001 to 4,000,000 CPUs"),
             ("mem", "a memory limit is at least 1 byte"),
         ];
-        let found = zeros.into_iter().find(|(key, _)| self.0.get(key).is_some_and(|it| it == 0));
+        let found =
+            zeros.into_iter().find(|(key, _)| self.values.get(key).is_some_and(|it| it == 0));
         found.map_or(Ok(()), |(key, text)| Err(Error::invalid(text).about(key)))
     }
 
