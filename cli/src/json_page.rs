@@ -1,7 +1,6 @@
-//! Generates `docs/json.md` from the structs that the commands print. `UPDATE=1` rewrites the page.
+//! Generates `docs/json.md` from the structs that the commands print. `UPDATE_EXPECT=1` rewrites the page.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use remuda::view;
 use schemars::JsonSchema;
@@ -11,7 +10,7 @@ use serde_json::Value;
 const HEAD: &str = "\
 # JSON
 
-<!-- Generated from the structs of `remuda::view`, by `UPDATE=1 make test-rust TESTS=json_page`. -->
+<!-- Generated from the structs of `remuda::view`, by `UPDATE_EXPECT=1 make test-rust TESTS=json_page`. -->
 
 This page lists the output of every command with `--json`. Field names and types are stable. Later versions may add
 fields, so a program should ignore unknown ones. A test compares the real output of each command with this page.
@@ -173,10 +172,5 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/json.md");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, page()).unwrap();
-    }
-    let is_current = std::fs::read_to_string(path).unwrap() == page();
-    assert!(is_current, "run: UPDATE=1 make test-rust TESTS=json_page");
+    expect_test::expect_file!["../../docs/json.md"].assert_eq(&page());
 }

@@ -1,6 +1,4 @@
-//! Generates `web/api.d.ts`, against which the browser code is checked. `UPDATE=1` rewrites it.
-
-use std::path::Path;
+//! Generates `web/api.d.ts`, against which the browser code is checked. `UPDATE_EXPECT=1` rewrites it.
 
 use serde_json::Value;
 
@@ -9,7 +7,8 @@ use crate::{openapi, routes};
 fn declarations() -> String {
     let document = openapi::document(&routes::table());
     let mut text =
-        "// Generated from the views, by `UPDATE=1 make test-rust TESTS=typescript`.\n".to_owned();
+        "// Generated from the views, by `UPDATE_EXPECT=1 make test-rust TESTS=typescript`.\n"
+            .to_owned();
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         text += &format!("export type {name} = {};\n", kind(schema));
     }
@@ -46,10 +45,5 @@ fn kind(schema: &Value) -> String {
 
 #[test]
 fn the_declarations_are_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("web/api.d.ts");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, declarations()).unwrap();
-    }
-    let is_current = std::fs::read_to_string(path).unwrap() == declarations();
-    assert!(is_current, "run: UPDATE=1 make test-rust TESTS=typescript");
+    expect_test::expect_file!["../web/api.d.ts"].assert_eq(&declarations());
 }

@@ -1,4 +1,4 @@
-// Generated from the views, by `UPDATE=1 make test-rust TESTS=typescript`.
+// Generated from the views, by `UPDATE_EXPECT=1 make test-rust TESTS=typescript`.
 export type Accepted = {
   job: string;
   note_kinds: Array<string>;

@@ -7,7 +7,7 @@
 //! monitoring.
 //!
 //! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
-//! changing one, run `UPDATE=1 cargo test --workspace --test protocol`.
+//! changing one, run `UPDATE_EXPECT=1 cargo test --workspace --test protocol`.
 
 pub mod access;
 pub mod demand;

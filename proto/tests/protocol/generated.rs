@@ -10,21 +10,9 @@ pub(crate) fn repository(path: &str) -> PathBuf {
     package.parent().expect("the package is in the repository").join(path)
 }
 
-/// Asserts that a file in the repository holds `content`. With `UPDATE=1`, writes the file instead.
+/// Asserts that a file in the repository holds `content`. With `UPDATE_EXPECT=1`, writes the file instead.
 pub(crate) fn check(path: &str, content: &str) {
-    let file = repository(path);
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::create_dir_all(file.parent().expect("a folder")).expect("make its folder");
-        std::fs::write(&file, content).unwrap_or_else(|error| panic!("write {path}: {error}"));
-        return;
-    }
-    let found = std::fs::read_to_string(&file).unwrap_or_default();
-    let different = found.lines().zip(content.lines()).position(|(a, b)| a != b);
-    assert!(
-        found == content,
-        "{path} is stale from line {}: run `UPDATE=1 cargo test --workspace --test protocol` and review the changes",
-        different.unwrap_or(found.lines().count().min(content.lines().count())) + 1
-    );
+    expect_test::expect_file![repository(path)].assert_eq(content);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Values that vary between runs are masked: IDs, ports, times, long numbers, the user and the
 //! folder. IDs are numbered in order of appearance, so two mentions of one job still match.
-//! `UPDATE=1` rewrites the snapshot for review.
+//! `UPDATE_EXPECT=1` rewrites the snapshot for review.
 
 use std::path::{Path, PathBuf};
 
@@ -98,36 +98,14 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Compares a text with its snapshot, or rewrites the snapshot if `UPDATE` is set.
+/// Compares a text with its snapshot, or rewrites the snapshot with `UPDATE_EXPECT=1`.
 #[track_caller]
 pub(super) fn check(name: &str, text: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/cli/snapshots");
     let path: PathBuf = folder.join(format!("{name}.txt"));
     // The help has trailing spaces, which files in this repository may not have.
     let text: String = text.lines().map(|line| format!("{}\n", line.trim_end())).collect();
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, &text).expect("write what is to be reviewed");
-        return;
-    }
-    let reviewed = std::fs::read_to_string(&path).unwrap_or_default();
-    if reviewed == text {
-        return;
-    }
-    let mut lines = reviewed.lines().zip(text.lines()).enumerate();
-    let different = lines.find(|(_, (one, other))| one != other);
-    let shown = match different {
-        Some((at, (one, other))) => format!("line {}:\n- {one}\n+ {other}", at + 1),
-        None => format!("{} lines became {}", reviewed.lines().count(), text.lines().count()),
-    };
-    let now = path.with_extension("now");
-    let now = Path::new(env!("CARGO_TARGET_TMPDIR")).join(now.file_name().unwrap_or_default());
-    std::fs::write(&now, &text).expect("write what it says now");
-    panic!(
-        "{} differs, {shown}\nall of it: {}; if it is meant: UPDATE=1 make test-processes TESTS=cli:: \
-         and review the changes",
-        path.display(),
-        now.display()
-    );
+    expect_test::expect_file![path].assert_eq(&text);
 }
 
 /// Splits a line as a shell would. Only single quotes are supported.
