@@ -11,3 +11,4 @@ pub mod hosts;
 pub mod identity;
 pub mod pool;
 pub mod serve;
+mod units;

@@ -154,18 +154,10 @@ impl Unit {
 
     /// Returns false if systemd does not take the unit.
     fn install(&self, folder: &Path) -> bool {
-        let (folder, path) = (folder.display(), std::env::var("PATH").unwrap_or_default());
-        let target = if self.is_of_root { "multi-user" } else { "default" };
-        let text = format!(
-            "[Unit]\nDescription=The nodes of Remuda in {folder}\nRequiresMountsFor=\"{folder}\"\n\n\
-             [Service]\nType=exec\nExecStart=\"{folder}/remuda\" serve machine --config \"{folder}\"\n\
-             Environment=\"PATH={path}\"\nStandardError=append:{folder}/machine.log\nRestart=always\n\
-             KillMode=mixed\nTimeoutStopSec={STOP_SECONDS}\nTasksMax=infinity\nOOMPolicy=continue\n\
-             Delegate=yes\n\n\
-             [Install]\nWantedBy={target}.target\n"
-        );
+        let path = std::env::var("PATH").unwrap_or_default();
+        let text = crate::units::of_machine(folder, &path, STOP_SECONDS, self.is_of_root);
         self.path.parent().is_some_and(|units| std::fs::create_dir_all(units).is_ok())
-            && std::fs::write(&self.path, text.replace('%', "%%")).is_ok()
+            && std::fs::write(&self.path, text).is_ok()
             && self.control(&["daemon-reload"])
             && self.control(&["enable", &self.name])
     }

@@ -13,18 +13,14 @@ use serde::Serialize;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
-/// The program that the units start.
-const PROGRAM: &str = "/usr/local/bin/remuda";
-
-/// The user of all services but the worker's.
-const USER: &str = "remuda";
+use crate::units::{self, PROGRAM, USER};
 
 /// How long a service must stay up to count as started.
 const SETTLING: Duration = Duration::from_secs(3);
 
 /// Returns the path of the configuration file that a tier's unit names.
 pub(super) fn config_path(tier: Role) -> PathBuf {
-    format!("/etc/remuda/{tier}.toml").into()
+    units::config_path(tier).into()
 }
 
 /// Fails unless this process can install a service. Sets the usual umask, because the service's user
@@ -71,7 +67,7 @@ pub(super) fn install<C: Serialize>(
         run("chown", &["-RH", &format!("{USER}:"), data, &config.display().to_string()])?;
     }
     let unit = format!("/etc/systemd/system/{name}.service");
-    replace(Path::new(&unit), unit_text(tier, data, log_folder.as_deref()).as_bytes(), 0o644)?;
+    replace(Path::new(&unit), units::of_tier(tier, data, log_folder.as_deref()).as_bytes(), 0o644)?;
     run("systemctl", &["daemon-reload"])?;
     run("systemctl", &["enable", &name])?;
     run("systemctl", &["restart", &name])?;
@@ -155,36 +151,6 @@ fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
     text
 }
 
-/// Returns the shipped unit of a tier, adapted to the folders in which it writes.
-fn unit_text(tier: Role, data: &str, log_folder: Option<&str>) -> String {
-    let shipped = match tier {
-        Role::Master => include_str!("../../../deploy/systemd/remuda-master.service"),
-        Role::Balancer => include_str!("../../../deploy/systemd/remuda-balancer.service"),
-        Role::Storage => include_str!("../../../deploy/systemd/remuda-storage.service"),
-        Role::Gateway => include_str!("../../../deploy/systemd/remuda-gateway.service"),
-        _ => include_str!("../../../deploy/systemd/remuda-worker.service"),
-    };
-    let usual = format!("/var/lib/remuda/{tier}");
-    let mut unit = shipped.to_owned();
-    if data != usual {
-        unit = unit.replace(&usual, &format!("\"{data}\"")).replace(
-            &format!("StateDirectory=remuda/{tier}"),
-            &format!("ReadWritePaths=\"{data}\""),
-        );
-    }
-    if let Some(folder) = log_folder {
-        unit = unit.replace("[Service]\n", &format!("[Service]\nReadWritePaths=\"{folder}\"\n"));
-    }
-    for folder in log_folder.into_iter().chain([data]).map(Path::new) {
-        if folder.starts_with("/home") || folder.starts_with("/root") {
-            unit = unit.replace("ProtectHome=true", "ProtectHome=read-only");
-        } else if folder.starts_with("/tmp") || folder.starts_with("/var/tmp") {
-            unit = unit.replace("PrivateTmp=true\n", "");
-        }
-    }
-    unit
-}
-
 /// Replaces a file durably, and says so if it had other content.
 fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
     match fs::read(path) {
@@ -213,18 +179,5 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, Failure> {
     match output.status.success() {
         true => Ok(text(&output.stdout)),
         false => Err(Failure::failed(format!("{}: {}", what(), text(&output.stderr)))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_unit_waits_for_its_data_folder_and_may_write_there() {
-        let unit = unit_text(Role::Storage, "/home/big disk", None);
-        let wanted = ["RequiresMountsFor=\"/home/big disk\"", "ReadWritePaths=\"/home/big disk\""];
-        assert!(wanted.iter().all(|line| unit.lines().any(|it| it == *line)), "{unit}");
-        assert!(unit.contains("ProtectHome=read-only") && !unit.contains("/var/lib"), "{unit}");
     }
 }
