@@ -188,6 +188,7 @@ struct part_entry {
     uint64_t index;
     uint64_t shrunk_index;
     uint64_t overtaken_count;
+    uint64_t result_us;
     uint8_t lacks_tasks;
 };
 
@@ -3103,7 +3104,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 49, "packed");
+static_assert(sizeof(struct part_entry) == 57, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");

@@ -70,6 +70,8 @@ mistakes! {
     SharedDevice = "shared-device" Pipeline "no device has two tasks",
     /// A submission loses its dependency on another job.
     LostDependency = "lost-dependency" Pipeline "no task begins before",
+    /// A retry that begins with task 1 reaches the masters as one that begins with task 0.
+    ShiftedRetry = "shifted-retry" Pipeline "only when each task is done in some part",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

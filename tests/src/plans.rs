@@ -1,10 +1,12 @@
 //! The work and the settings that a seed draws for the simulated processes.
 
+use std::ops::Range;
+
 use client::logic::files::FilePlanner;
 use client::logic::jobs::{Change, RingOrder, Submission};
 use client::logic::session::Exchange;
 use fastrand::Rng;
-use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
+use proto::description::{After, FullDescription, JobDescription, Noop, Options, Retry, Runtime};
 use proto::ids::{FileId, JobId};
 use proto::messages::part::{TaskCancel, TaskRange};
 use proto::record::encode;
@@ -42,6 +44,10 @@ pub(crate) struct JobPlan {
     pub(crate) lends: bool,
     /// A job of the same client that must end before this one starts.
     pub(crate) awaits: Option<JobId>,
+    /// True if each task of that job must be done, by itself or by a retry.
+    pub(crate) needs_success: bool,
+    /// The job and the tasks that this one runs again.
+    pub(crate) retry_of: Option<(JobId, Range<u64>)>,
     /// The maximum number of tasks that may run at once.
     pub(crate) at_most: Option<u64>,
     /// The factor of `--duplicate-after`, or 0.
@@ -64,6 +70,8 @@ impl JobPlan {
             gpus: 0,
             lends: false,
             awaits: None,
+            needs_success: false,
+            retry_of: None,
             at_most: None,
             duplicate_after: 0,
         }
@@ -87,10 +95,11 @@ impl JobPlan {
             max_crashes: 1_000,
             resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
             environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
+            retry: self.retry_of.clone().map(|(job, tasks)| Retry { job, tasks: vec![tasks] }),
             ..JobDescription::new(Runtime::Noop(self.noop))
         };
         let mut options = Options::default();
-        options.after.extend(self.awaits.map(|job| After { job, is_any_end: true }));
+        options.after.extend(self.awaits.map(|job| After { job, is_any_end: !self.needs_success }));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.duplicate_after = self.duplicate_after;
         let short = "a noop description is short";
@@ -101,7 +110,11 @@ impl JobPlan {
 
     /// Returns the plan as altered by an injected bug.
     pub(crate) fn mistaken(&self, planted: Option<InjectedBug>) -> JobPlan {
+        let shift = u64::from(planted == Some(InjectedBug::ShiftedRetry));
+        let shifted =
+            |tasks: Range<u64>| if tasks.start == 1 { 1 - shift..tasks.end - shift } else { tasks };
         JobPlan {
+            retry_of: self.retry_of.clone().map(|(job, tasks)| (job, shifted(tasks))),
             awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
             at_most: self
                 .at_most

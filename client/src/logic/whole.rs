@@ -102,6 +102,11 @@ impl Part {
             .collect()
     }
 
+    /// Returns the log time of its last result that counts, or `None` if that may be yet to come.
+    pub(crate) fn last_result(&self) -> Option<Duration> {
+        Some(Duration(self.entry.result_us)).filter(|it| it.0 > 0).or(self.summary.finished)
+    }
+
     /// Returns the log time from which its tasks could start, or `None` if they never could.
     pub(crate) fn ready(&self) -> Option<Duration> {
         let ready_us = Some(self.entry.ready_us).filter(|it| *it != u64::MAX)?;
@@ -337,7 +342,10 @@ impl Lineage {
             lost_attempts: all().map(|it| it.lost_attempts).sum(),
             crashed_attempts: all().map(|it| it.crashed_attempts).sum(),
             segment_count: all().map(|it| it.segment_count).sum(),
-            finished: all().map(end_or_now).max().filter(|_| state.is_final()),
+            finished: match state {
+                JobState::Done => self.last_result(),
+                _ => all().map(end_or_now).max().filter(|_| state.is_final()),
+            },
             exit_code: exit_codes.filter(|code| *code != 0).min().unwrap_or(0),
             priority: newest.priority,
             is_held: open_count > 0 && self.open_parts().all(|part| part.summary.is_held),
@@ -345,12 +353,19 @@ impl Lineage {
         }
     }
 
+    /// Returns the log time of the last result that counts. A needless retry may run for longer.
+    fn last_result(&self) -> Option<Duration> {
+        let ends = self.runs.iter().map(|(_, at)| &self.parts[*at]);
+        ends.map(|it| it.last_result().unwrap_or(end_or_now(&it.summary))).max()
+    }
+
     /// Returns the time in which tasks could run: without the wait for other jobs, for a first
     /// release, and for retries.
     #[must_use]
     pub fn run_time(&self) -> Duration {
-        let spans =
-            self.parts.iter().filter_map(|it| Some(it.ready()?.0..end_or_now(&it.summary).0));
+        let end = self.summary().finished.map_or(u64::MAX, |it| it.0);
+        let span = |it: &Part| Some(it.ready()?.0..end_or_now(&it.summary).0.min(end));
+        let spans = self.parts.iter().filter_map(span).filter(|it| !it.is_empty());
         Duration(joined(spans).iter().map(|span| span.end - span.start).sum())
     }
 }

@@ -181,9 +181,11 @@ fn has_missed_results(reader: &Lineage, input: &Lineage, job: JobId, options: &O
         // Masters before 0.4.0 did not record the start.
         start = end_or_now(&part.summary);
     }
-    let is_later =
-        |it: &Part| it.summary.finished.is_none_or(|end| end > start && it.summary.done_count > 0);
+    let is_done = input.summary().state == JobState::Done;
+    let is_later = |it: &Part| {
+        let end = if is_done { it.last_result() } else { it.summary.finished };
+        end.is_none_or(|end| end > start && it.summary.done_count > 0)
+    };
     let needs_all = options.after.iter().any(|it| it.job == job && !it.is_any_end);
-    input.counted_parts().any(|(_, part)| is_later(part))
-        || needs_all && input.summary().state != JobState::Done
+    input.counted_parts().any(|(_, part)| is_later(part)) || needs_all && !is_done
 }

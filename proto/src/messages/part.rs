@@ -62,6 +62,8 @@ item! {
         shrunk_index: u64,
         /// Done tasks that another part had done before; see `job_details`.
         overtaken_count: u64,
+        /// Log time in microseconds at which a retry last did a task that was not overtaken, or 0.
+        result_us: u64,
         /// 1 if the job is a retry whose tasks the masters do not know; see `retry_tasks`.
         lacks_tasks: u8,
     }

@@ -1,6 +1,6 @@
 //! Checks that tasks respect job dependencies and concurrency limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use master::logic::replicated::cluster::Cluster;
@@ -26,6 +26,8 @@ pub(crate) struct Order {
     plans: BTreeMap<JobId, JobPlan>,
     /// For each job that another depends on, true once a master has shown it as final.
     has_ended: BTreeMap<JobId, bool>,
+    /// For each job whose success another needs, the tasks that it or a retry has done.
+    done: BTreeMap<JobId, BTreeSet<u64>>,
     running: BTreeMap<JobId, Vec<Running>>,
 }
 
@@ -33,6 +35,8 @@ impl Order {
     /// Registers a job that a client will submit.
     pub(crate) fn planned(&mut self, plan: &JobPlan) {
         self.has_ended.extend(plan.awaits.map(|job| (job, false)));
+        self.done
+            .extend(plan.awaits.filter(|_| plan.needs_success).map(|job| (job, BTreeSet::new())));
         self.plans.insert(plan.job, plan.clone());
     }
 
@@ -40,6 +44,14 @@ impl Order {
     pub(crate) fn state(&mut self, cluster: &Cluster) {
         for (job, has_ended) in &mut self.has_ended {
             *has_ended |= cluster.jobs.get(job).is_some_and(|job| job.state.is_final());
+        }
+        for plan in self.plans.values() {
+            let (first, tasks) = plan.retry_of.clone().unwrap_or((plan.job, 0..plan.task_count));
+            if let Some((done, job)) = self.done.get_mut(&first).zip(cluster.jobs.get(&plan.job)) {
+                done.extend(
+                    (0..).zip(tasks).filter(|(at, _)| job.done.contains(*at)).map(|it| it.1),
+                );
+            }
         }
     }
 
@@ -55,6 +67,14 @@ impl Order {
         check(may_begin, "no task begins before the job that it waits for has ended", || {
             format!("tasks {tasks:?} of job {job}, which waits for {:?}", plan.awaits)
         })?;
+        if let Some(awaited) = plan.awaits.filter(|_| plan.needs_success) {
+            let done = &self.done[&awaited];
+            let promise =
+                "a job starts only when each task is done in some part of the one it needs";
+            check(done.len() as u64 == self.plans[&awaited].task_count, promise, || {
+                format!("job {job} has begun, and of job {awaited} only {done:?} are done")
+            })?;
+        }
         let Some(limit) = plan.at_most else { return Ok(()) };
         // Count only half of the duration, because the clocks of machines drift.
         let until = now + Duration(plan.noop.outcome(TaskIndex(tasks.start)).duration.0 / 2);

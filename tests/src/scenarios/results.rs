@@ -1,5 +1,6 @@
 //! Scenarios in which outcomes are lost, late, duplicated or contradicted.
 
+use proto::ids::JobId;
 use proto::messages::node::RunsLost;
 use proto::messages::task::{
     TaskFree, TaskRun, TaskSettled, WorkerRequest, WorkerStatus, WorkerStatusReply,
@@ -9,8 +10,11 @@ use proto::status::{TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
-use super::stage::{ScenarioResult, arrives, begins, cast, failing, job, ms, stage, tell};
+use super::stage::{
+    JOB, SECOND_JOB, ScenarioResult, arrives, begins, cast, failing, job, ms, stage, tell,
+};
 use crate::faults::{Death, Fault};
+use crate::injected_bugs::InjectedBug;
 use crate::plans::JobPlan;
 use crate::process::ProcessSpec;
 use crate::story::{ScenarioEvent, Scene};
@@ -194,6 +198,38 @@ pub fn a_task_is_settled_and_nobody_holds_its_retry() -> ScenarioResult {
             }
             if !runs_of::<RunsLost>(record).is_empty() {
                 turn.fact("the balancer asked for the task");
+            }
+        }),
+    )
+}
+
+/// Fails all eight tasks of a job that another needs. Two retries overlap and miss task 0, which a
+/// late one does. The leader dies while the first two run.
+#[must_use]
+pub fn retries_add_up(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let retry = |number: u128, seconds, tasks: std::ops::Range<u64>| JobPlan {
+        job: JobId(SECOND_JOB.0 + number),
+        after: Duration::from_secs(seconds),
+        task_count: tasks.end - tasks.start,
+        retry_of: Some((JOB, tasks)),
+        ..job(1, ms(1_000))
+    };
+    let waiting =
+        JobPlan { job: SECOND_JOB, awaits: Some(JOB), needs_success: true, ..job(1, ms(10)) };
+    let plans = [retry(1, 10, 1..7), retry(2, 10, 5..8), retry(3, 30, 0..1)];
+    let mut world =
+        stage(cast(&[2, 2], [&[failing(&job(8, ms(10))), waiting], &plans[..]].concat()));
+    mistake.into_iter().for_each(|it| world.plant(it));
+    let mut is_first = true;
+    tell(
+        world,
+        Box::new(move |scene, turn| {
+            if matches!(scene.what, ScenarioEvent::Begins(job, ..) if job != JOB)
+                && let Some(leader) = scene.names("m").into_iter().find(|it| scene.leads(it))
+                && std::mem::take(&mut is_first)
+            {
+                turn.fact("the leader died during the retries");
+                turn.kill(scene, &leader, ms(3_000));
             }
         }),
     )

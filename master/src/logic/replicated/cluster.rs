@@ -603,7 +603,7 @@ impl Cluster {
             });
             if self.format >= 4 && run.state == TaskState::Done {
                 let accepted = without(run.tasks.clone(), &recorded.refused);
-                self.note_overtaken(run.job, &accepted, log_time_us);
+                self.note_done(run.job, &accepted, log_time_us);
                 if self.first_of(run.job) != run.job {
                     retries.insert(run.job);
                 }

@@ -132,6 +132,8 @@ pub struct Added {
     pub(crate) retried: TaskSet,
     /// The done tasks that another open part of the whole job had done before.
     pub(crate) overtaken: TaskSet,
+    /// For a retry: the log time at which it last did a task that no other open part had done.
+    pub(crate) result_us: u64,
     /// The log time from which tasks could start. It is 0 unless the job needs others or began held.
     pub(crate) ready_us: u64,
     /// The log index at which a retry with done tasks was last forgotten.

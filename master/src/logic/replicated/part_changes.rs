@@ -36,6 +36,12 @@ pub(super) fn retry_tasks(record: &Record<'_>) -> Result<Change, RecordError> {
         if cluster.jobs[&id].lacks_tasks() {
             runs.into_iter().for_each(|run| added(cluster, id).retried.insert(run));
             if !cluster.jobs[&id].lacks_tasks() {
+                // Until now, its done tasks could not be compared with those of other parts.
+                let job = &cluster.jobs[&id];
+                let done = Vec::from_iter(job.done.runs(0..job.task_count));
+                if !job.state.is_final() {
+                    cluster.note_done(id, &done, entry.log_time_us);
+                }
                 cluster.recheck(
                     cluster.dependents_of(id).collect(),
                     entry.index,

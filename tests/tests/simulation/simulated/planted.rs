@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_tests::injected_bugs::InjectedBug;
 use cluster_tests::runs::{run_while, run_with};
-use cluster_tests::scenarios::{machines, takeover};
+use cluster_tests::scenarios::{machines, results, takeover};
 use cluster_tests::trace::Print;
 use proto::time::Duration;
 
@@ -44,13 +44,14 @@ fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
 }
 
 #[test]
-fn bugs_about_long_tasks_and_bad_machines_are_found_by_their_stories() {
+fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
     let (elder, blind, second) =
         (InjectedBug::KilledElder, InjectedBug::BlindRetry, Duration::from_secs(1));
     let (duplicate, nameless) = (InjectedBug::DuplicateCompletion, InjectedBug::NoIntroduction);
     let stories = [
         (nameless, machines::a_node_is_cloned("w1", Some(nameless))),
         (nameless, machines::a_node_is_rolled_back("b2", Some(nameless))),
+        (InjectedBug::ShiftedRetry, results::retries_add_up(Some(InjectedBug::ShiftedRetry))),
         (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
             InjectedBug::UnheardSignal,
@@ -77,7 +78,7 @@ macro_rules! found {
             let mut all = vec![$(InjectedBug::$mistake),+];
             // Only their scripted scenarios find these bugs; the seeds do not.
             all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
-            all.push(InjectedBug::NoIntroduction);
+            all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry]);
             // The seeds need too long for these.
             all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));

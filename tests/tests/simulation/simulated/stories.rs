@@ -103,6 +103,13 @@ fn a_retry_that_no_worker_holds_is_found_and_dispatched() {
 }
 
 #[test]
+fn a_job_starts_once_several_retries_have_done_all_that_it_needs() {
+    let reported = results::retries_add_up(None);
+    happened(&reported, &["the leader died during the retries"]);
+    assert_eq!(reported.job(SECOND_JOB).state, JobState::Done);
+}
+
+#[test]
 fn a_submission_whose_acknowledgement_was_lost_is_accepted_once() {
     let reported = changes::the_acknowledgement_of_a_submission_is_lost();
     happened(&reported, &["the acknowledgement was lost", "it was submitted again"]);

@@ -60,25 +60,37 @@ impl Cluster {
         job.numbers().is_some_and(|it| it.at(0..job.task_count).all(|run| done.contains_all(run)))
     }
 
-    /// Records which of the tasks that job `id` has just done another open part had done before.
-    /// Readers order the parts that have ended by the time of that.
-    pub(super) fn note_overtaken(&mut self, id: JobId, done: &[Range<u64>], log_time_us: u64) {
+    /// Records which of the tasks that job `id` has just done another open part had done before, and
+    /// when a retry last did any other. Readers order the parts that have ended by the time of that.
+    pub(crate) fn note_done(&mut self, id: JobId, done: &[Range<u64>], log_time_us: u64) {
+        let overtaken = self.done_by_others(id, done, log_time_us);
+        let is_first = done.iter().any(|run| !overtaken.contains_all(run.clone()));
+        if is_first && self.first_of(id) != id {
+            Arc::make_mut(&mut self.jobs[&id]).added.result_us = log_time_us;
+        }
+        for run in overtaken.runs(0..self.jobs[&id].task_count) {
+            Arc::make_mut(&mut self.jobs[&id]).added.overtaken.insert(run);
+        }
+    }
+
+    /// Returns those of the tasks of job `id` that another open part has done.
+    fn done_by_others(&self, id: JobId, done: &[Range<u64>], log_time_us: u64) -> TaskSet {
         let is_open = |part: &Job| !part.state.is_final() || part.finished_us >= log_time_us;
         let others = self.parts(self.first_of(id));
         let others =
             others.filter(|(other, part)| *other != id && is_open(part) && !part.done.is_empty());
         let others: Vec<_> = others.filter_map(|(_, it)| Some((it.numbers()?, &it.done))).collect();
-        let Some(own) = others.first().and_then(|_| self.jobs.get(&id)?.numbers()) else { return };
-        let mut overtaken = Vec::new();
+        let mut overtaken = TaskSet::default();
+        let Some(own) = others.first().and_then(|_| self.jobs.get(&id)?.numbers()) else {
+            return overtaken;
+        };
         for (numbers, done_before) in &others {
             for run in done.iter().flat_map(|run| own.at(run.clone())) {
                 let both = done_before.runs(numbers.positions(run)).flat_map(|it| numbers.at(it));
-                overtaken.extend(both.map(|it| own.positions(it)));
+                both.for_each(|it| overtaken.insert(own.positions(it)));
             }
         }
-        for run in overtaken {
-            Arc::make_mut(&mut self.jobs[&id]).added.overtaken.insert(run);
-        }
+        overtaken
     }
 
     /// Starts the jobs that wait for a whole whose tasks are all done, although one of its `retries`

@@ -114,7 +114,7 @@ fn format_2_encoding_is_stable_and_a_later_format_is_refused() {
     };
     let mut cluster = Cluster::default();
     finish(&mut cluster, 7..9, "anna", "");
-    assert_eq!(tail(&cluster), [], "a master of version 0.1.0 has the same digest");
+    assert!(tail(&cluster).is_empty(), "a master of version 0.1.0 has the same digest");
     cluster.format = 2;
     change(&mut cluster, read(7, 8));
     assert_eq!(tail(&cluster), [2, 1, 7, 8, 5, 1, 5, 7]);

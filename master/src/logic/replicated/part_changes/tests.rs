@@ -142,6 +142,8 @@ fn of_two_open_retries_the_later_one_is_marked_and_together_they_start_a_waiting
         Vec::from_iter(set.runs(0..9).flatten())
     };
     assert_eq!([3, 4].map(overtaken), [[0], [1]]);
+    let [one, other] = [3, 4].map(|id| masters.cluster.jobs[&JobId(id)].added.result_us);
+    assert!(0 < one && one <= other, "the last report of retry 3 was overtaken");
     masters.submit(5, 2, |it, _| it.retry = Some(Retry { job: JobId(1), tasks: vec![5..6, 7..8] }));
     masters.end(5, 1..2, 0);
     assert!(!masters.waits(2));

@@ -34,6 +34,7 @@ pub(super) fn list(
             index: job.index.0,
             shrunk_index: job.added.shrunk_index,
             overtaken_count: job.added.overtaken.len(),
+            result_us: job.added.result_us,
             lacks_tasks: job.lacks_tasks().into(),
         });
         let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);
