@@ -11,8 +11,6 @@ use node::log::chain;
 use proto::name::NameError;
 use proto::status::ErrorCode;
 
-use crate::front_end::FrontEnd;
-
 /// The result of an operation of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -91,14 +89,12 @@ impl Error {
         self.detail
     }
 
-    /// Names the options in the message as its reader writes them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn spelled(self, reader: FrontEnd) -> Error {
+    /// Changes the message and the hint, unless they must stay as they are.
+    pub(crate) fn reworded(self, new: impl Fn(&str) -> String) -> Error {
         if self.is_verbatim {
             return self;
         }
-        let (text, hint) = (reader.spell(&self.text), self.hint.map(|it| reader.spell(&it)));
+        let (text, hint) = (new(&self.text), self.hint.map(|it| new(&it)));
         Error { text, hint, is_verbatim: true, ..self }
     }
 

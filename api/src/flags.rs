@@ -16,6 +16,7 @@ mod submit;
 
 pub use self::array::Numbers;
 pub use self::common::{ClusterArgs, OutputArgs, local_path};
+pub(crate) use self::directives::has_directives;
 pub use self::layers::variables;
 pub use self::reading::script;
 pub(crate) use self::reading::start_of;

@@ -1,5 +1,6 @@
 //! The four ways to use the library, and how each spells an option.
 
+use crate::error::Error;
 use crate::options::DECLARATIONS;
 
 /// The way in which a user speaks to the library.
@@ -17,22 +18,23 @@ pub enum FrontEnd {
 }
 
 /// The options that are not declared, and that messages name: the flag, the key and the method.
-const OTHERS: [[&str; 3]; 15] = [
-    ["array", "array", "Command::array"],
-    ["conda", "conda", "Command::import_conda"],
-    ["directives", "directives", "Command::directives"],
-    ["each-line", "each_line", "Command::each_line"],
-    ["env", "env", "Command::env"],
-    ["image", "image", "Command::import_image"],
-    ["in-place", "in_place", "Command::in_place"],
-    ["input", "inputs", "Command::input"],
-    ["keep-links", "keep_links", "Command::keep_links"],
+const OTHERS: [[&str; 3]; 16] = [
+    ["array", "array", "array"],
+    ["conda", "conda", "import_conda"],
+    ["directives", "directives", "directives"],
+    ["each-line", "each_line", "each_line"],
+    ["env", "env", "env"],
+    ["image", "image", "import_image"],
+    ["in-place", "in_place", "in_place"],
+    ["input", "inputs", "input"],
+    ["keep-links", "keep_links", "keep_links"],
     ["overwrite", "overwrite", "overwrites"],
-    ["reuse", "reuse", "Command::reuse"],
-    ["stdin", "stdin", "Command::stdin"],
-    ["table", "table", "Command::table"],
-    ["upload", "upload", "Command::upload_program"],
-    ["workdir", "workdir", "Command::workdir"],
+    ["reuse", "reuse", "reuse"],
+    ["script", "script", "script"],
+    ["stdin", "stdin", "stdin"],
+    ["table", "table", "table"],
+    ["upload", "upload", "upload_program"],
+    ["workdir", "workdir", "workdir"],
 ];
 
 impl FrontEnd {
@@ -57,15 +59,32 @@ impl FrontEnd {
 
     fn option(self, flag: &str) -> Option<String> {
         let declared = DECLARATIONS.iter().find(|it| it.flag() == flag);
-        let declared = declared.map(|it| (it.key, format!("Command::{}", it.method)));
-        let other = OTHERS.iter().find(|it| it[0] == flag).map(|it| (it[1], it[2].to_owned()));
-        let (key, method) = declared.or(other)?;
+        let other = || OTHERS.iter().find(|it| it[0] == flag).map(|it| (it[1], it[2]));
+        let (key, method) = declared.map(|it| (it.key, it.method)).or_else(other)?;
         match self {
             FrontEnd::Flags => None,
-            FrontEnd::Rust => Some(method),
+            FrontEnd::Rust => Some(method.to_owned()),
             FrontEnd::Http | FrontEnd::Python => Some(key.to_owned()),
         }
     }
+}
+
+impl Error {
+    /// Names the options in the message as its reader writes them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spelled(self, reader: FrontEnd) -> Error {
+        self.reworded(|text| reader.spell(text))
+    }
+}
+
+/// Returns the error for an option over HTTP that needs a file of this machine.
+pub(crate) fn local_file(option: &'static str) -> Error {
+    let hint = match option {
+        "command" => "send its text as `script`, or upload it and name it in `inputs`",
+        _ => "upload it first with PUT /api/v1/names/NAME, and write name:NAME",
+    };
+    Error::invalid(format!("`{option}` names a file of your machine")).with_hint(hint).about(option)
 }
 
 #[cfg(test)]
@@ -79,6 +98,6 @@ mod tests {
         assert_eq!(FrontEnd::Flags.spell(&message), message);
         let python = format!("raise `mem` (`outputs`, or `in_place`){rest}`hold`");
         assert_eq!(FrontEnd::Python.spell(&message), python);
-        assert_eq!(FrontEnd::Rust.spell("raise --mem"), "raise `Command::memory`");
+        assert_eq!(FrontEnd::Rust.spell("raise --mem"), "raise `memory`");
     }
 }

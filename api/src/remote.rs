@@ -20,8 +20,9 @@ mod origin;
 pub mod outline;
 mod tool;
 
-pub use self::conda::key_of as conda_key;
+pub use self::conda::{cuda_note, key_of as conda_key};
 pub use self::error::Error;
-pub use self::jobs::{Transfers, Watcher};
+pub(crate) use self::jobs::Transfers;
+pub use self::jobs::Watcher;
 pub use self::location::{Location, S3Location};
 pub use self::origin::{ImageSource, Import};

@@ -7,6 +7,8 @@ use std::path::Path;
 use client::{DraftProgram, Repair};
 use uuid::Uuid;
 
+use crate::error::Result;
+use crate::front_end::{FrontEnd, local_file};
 use crate::options::Limits;
 use crate::view::{Cause, TaskState};
 
@@ -28,7 +30,7 @@ pub struct Retry {
     pub(crate) name: Option<String>,
     pub(crate) limits: Limits,
     pub(crate) repair: Repair,
-    pub(crate) reads_local_files: bool,
+    pub(crate) front_end: FrontEnd,
     pub(crate) spares_done_tasks: bool,
 }
 
@@ -45,7 +47,7 @@ impl Retry {
             name: None,
             limits: Limits::new(),
             repair: Repair::default(),
-            reads_local_files: true,
+            front_end: FrontEnd::Rust,
             spares_done_tasks: false,
         }
     }
@@ -138,10 +140,20 @@ impl Retry {
         self
     }
 
-    /// Says that the user is on another machine, so that no path of the job is read on this one.
+    /// Takes a script with its arguments, or else a program with its arguments, if there is either.
     #[doc(hidden)]
-    pub fn for_remote_user(&mut self) -> &mut Retry {
-        self.reads_local_files = false;
+    pub fn words(&mut self, script: Option<Vec<u8>>, words: &[impl AsRef<OsStr>]) -> &mut Retry {
+        match (script, words) {
+            (Some(script), arguments) => self.script(script, arguments),
+            (None, [program, arguments @ ..]) => self.program(program.as_ref(), arguments),
+            (None, []) => self,
+        }
+    }
+
+    /// Says who has written the retry.
+    #[doc(hidden)]
+    pub fn written_by(&mut self, front_end: FrontEnd) -> &mut Retry {
+        self.front_end = front_end;
         self
     }
 
@@ -150,6 +162,23 @@ impl Retry {
     pub fn spare_done_tasks(&mut self) -> &mut Retry {
         self.spares_done_tasks = true;
         self
+    }
+
+    /// Finds the mistakes that need no cluster.
+    pub(crate) fn check(&self) -> Result<()> {
+        match (self.front_end, &self.repair.command, &self.repair.workdir) {
+            (FrontEnd::Http, Some((DraftProgram::Local(_), _)), _) => Err(local_file("command")),
+            (FrontEnd::Http, _, Some(_)) => Err(local_file("workdir")),
+            _ => self.limits.settings.check(),
+        }
+    }
+
+    /// Returns a note if a repaired script has `#REMUDA` lines.
+    pub(crate) fn note_of_directives(&self) -> Option<String> {
+        let Some((DraftProgram::Script(script), _)) = &self.repair.command else { return None };
+        crate::flags::has_directives(script).then(|| {
+            "a retry keeps the job's options, and reads no #REMUDA line: give it those that change".into()
+        })
     }
 
     pub(crate) fn selects(&self, run: &client::logic::answers::OutcomeRun) -> bool {

@@ -51,9 +51,13 @@ impl Upload {
         Upload { content: Content::Conda, ..Upload::new(file) }
     }
 
-    /// Returns the import, unless these are plain local files.
+    /// Returns false for plain local files, and fails for a wrong URL.
     #[doc(hidden)]
-    pub fn import(&self) -> Result<Option<Import>> {
+    pub fn is_import(&self) -> Result<bool> {
+        Ok(self.import()?.is_some())
+    }
+
+    pub(crate) fn import(&self) -> Result<Option<Import>> {
         let is_url = node::text::is_url(self.path.as_os_str().as_encoded_bytes());
         let not_text = || Error::invalid(format!("{:?} is not UTF-8", self.path));
         Ok(Some(match self.content {

@@ -29,6 +29,7 @@ mod report;
 mod ring;
 mod rows;
 mod secrets;
+mod status;
 mod storage;
 mod survey;
 mod task;
@@ -68,6 +69,8 @@ pub use self::report::{Report, Scan};
 pub use self::ring::{LackingBlock, LackingBlocks, Ring, RingNode};
 pub(crate) use self::rows::Rows;
 pub use self::secrets::{Secret, WorkerTrust};
+#[doc(hidden)]
+pub use self::status::Published;
 pub use self::storage::{Owner, Storage, StorageNode};
 pub use self::task::{Attempt, Tail, Task, Used};
 pub use self::task_map::TaskMap;

@@ -4,11 +4,10 @@
 //! The loop makes no decisions. It waits only for the network, because a balancer stores nothing on
 //! disk but its identity.
 
-use std::collections::BTreeMap;
-
 use node::daemon::{self, Daemon, DaemonError};
 use node::logic::network::{Greeting, NetworkEffect, NetworkEvent};
 use node::logic::updates::AlertLevel;
+use node::status::{BalancerStatus, SickNodes};
 use node::stop::Stop;
 use proto::ids::ClusterId;
 use proto::limits;
@@ -25,53 +24,35 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The most sick workers that a status lists.
 const SHOWN_WORKERS: usize = 100;
 
-/// The status that a balancer publishes as telemetry.
-#[derive(Debug, PartialEq, Serialize)]
-struct Status {
-    group: u64,
-    epoch: u64,
-    is_primary: bool,
-    job_count: usize,
-    pending_count: u64,
-    busy_count: u64,
-    worker_count: usize,
-    reachable_count: usize,
-    slot_count: u32,
+/// The status that a balancer publishes, with its counts of events.
+#[derive(Serialize)]
+struct Counted {
     #[serde(flatten)]
-    done: Counters,
-    #[serde(rename = "auxiliary_in_step")]
-    has_auxiliary: bool,
-    /// The reason why each sick worker is sick, by its UUID.
-    #[serde(rename = "sick_nodes")]
-    sick_workers: BTreeMap<String, String>,
+    status: BalancerStatus,
+    #[serde(flatten)]
+    counters: Counters,
 }
 
-impl Status {
-    fn of(logic: &Balancer, now: Instant) -> Status {
-        let (group, epoch) = logic.group().unwrap_or_default();
-        let (jobs, sick) = (logic.tasks().jobs(), logic.sick_workers(now).into_iter());
-        let (job_count, pending_count, busy_count) =
-            jobs.fold((0, 0u64, 0u64), |(jobs, pending, busy), (_, job)| {
-                let pending = pending.saturating_add(job.pending_count());
-                (jobs + 1, pending, busy.saturating_add(job.busy_count()))
-            });
-        Status {
-            group,
-            epoch: epoch.0,
-            is_primary: logic.is_primary(now),
-            job_count,
-            pending_count,
-            busy_count,
-            worker_count: logic.worker_count(),
-            reachable_count: logic.reachable_count(),
-            slot_count: logic.slot_count(),
-            done: logic.counters(),
-            has_auxiliary: logic.has_auxiliary(),
-            sick_workers: sick
-                .take(SHOWN_WORKERS)
-                .map(|it| (it.worker.to_string(), it.text))
-                .collect(),
-        }
+fn status_of(logic: &Balancer, now: Instant) -> BalancerStatus {
+    let (group, epoch) = logic.group().unwrap_or_default();
+    let (jobs, sick) = (logic.tasks().jobs(), logic.sick_workers(now).into_iter());
+    let (job_count, pending_count, busy_count) =
+        jobs.fold((0, 0u64, 0u64), |(jobs, pending, busy), (_, job)| {
+            let pending = pending.saturating_add(job.pending_count());
+            (jobs + 1, pending, busy.saturating_add(job.busy_count()))
+        });
+    BalancerStatus {
+        group,
+        epoch: epoch.0,
+        is_primary: logic.is_primary(now),
+        job_count,
+        pending_count,
+        busy_count,
+        worker_count: logic.worker_count(),
+        reachable_count: logic.reachable_count(),
+        slot_count: logic.slot_count(),
+        has_auxiliary: logic.has_auxiliary(),
+        sick_workers: sick.take(SHOWN_WORKERS).map(|it| (it.worker.to_string(), it.text)).collect(),
     }
 }
 
@@ -109,7 +90,7 @@ struct PublishedStatus {
     epoch: u64,
     is_primary: bool,
     has_auxiliary: bool,
-    sick_workers: BTreeMap<String, String>,
+    sick_workers: SickNodes,
 }
 
 struct Service {
@@ -157,8 +138,10 @@ impl Service {
     }
 
     fn publish(&mut self, now: Instant) {
-        let status = Status::of_change(&self.logic, now, &self.shown);
-        let Some(status) = status else { return };
+        if !self.shown.is_outdated(&self.logic, now) {
+            return;
+        }
+        let status = status_of(&self.logic, now);
         if status.is_primary != self.shown.is_primary || status.epoch != self.shown.epoch {
             let text = match status.is_primary {
                 true => {
@@ -190,20 +173,18 @@ impl Service {
             epoch: status.epoch,
             is_primary: status.is_primary,
         };
-        match serde_json::to_string(&status) {
-            Ok(json) => drop(self.daemon.publish(&json, Vec::new())),
-            Err(error) => tracing::warn!(%error, "the status has no JSON form"),
-        }
+        let counted = Counted { status, counters: self.logic.counters() };
+        self.daemon.publish(counted, Vec::new(), serde_json::to_string);
     }
 }
 
-impl Status {
-    /// Returns the status if it is due or something important has changed.
-    fn of_change(logic: &Balancer, now: Instant, shown: &PublishedStatus) -> Option<Status> {
+impl PublishedStatus {
+    /// Returns true if the next status is due, or something important has changed.
+    fn is_outdated(&self, logic: &Balancer, now: Instant) -> bool {
         let (_, epoch) = logic.group().unwrap_or_default();
-        let is_news = (logic.is_primary(now), epoch.0) != (shown.is_primary, shown.epoch)
-            || logic.has_auxiliary() != shown.has_auxiliary;
-        (now >= shown.due || is_news).then(|| Status::of(logic, now))
+        now >= self.due
+            || (logic.is_primary(now), epoch.0) != (self.is_primary, self.epoch)
+            || logic.has_auxiliary() != self.has_auxiliary
     }
 }
 

@@ -12,6 +12,7 @@ use node::daemon::{self, Daemon, system};
 use node::files::{Files, RealFiles};
 use node::logic::network::Dismissal;
 use node::logic::updates::AlertLevel;
+use node::status::MasterStatus;
 use node::stop::Stop;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
@@ -171,24 +172,20 @@ impl Service {
     fn publish(&mut self) {
         let member = self.logic.member();
         let sick = self.logic.unreachable_storage().into_iter();
-        let sick: Vec<String> = sick
-            .map(|(node, text)| format!(r#""{node}":{}"#, daemon::json_string(&text)))
-            .collect();
-        let status = format!(
-            r#"{{"leads":{},"term":{},"applied_index":{},"jobs":{},"has_room":{},"deletion_paused":{},"votes":{},"sick_nodes":{{{}}}}}"#,
-            self.logic.leads(),
-            member.term(),
-            member.applied_index(),
-            self.logic.cluster().jobs.len(),
-            member.space() == LogSpace::Enough,
-            self.logic.cluster().is_deletion_paused(),
-            self.votes(),
-            sick.join(","),
-        );
+        let status = MasterStatus {
+            leads: self.logic.leads(),
+            term: member.term().0,
+            applied_index: member.applied_index().0,
+            jobs: self.logic.cluster().jobs.len(),
+            has_room: member.space() == LogSpace::Enough,
+            deletion_paused: self.logic.cluster().is_deletion_paused(),
+            votes: Some(self.votes()),
+            sick_nodes: sick.map(|(node, text)| (node.to_string(), text)).collect(),
+        };
         let space = member.space();
         let is_full = space != LogSpace::Enough;
         let fault = is_full.then(|| "the disk of this master is full: free space on it".to_owned());
-        self.daemon.publish(&status, fault.into_iter().collect());
+        self.daemon.publish(status, fault.into_iter().collect(), serde_json::to_string);
         if std::mem::replace(&mut self.space, space) != space && !is_full {
             self.daemon.publisher.alert(AlertLevel::Change, "the disk has room for the log again");
         }

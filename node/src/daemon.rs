@@ -30,6 +30,7 @@ use crate::logic::refusal::Refusal;
 use crate::logic::updates::{AlertLevel, Publications};
 use crate::network::{Network, NetworkError};
 use crate::pubsub::{PubSubError, Publisher};
+use crate::status::{NodeStatus, Status};
 use crate::stop::Stop;
 use crate::{kept_port, machine};
 
@@ -244,12 +245,17 @@ impl Daemon {
         count
     }
 
-    /// Publishes the node's status, a JSON object with at least one field. Also watches the disk
-    /// and stores the access list, so call it every second.
+    /// Publishes the node's status, and returns its JSON. Also watches the disk and stores the access
+    /// list, so call it every second.
     ///
-    /// `faults` are the ways in which the node harms work, one sentence each. `remuda health` shows
-    /// them, and each new one is an alert. Returns the whole status.
-    pub fn publish(&mut self, status: &str, mut faults: Vec<String>) -> String {
+    /// `remuda health` shows the `faults`, and each new one is an alert. The caller provides `to_json`,
+    /// because `serde_json` in this package would break type inference in programs that use `client`.
+    pub fn publish<T, E: std::fmt::Debug>(
+        &mut self,
+        tier: T,
+        mut faults: Vec<String>,
+        to_json: fn(&Status<T>) -> Result<String, E>,
+    ) -> String {
         if let Some(warning) = self.disk.check(self.clock.now()) {
             tracing::warn!(folder = %self.folder.path().display(), "{warning}");
             self.publisher.alert(AlertLevel::Act, &warning);
@@ -263,25 +269,17 @@ impl Daemon {
             tracing::warn!("{fault}");
             self.publisher.alert(AlertLevel::Act, fault);
         }
-        let mut status = status.strip_suffix('}').unwrap_or(status).to_owned();
-        status += &format!(r#","refused_count":{}"#, self.network.counters().not_allowed);
-        if let Some(free) = self.disk.free_bytes {
-            status += &format!(r#","disk_free_bytes":{free}"#);
-        }
-        if let Some(id) = &self.disk.id {
-            status += &format!(r#","disk":"{id}""#);
-        }
-        if let Some(warning) = &self.disk.warning {
-            status += &format!(r#","disk_warning":{}"#, json_string(warning));
-        }
-        if !faults.is_empty() {
-            let listed: Vec<String> = faults.iter().map(|it| json_string(it)).collect();
-            status += &format!(r#","faults":[{}]"#, listed.join(","));
-        }
-        self.faults = faults;
-        status.push('}');
-        self.publisher.status(status.as_bytes());
-        status
+        self.faults.clone_from(&faults);
+        let node = NodeStatus {
+            refused_count: Some(self.network.counters().not_allowed),
+            disk_free_bytes: self.disk.free_bytes,
+            disk: self.disk.id.clone(),
+            disk_warning: self.disk.warning.clone(),
+            faults,
+        };
+        let json = to_json(&Status { tier, node }).expect("all keys of a status are texts");
+        self.publisher.status(json.as_bytes());
+        json
     }
 
     /// Binds the data folder to the cluster that accepted the node.
@@ -305,13 +303,6 @@ impl Drop for Daemon {
         self.network.access().iter().for_each(|list| self.access_file.store(list));
         self.access_file.finish();
     }
-}
-
-/// Quotes text for JSON. With `serde_json` in this package, its `PartialEq` implementations would
-/// break type inference in programs that use package `client`.
-#[must_use]
-pub fn json_string(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace(char::is_control, " "))
 }
 
 fn introduction(settings: &NodeConfig, folder: &DataFolder) -> io::Result<Introduction> {

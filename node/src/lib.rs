@@ -32,6 +32,7 @@ pub mod pool;
 pub mod process;
 pub mod pubsub;
 pub mod random;
+pub mod status;
 pub mod stop;
 pub mod text;
 pub mod units;

@@ -26,6 +26,8 @@ class Uses:
     imports: set[tuple[str, int, tuple[str, ...]]]
     texts: set[str]
     written: set[str]
+    # True for each name or text that only serves to write a file. The key of a name has True.
+    only_writes: dict[tuple[bool, str], bool]
 
     @functools.cached_property
     def globals(self) -> list[str]:
@@ -58,7 +60,7 @@ class Uses:
 
 @functools.lru_cache(maxsize=4096)
 def uses(code: types.CodeType) -> Uses:
-    found = Uses(set(), set(), set(), set(), set())
+    found = Uses(set(), set(), set(), set(), set(), {})
     for inner in _modules.nested_code(code):
         found.names.update(inner.co_names)
         found.texts.update(it for it in inner.co_consts if isinstance(it, str))
@@ -72,6 +74,12 @@ def uses(code: types.CodeType) -> Uses:
                 found.chains.add(chain)
             is_free = step.opname != "LOAD_DEREF" or step.argval in code.co_freevars
             chain = (step.argval,) if step.opname in _LOADS and is_free else ()
+            if chain or (step.opname == "LOAD_CONST" and isinstance(step.argval, str)):
+                key, after = (
+                    (bool(chain), step.argval),
+                    [it.argval for it in steps[at + 1 : at + 3]],
+                )
+                found.only_writes[key] = found.only_writes.get(key, True) and _writes(*after)
             if step.opname in ("STORE_GLOBAL", "DELETE_GLOBAL"):
                 found.written.add(step.argval)
             if step.opname == "IMPORT_NAME":
@@ -84,6 +92,12 @@ def uses(code: types.CodeType) -> Uses:
                     )
                 )
     return found
+
+
+def _writes(first: object = None, second: object = None) -> bool:
+    """True for what follows the path in `open(path, "a")`, `path.open("a")` or `path.write_text(…)`."""
+    mode = second if first == "open" else first
+    return mode in ("a", "ab", "at", "w", "wb", "wt") or first in ("write_text", "write_bytes")
 
 
 def imported(function: types.FunctionType) -> set[str]:

@@ -106,7 +106,7 @@ class Request:
     lines: list[str] | None = None
     each_line: str | None = None
     table: str | bytes | None = None
-    inputs: Sequence[tuple[str, str]] = ()
+    inputs: Sequence[tuple[str, str, bool]] = ()
     stdin: str | bytes | None = None
     keep_links: bool = False
     after: Sequence[str] = ()
@@ -252,12 +252,18 @@ def _table(value: Any) -> str | bytes:
     return os.fsencode(text.getvalue())
 
 
+def _is_literal(value: Input) -> bool:
+    """True for what is there under this very name. Release 0.3.0 knew no placeholders or "job:"."""
+    is_path = isinstance(value, (str, os.PathLike)) and os.path.lexists(value)
+    return is_path or isinstance(value, File)
+
+
 def _input(value: Input) -> str:
     if isinstance(value, File):
         return f"file:{value._stored().pointer[0]}/{value._inside}"
-    if isinstance(value, str):
+    if isinstance(value, str) and not (value.startswith("job:") and _is_literal(value)):
         return value
-    if isinstance(value, os.PathLike):
+    if isinstance(value, (str, os.PathLike)):
         # A path never is an address.
         return os.path.join(os.curdir, value) if ":" in os.fspath(value) else os.fspath(value)
     return f"job:{name_of(value)}"
@@ -289,6 +295,6 @@ _READERS: dict[str, Any] = {
     "lines": _lines,
     "each_line": os.fspath,
     "table": _table,
-    "inputs": lambda value: [(name, _input(it)) for name, it in value.items()],
+    "inputs": lambda value: [(name, _input(it), _is_literal(it)) for name, it in value.items()],
     "stdin": lambda value: value if isinstance(value, bytes) else _input(value),
 }

@@ -1,6 +1,6 @@
 """The keywords of the plain options.
 
-Generated from `api/src/options/declarations.rs`, by `UPDATE=1 make test-rust TESTS=keywords`.
+Generated from `api/src/options/declarations.rs`, by `UPDATE_EXPECT=1 make test-rust TESTS=keywords`.
 """
 
 from __future__ import annotations

@@ -59,6 +59,8 @@ class _Walk(Digester):
         # The labels of the parts that will differ in the next run, each with the class at fault.
         self.doubts: dict[str, str] = {}
         self.paths: set[str] = set()
+        # True for each path that the functions only write.
+        self.only_writes: dict[str, bool] = {}
 
     def form_of_part(self, label: str, value: Any) -> object:
         try:
@@ -172,6 +174,10 @@ class _Walk(Digester):
     def _function(self, function: types.FunctionType, cells: dict[str, Any]) -> object:
         uses, namespace = _bytecode.uses(function.__code__), function.__globals__
         self._modules.add(str(namespace.get("__name__")))
+        for (is_name, word), writes in uses.only_writes.items():
+            path = cells.get(word, namespace.get(word)) if is_name else word
+            if type(path) is str or issubclass(type(path), pathlib.PurePath):
+                self.only_writes[str(path)] = self.only_writes.get(str(path), True) and writes
         used: list[object] = []
         for name, *attributes in sorted(uses.chains):
             value = cells[name] if name in cells else namespace.get(name)
@@ -346,7 +352,12 @@ class Fingerprint:
         around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)
         around.update({_VERSION + name: it for name, it in _versions().items()})
         parts = walk.finish()
-        around.update({_INPUT + it: at for it in sorted(walk.paths) if (at := _essence.stamp(it))})
+        # Code counts by its content.
+        script = _modules.attributes(sys.modules.get(_scope.MAIN)).get("__file__")
+        own = {os.path.abspath(it) for it in (script, *code.files.values()) if isinstance(it, str)}
+        for path in sorted(it for it in walk.paths if not walk.only_writes.get(it)):
+            if (stamp := _essence.stamp(path)) and os.path.abspath(path) not in own:
+                around[_INPUT + path] = stamp
         return Record(parts, around)
 
     def doubts(self) -> list[str]:

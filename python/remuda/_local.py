@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import fcntl
 import operator
 import os
 import re
@@ -128,7 +129,7 @@ class LocalCluster:
         return connector
 
     def _start(self, command: list[str]) -> str:
-        until = time.monotonic() + _HANDOVER_SECONDS
+        until, has_failed = time.monotonic() + _HANDOVER_SECONDS, False
         while True:
             with tempfile.TemporaryFile("w+", errors="replace") as errors:
                 self._process = process = _spawn(command, errors.fileno())
@@ -138,13 +139,14 @@ class LocalCluster:
                 process.communicate(timeout=_END_SECONDS)
                 errors.seek(0)
                 reason = errors.read().strip().removeprefix("error: ")
-            if (holder := re.search(r"runs already, by process (\d+)", reason)) and _stays(
-                holder[1]
-            ):
+            holder = _holder(self.folder)
+            if holder and _stays(holder):
                 self._process = None
                 return Client(self.folder)._connection().address
-            if "runs already" not in reason or time.monotonic() > until:
+            # A holder that has just ended leaves no trace, so each failure gets a second try.
+            if (has_failed and holder is None) or time.monotonic() > until:
                 raise ClusterError(f"cannot start the local cluster: {reason}")
+            has_failed = holder is None
             time.sleep(0.2)
 
     def _stop(self) -> None:
@@ -196,6 +198,16 @@ class LocalCluster:
 
     def _repr_html_(self) -> str:
         return _notebook.titled(f"{type(self).__name__} in {self.folder}", Client(self)._overview)
+
+
+def _holder(folder: StrPath) -> str | None:
+    """Returns the process id in the lock file of a cluster, if a process holds that lock."""
+    with contextlib.suppress(OSError), open(os.path.join(folder, "lock")) as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return file.read().strip()
+    return None
 
 
 def _stays(supervisor: str) -> bool:

@@ -49,11 +49,8 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
         if source.startswith("name:"):
             source = "file:" + connection.files.name(source[5:])[0][0]
         is_recipe = kind == "conda" and os.path.isfile(source)
-        sees_cuda = "CONDA_OVERRIDE_CUDA" in os.environ or os.path.exists("/proc/driver/nvidia")
-        if is_recipe and options.resources.get("gpu") and not sees_cuda:
-            warn(
-                "conda may choose builds without CUDA here: set CONDA_OVERRIDE_CUDA, such as to 12.6"
-            )
+        if is_recipe and options.resources.get("gpu") and (note := _native.cuda_note()):
+            warn(note, "program")
         version = os.path.exists(source) and os.stat(source).st_ctime_ns
         key = (kind, source, _native.conda_key(source) if is_recipe else version)
         make = functools.partial(_tree, connection, kind, source, options.replicas)

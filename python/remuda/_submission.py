@@ -213,12 +213,19 @@ def nested(options: Options) -> Options:
             f"this call holds the resource {min(shared)!r}, so calls that need it too might wait for "
             "ever: submit them from the script, or from a call without it"
         )
+    software = tuple((name[1:], f"file:{tree[0]}") for name, tree in parent["software"].items())
+    return _below(options, parent["priority"], software, parent["owner"])
+
+
+@functools.lru_cache(maxsize=16)
+def _below(
+    options: Options, priority: int, software: tuple[tuple[str, str], ...], owner: str
+) -> Options:
     # Deeper calls run first, so that few calls wait at a time.
-    priority = min(max(options.priority, parent["priority"] + 1), 2**31 - 1)
+    priority = min(max(options.priority, priority + 1), 2**31 - 1)
     if not (options.image or options.conda):
-        software = parent["software"].items()
-        options = options.changed({name[1:]: f"file:{tree[0]}" for name, tree in software})
-    return dataclasses.replace(options.changed({"priority": priority}), owner=parent["owner"])
+        options = options.changed(dict(software))
+    return dataclasses.replace(options.changed({"priority": priority}), owner=owner)
 
 
 def _with_own_interpreters(options: Options) -> Options:

@@ -61,7 +61,8 @@ pub(crate) struct Request {
     lines: Option<Vec<OsString>>,
     each_line: Option<PathBuf>,
     table: Option<Content>,
-    inputs: Vec<(String, OsString)>,
+    /// Each with true if it names one path, whatever its braces.
+    inputs: Vec<(String, OsString, bool)>,
     stdin: Option<Content>,
     keep_links: bool,
     after: Vec<String>,
@@ -74,11 +75,7 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn commands(self, py: Python<'_>) -> PyResult<Vec<Command>> {
-        let mut command = match (&self.script, &self.args[..]) {
-            (Some(script), arguments) => Command::script(&script[..]).args(arguments).clone(),
-            (None, [program, arguments @ ..]) => Command::new(program).args(arguments).clone(),
-            (None, []) => Command::default(),
-        };
+        let mut command = Command::of_words(self.script.clone(), &self.args);
         command.upload_program(self.upload).keep_links(self.keep_links).umask(self.umask);
         self.set_tasks(&mut command);
         self.set_inputs(py, &mut command)?;
@@ -114,8 +111,11 @@ impl Request {
                 false => exception(py, error),
             })
         };
-        for (name, source) in &self.inputs {
-            command.input(name, parse(source)?);
+        for (name, source, is_literal) in &self.inputs {
+            match is_literal {
+                true => command.literal_input(name, parse(source)?),
+                false => command.input(name, parse(source)?),
+            };
         }
         match &self.stdin {
             Some(Content::Named(source)) => command.stdin(parse(source)?),
@@ -174,11 +174,7 @@ impl RetryRequest {
         for (name, value) in self.env {
             retry.env(name, value);
         }
-        match (self.script, &self.args[..]) {
-            (Some(script), arguments) => _ = retry.script(script, arguments),
-            (None, [program, arguments @ ..]) => _ = retry.program(program, arguments),
-            (None, []) => {}
-        }
+        retry.written_by(FrontEnd::Python).words(self.script, &self.args);
         Ok(retry)
     }
 }

@@ -37,5 +37,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(files::holds_keys, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::owner, module)?)?;
     module.add_function(wrap_pyfunction!(commands::check_option, module)?)?;
+    module.add_function(wrap_pyfunction!(library::cuda_note, module)?)?;
     module.add_function(wrap_pyfunction!(library::conda_key, module)?)
 }

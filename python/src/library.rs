@@ -1,7 +1,8 @@
 //! The methods of crate `remuda`. Views are returned as their JSON.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use pyo3::exceptions::PyValueError;
@@ -32,6 +33,12 @@ fn json(view: &impl Serialize) -> PyResult<String> {
 #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts only owned paths")]
 pub(crate) fn conda_key(py: Python<'_>, file: PathBuf) -> PyResult<String> {
     remuda::remote::conda_key(&file).map_err(|error| transfer_exception(py, error.into()))
+}
+
+/// Returns a warning for a conda file whose tasks need a GPU.
+#[pyfunction]
+pub(crate) fn cuda_note() -> Option<String> {
+    remuda::remote::cuda_note()
 }
 
 #[pyclass(frozen, module = "remuda._native")]
@@ -198,7 +205,19 @@ impl Library {
 
     fn download(&self, py: Python<'_>, source: OsString, to: PathBuf) -> PyResult<()> {
         self.transfer(py, move |cluster, watcher| {
-            download(cluster, &Source::parse(source)?, &to, watcher)
+            let watcher = RefCell::new(watcher);
+            // A download cannot be told to stop. Unwinding ends it, and removes its partial files.
+            let stop_if_left = |_| {
+                if watcher.borrow().has_left() {
+                    std::panic::resume_unwind(Box::new(()));
+                }
+            };
+            cluster.fetch(&Source::parse(source)?, Some(&to), stop_if_left, &mut |kind, text| {
+                // A script may well want only what the tasks have printed.
+                if kind != NoteKind::Files {
+                    watcher.borrow_mut().note(text);
+                }
+            })
         })
     }
 }
@@ -226,33 +245,4 @@ impl Library {
     ) -> PyResult<T> {
         self.0.watch(py, work)?.map_err(|error| transfer_exception(py, error))
     }
-}
-
-/// Fetches to a path, or into it if it is a folder.
-fn download(
-    cluster: &Cluster,
-    source: &Source,
-    to: &Path,
-    watcher: &mut dyn Watcher,
-) -> remuda::Result<()> {
-    let target = if to.is_dir() { to.join(source.file_name()) } else { to.to_owned() };
-    for path in target.parent().map(client::remove_leftovers).unwrap_or_default() {
-        watcher.note(&format!(
-            "removed {}, the leftover of a download that was killed",
-            path.display()
-        ));
-    }
-    // A download cannot be told to stop. Unwinding ends it, and removes its partial files.
-    let stop_if_left = |_| {
-        if watcher.has_left() {
-            std::panic::resume_unwind(Box::new(()));
-        }
-    };
-    let notes = cluster.download_with_kinds(source, &target, stop_if_left)?;
-    // A script may well want only what the tasks have printed.
-    notes.iter().filter(|it| it.0 != NoteKind::Files).for_each(|it| watcher.note(it.1));
-    if target != to && target.is_dir() {
-        watcher.note(&format!("{} exists, so the files are in {}", to.display(), target.display()));
-    }
-    Ok(())
 }

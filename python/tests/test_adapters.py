@@ -141,6 +141,17 @@ CASES = {
             (path := pathlib.Path("input.txt")).write_text(text)
             client.map(str, [path], name="files", resume="auto").result()
     """, "the input input.txt"),
+    "a log that calls write is no input": ("""
+        import pathlib
+        LOG, HERE = pathlib.Path("calls.log").absolute(), pathlib.Path(__file__)
+        def work(n):
+            with open(LOG, "a") as file:
+                return file.write(HERE.name)
+        for text in ("old", "newer"):
+            LOG.write_text(text)
+            HERE.touch()
+            client.map(work, [0], name="logged", resume="auto").result()
+    """, None),
     "an unstable value is noticed in the first run": ("""
         class Model:
             def __getstate__(self):
@@ -159,7 +170,7 @@ CASES = {
 def test_a_script_gets_its_result_and_only_true_warnings(apart, case):
     script, words = CASES[case]
     apart.run(script)
-    assert words in apart.stderr if words else "Warning" not in apart.stderr
+    assert words in apart.stderr if words else "Warning" not in apart.stderr, apart.stderr
 
 
 def test_a_dead_proxy_in_a_local_module_stops_nothing(apart):

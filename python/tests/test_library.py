@@ -146,3 +146,12 @@ def test_options_are_pickled_as_released_versions_do(client):
     assert "settings" not in state
     options = released.options(secrets=["A"], at_most=3, max_fails=0, cpus="all")._options
     assert pickle.loads(pickle.dumps(options)) == options
+
+
+def test_a_path_that_exists_is_taken_as_it_is(client, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("{index}", "job:a"):
+        (tmp_path / name).write_text(name)
+    inputs = {"a": "{index}", "b": "job:a", "c": client.upload("{index}")}
+    job = client.submit_command(["sh", "-c", "cd $REMUDA_INPUTS; cat a b c"], inputs=inputs)
+    assert [it.stdout for it in job] == [b"{index}job:a{index}"]

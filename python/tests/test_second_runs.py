@@ -99,6 +99,15 @@ def test_an_unfinished_line_of_c_stays_with_its_call(client):
     assert printed == [str(n) if n % 3 else "" for n in range(100)]
 
 
+def test_a_brief_call_cannot_silence_later_ones(client):
+    def work(n, kept=[]):  # noqa: B006
+        kept[:] = kept or [os.open(os.devnull, os.O_WRONLY)]
+        return os.write(1, b"x") if n % 100 == 99 else os.dup2(kept[0], 1)
+
+    job = client.options(echo=False).map(work, range(1000))
+    assert [job.output(n).stdout for n in range(99, 1000, 100)] == [b"x"] * 10
+
+
 def test_what_a_call_does_to_its_streams_leaves_later_calls_alone(client):
     def work(n):
         import io

@@ -5,6 +5,7 @@ import json
 import os
 import time
 import urllib.parse
+import urllib.request
 from xml.sax.saxutils import escape
 
 import pytest
@@ -160,7 +161,8 @@ def bucket(
             page += "</Contents>"
         return request.reply(200, f"<ListBucketResult>{page}</ListBucketResult>".encode())
 
-    site.set_keys("mock", site.serve(answer, certificate=None))
+    site.set_keys("mock", endpoint := site.serve(answer, certificate=None))
+    return endpoint
 
 
 def test_markers_become_folders_and_each_task_gets_its_object(site):
@@ -352,3 +354,28 @@ def test_odd_headers_of_objects_and_keys_that_may_not_list_do_no_harm(site):
     assert "gzip" in site.stderr
     site.run("remuda get name:odd s3://mock/drop/ --overwrite")
     assert objects["drop/a"] == objects["odd/a"]
+
+
+def test_http_sets_a_secret_and_exports_with_it(site):
+    objects, keys = {}, []
+    endpoint = bucket(site, objects, refuses=lambda it: keys.append(it.headers["Authorization"]))
+    site.run("echo text >x; remuda put x over-http")
+    with remuda.Client(site.cluster) as client:
+        base, secret = client.dashboard_link.split("/#/?login=")
+
+        def ask(method, path, login="", **body):
+            data = json.dumps(body).encode() if body else None
+            headers = {"Authorization": f"Bearer {login}", "Content-Type": "application/json"}
+            request = urllib.request.Request(f"{base}/api/v1/{path}", data, headers, method=method)
+            with urllib.request.urlopen(request, timeout=100) as answer:
+                return json.loads(answer.read() or "null")
+
+        login = ask("POST", "login", secret=secret)["login"]
+        value = f"AWS_ACCESS_KEY_ID=own\nAWS_SECRET_ACCESS_KEY=hidden\nAWS_ENDPOINT_URL={endpoint}"
+        ask("PUT", "secrets", login, name="s3://mock/http", value=value)
+        assert "s3://mock/http" in [it["name"] for it in ask("GET", "secrets", login)]
+        ask("POST", "exports", login, source="name:over-http", url="s3://mock/http/x")
+        ask("DELETE", "secrets?name=s3://mock/http", login)
+        assert "s3://mock/http" not in client.secrets()
+    assert objects == {"http/x": b"text\n"}
+    assert all("Credential=own/" in it for it in keys)

@@ -14,6 +14,7 @@ use node::files::RealFiles;
 use node::logic::network::Greeting;
 use node::logic::updates::AlertLevel;
 use node::pool::Pool;
+use node::status::StorageStatus;
 use node::stop::Stop;
 use proto::limits;
 use proto::status::Role;
@@ -211,18 +212,18 @@ impl Service {
         });
         let counters = self.reader.counters();
         let (get_count, get_bytes) = self.logic.answered();
-        let status = format!(
-            r#"{{"ring_version":{},"blocks":{},"block_bytes":{},"puts":{},"gets":{},"get_bytes":{},"damaged":{},"unrepaired":{}}}"#,
-            self.logic.ring_version(),
-            { counters.block_count },
-            { counters.block_bytes },
-            { counters.put_count },
-            get_count,
+        let status = StorageStatus {
+            ring_version: self.logic.ring_version().0,
+            blocks: counters.block_count,
+            block_bytes: counters.block_bytes,
+            puts: counters.put_count,
+            gets: get_count,
             get_bytes,
-            { counters.damaged_count },
-            self.logic.unrepaired_count(),
-        );
-        self.daemon.publish(&status, self.logic.hindrance().into_iter().collect());
+            damaged: counters.damaged_count,
+            unrepaired: Some(self.logic.unrepaired_count() as u64),
+        };
+        let faults = self.logic.hindrance().into_iter().collect();
+        self.daemon.publish(status, faults, serde_json::to_string);
     }
 
     /// Passes the results of the threads to the logic.

@@ -1,5 +1,6 @@
-//! The places of backups, and the stored files in them.
+//! Makes and reads backups.
 //!
+//! `steps.rs` has the order of the work, and `state.rs` keeps the masters' state.
 //! `vault.rs` encrypts what goes to S3. `archive.rs` keeps blocks in packs, in a folder or a vault, and
 //! `files.rs` moves them from and to a cluster. A restore has no cluster, so this process makes all
 //! requests itself. See `docs/decisions/storage/backups.md` for the reasons.
@@ -7,9 +8,10 @@
 mod archive;
 mod files;
 mod place;
+mod state;
+mod steps;
 mod vault;
 
-pub use self::archive::Archive;
-pub use self::files::{Copied, Tally};
-pub use self::place::Place;
-pub use self::vault::{Files, Vault};
+pub use self::files::Tally;
+pub use self::state::{Address, SavedState, Written};
+pub use self::steps::{Progress, refill};

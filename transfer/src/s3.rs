@@ -22,6 +22,7 @@ use remuda::remote::error::{Error, Result, fail};
 use remuda::remote::location::{S3Location, check_key};
 use remuda::remote::order::{CHANGED, Listing, Object, Part, Piece, Upload, quoted};
 
+pub(crate) use self::connector::IS_STALE;
 use self::connector::{Connector, Destination, IsTruncated};
 use crate::http::words_of;
 use crate::patience::{Passing, Setback, persist_with};

@@ -12,8 +12,8 @@ use remuda::remote::export::gather;
 use remuda::remote::image::manifest;
 use remuda::remote::location::{Location, S3Location};
 use remuda::remote::order::{
-    ANSWER, CHANGED, EXIT_NOT_REFUSED, INPUT, Identity, NOTE, OBJECTS, ORDER, Order, Part, Piece,
-    Upload,
+    ANSWER, CHANGED, EXIT_NOT_REFUSED, EXIT_STALE, INPUT, Identity, NOTE, OBJECTS, ORDER, Order,
+    Part, Piece, Upload,
 };
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ use crate::http::WAS_REFUSED;
 use crate::layer;
 use crate::meter::Meter;
 use crate::registry::Registry;
-use crate::s3::Bucket;
+use crate::s3::{Bucket, IS_STALE};
 use crate::web::{Download, Resource};
 
 /// The requests of one task at a time.
@@ -41,7 +41,11 @@ pub fn task_main() -> ExitCode {
     let settings = credentials::settings(&task.secret.unwrap_or_default()).unwrap_or_default();
     let keys = [KEY_ID, SECRET_KEY, TOKEN].into_iter().filter_map(|name| settings.get(name));
     eprintln!("{}", keys.fold(error.to_string(), |text, key| text.replace(key, "***")));
-    if WAS_REFUSED.load(Ordering::Relaxed) { ExitCode::FAILURE } else { EXIT_NOT_REFUSED.into() }
+    match [&IS_STALE, &WAS_REFUSED].map(|it| it.load(Ordering::Relaxed)) {
+        [true, _] => EXIT_STALE.into(),
+        [_, true] => ExitCode::FAILURE,
+        _ => EXIT_NOT_REFUSED.into(),
+    }
 }
 
 struct Task {

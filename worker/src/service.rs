@@ -16,6 +16,7 @@ use node::logic::explanations::explain_reply;
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
 use node::logic::refusal::Refusal;
 use node::logic::updates::AlertLevel;
+use node::status::WorkerStatus;
 use node::stop::Stop;
 use proto::ids::{Incarnation, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
@@ -24,7 +25,6 @@ use proto::messages::session::{ErrorReply, Pong};
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
-use serde_json::json;
 
 use crate::allocation::{Allocation, working_time};
 use crate::cgroup::{Cgroups, ProcessLimit};
@@ -429,23 +429,23 @@ impl Service {
 
     fn publish(&mut self, faults: Vec<String>) -> String {
         let inputs = self.inputs.status();
-        let status = json!({
-            "slots": self.slot_count,
-            "free_slots": self.logic.usable_slot_count(),
-            "held_runs": self.logic.held().run_count(),
-            "waiting_tasks": self.logic.held().waiting_count(),
-            "ended_tasks": self.logic.ended_count(),
-            "result_bytes": self.logic.result_bytes(),
-            "inputs": inputs.way,
-            "inputs_jobs": inputs.jobs,
-            "inputs_bytes": inputs.bytes,
-            "inputs_bytes_limit": inputs.limit,
-            "resources": self.logic.resources(),
-            "memory_limits": self.memory_limits,
-            "drained": self.logic.is_drained(),
-            "explanation": self.logic.explain(),
-        });
-        self.daemon.publish(&status.to_string(), faults)
+        let status = WorkerStatus {
+            slots: self.slot_count.into(),
+            free_slots: self.logic.usable_slot_count().into(),
+            held_runs: self.logic.held().run_count(),
+            waiting_tasks: self.logic.held().waiting_count(),
+            ended_tasks: self.logic.ended_count(),
+            result_bytes: self.logic.result_bytes(),
+            inputs: inputs.way.to_owned(),
+            inputs_jobs: inputs.jobs,
+            inputs_bytes: inputs.bytes,
+            inputs_bytes_limit: inputs.limit,
+            resources: Some(self.logic.resources()),
+            memory_limits: self.memory_limits.to_owned(),
+            drained: self.logic.is_drained(),
+            explanation: self.logic.explain(),
+        };
+        self.daemon.publish(status, faults, serde_json::to_string)
     }
 }
 

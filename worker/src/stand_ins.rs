@@ -118,7 +118,9 @@ impl StandIns {
         };
         let mut publisher = Publisher::without_socket(Publications::new(node, role, incarnation));
         // The filler gives it the length of a real worker's.
-        let status = json!({ "slots": slot_count, "filler": " ".repeat(350) }).to_string();
+        let status =
+            json!({ "slots": slot_count, "free_slots": slot_count, "filler": " ".repeat(350) })
+                .to_string();
         publisher.status(status.as_bytes());
         let (logic, due) = (Worker::new(setting, node::random::generator()?), self.clock.now());
         self.due.insert((due, self.all.len()));

@@ -3,15 +3,16 @@
 use client::logic::answers::NodeSummary;
 use client::{Client, Roster};
 use node::clock::Clock;
+use node::status::WorkerStatus;
 use node::stop::Stop;
 use proto::ids::NodeId;
 use proto::status::Role;
 use proto::time::Duration;
-use serde::Deserialize;
 
 use super::nodes::{described, select};
 use super::pause::pause;
 use crate::error::{Error, Result};
+use crate::view::Published;
 
 /// The interval between requests for the workers' status.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -21,14 +22,6 @@ const STATUS_AGE: Duration = Duration::from_millis(1_200);
 
 /// How long a worker may take to hear of a change, or may be silent before it counts as stopped.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The part of a worker's status that shows a drain.
-#[derive(Clone, Copy, Deserialize)]
-struct Status {
-    #[serde(default)]
-    drained: bool,
-    held_runs: u64,
-}
 
 /// The end of the wait for a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,11 +117,12 @@ fn unconfirmed(
     let mut heard_at = clock.now();
     loop {
         let statuses = client.statuses(&open)?;
-        let read = |text: Option<String>| serde_json::from_str::<Status>(&text?).ok();
-        let is_over = |it: Status| it.drained && (it.held_runs == 0 || until == Until::Confirmed);
+        let read = |json: Option<String>| Published::read(Role::Worker, json.as_deref()).worker;
+        let is_over =
+            |it: &WorkerStatus<_>| it.drained && (it.held_runs == 0 || until == Until::Confirmed);
         let statuses = open.into_iter().zip(statuses.into_iter().map(read));
-        let left: Vec<_> = statuses.filter(|(_, it)| !it.is_some_and(is_over)).collect();
-        if left.iter().any(|(_, it)| it.is_some_and(|it| it.drained)) {
+        let left: Vec<_> = statuses.filter(|(_, it)| !it.as_ref().is_some_and(is_over)).collect();
+        if left.iter().any(|(_, it)| it.as_ref().is_some_and(|it| it.drained)) {
             heard_at = clock.now();
         }
         let is_silent = left.iter().all(|(_, status)| status.is_none());

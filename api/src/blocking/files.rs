@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::logic::transfer::{PutReport, TransferError};
-use client::{Client, ClientError, FolderOptions, Links, Notes, Resolved};
+use client::{Client, ClientError, FolderOptions, Links, NoteKind, Notes, Resolved};
 use node::display::format_bytes;
 use proto::name::Pointer;
 use uuid::Uuid;
@@ -104,8 +104,38 @@ impl Cluster {
         self.download_with_kinds(source, to, progress).map(|notes| notes.texts().to_vec())
     }
 
+    /// Fetches as `remuda get` does: into `to` if that is a folder, and by default into the current one.
     #[doc(hidden)]
-    pub fn download_with_kinds(
+    pub fn fetch(
+        &self,
+        source: &Source,
+        to: Option<&Path>,
+        progress: impl FnMut(Transferred),
+        note: &mut dyn FnMut(NoteKind, &str),
+    ) -> Result<()> {
+        let folder = to.filter(|it| it.is_dir());
+        let target = match to.filter(|_| folder.is_none()) {
+            Some(path) => path.to_owned(),
+            None => folder.unwrap_or(Path::new("")).join(source.file_name()),
+        };
+        let parent = target.parent().filter(|it| !it.as_os_str().is_empty());
+        for path in client::remove_leftovers(parent.unwrap_or(Path::new("."))) {
+            let path = path.display();
+            note(
+                NoteKind::Transfer,
+                &format!("removed {path}, the leftover of a download that was killed"),
+            );
+        }
+        let notes = self.download_with_kinds(source, &target, progress)?;
+        notes.iter().for_each(|(kind, text)| note(kind, text));
+        if let Some(folder) = folder.filter(|_| target.is_dir()) {
+            let (folder, target) = (folder.display(), target.display());
+            note(NoteKind::Transfer, &format!("{folder} exists, so the files are in {target}"));
+        }
+        Ok(())
+    }
+
+    fn download_with_kinds(
         &self,
         source: &Source,
         to: &Path,

@@ -12,6 +12,7 @@ use super::cluster::Cluster;
 use super::job::Job;
 use crate::command::{CheckedCommand, Identity};
 use crate::error::{Error, ErrorKind, Result};
+use crate::front_end::FrontEnd;
 use crate::retry::Retry;
 use crate::transfer::Transferred;
 use crate::view::JobStatus;
@@ -88,6 +89,9 @@ impl Cluster {
     /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
     fn add_notes_of_cluster(&self, job: JobId, draft: &CheckedDraft, notes: &mut Notes) {
         let (client, settings, options) = (self.client(), draft.settings(), draft.options());
+        if options.is_transfer {
+            return;
+        }
         notes.add(NoteKind::Dependency, self.part_notes(options));
         notes.add(NoteKind::Dependency, client.pairing_notes(job, &options.results));
         if !options.after.is_empty()
@@ -141,7 +145,13 @@ impl Cluster {
 impl Job {
     /// Submits a new job that runs some tasks again. Returns `None` if there are no such tasks.
     pub fn retry(&self, retry: &Retry) -> Result<Option<Job>> {
-        retry.limits.settings.check()?;
+        retry
+            .check()
+            .and_then(|()| self.submit_retry(retry))
+            .map_err(|it| it.spelled(retry.front_end))
+    }
+
+    fn submit_retry(&self, retry: &Retry) -> Result<Option<Job>> {
         let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
         // A repeated request must choose the same tasks.
         let (client, whole) = (self.client(), self.whole()?.before(job));
@@ -168,7 +178,8 @@ impl Job {
         }
         notes.extend(self.renaming_note(&settings.name)?);
         notes.extend(client.repair::<Error>(&mut draft, &retry.repair)?);
-        if retry.reads_local_files {
+        notes.extend(retry.note_of_directives());
+        if retry.front_end != FrontEnd::Http {
             draft.look_in_place();
         }
         client.submit_retry(draft, job)?;
@@ -177,7 +188,7 @@ impl Job {
             format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)
         }));
         let mut kinds = Notes::default();
-        kinds.add(NoteKind::Retry, notes);
+        kinds.add(NoteKind::Retry, notes.iter().map(|it| retry.front_end.spell(it)));
         Ok(Some(self.cluster.noted_job(job, kinds)))
     }
 

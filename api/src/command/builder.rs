@@ -61,6 +61,8 @@ pub struct Command {
     pub(crate) step: Option<u64>,
     pub(crate) chosen: Option<Vec<Range<u64>>>,
     pub(crate) inputs: Vec<(String, Input)>,
+    /// The names of the inputs in whose paths braces are plain text.
+    pub(crate) literal_inputs: Vec<String>,
     pub(crate) stdin: Option<Input>,
     /// The temporary file that `stdin` names.
     pub(crate) stdin_file: Option<Arc<File>>,
@@ -146,6 +148,24 @@ impl Command {
     /// Describes a job that runs a script, which begins with `#!`. Its text is never changed.
     pub fn script(text: impl Into<Vec<u8>>) -> Command {
         Command { program: Program::Script(text.into()), ..Command::default() }
+    }
+
+    /// Describes a job of a script with its arguments, or else of a program with its arguments.
+    #[doc(hidden)]
+    pub fn of_words(script: Option<Vec<u8>>, words: &[impl AsRef<OsStr>]) -> Command {
+        let mut command = Command::default();
+        command.set_words(script, words);
+        command
+    }
+
+    pub(crate) fn set_words(&mut self, script: Option<Vec<u8>>, words: &[impl AsRef<OsStr>]) {
+        let (program, arguments) = match (script, words) {
+            (Some(script), arguments) => (Program::Script(script), arguments),
+            (None, [program, arguments @ ..]) => (Program::Path(program.into()), arguments),
+            (None, []) => return,
+        };
+        self.program = program;
+        self.args(arguments);
     }
 
     /// Sets the name under which reports and pages show the script.
@@ -284,8 +304,9 @@ impl Command {
             if item.contains(&0) || text.is_empty() && item.starts_with("\u{feff}".as_bytes()) {
                 return self.refuse("a line has a NUL byte or a byte order mark");
             }
+            // The reader of a text would drop these, as the traces of an editor.
             is_plain &=
-                !item.trim_ascii().is_empty() && !item.iter().any(|it| b"\r\n".contains(it));
+                !item.trim_ascii().is_empty() && !item.iter().any(|it| b"\r\n\x1a".contains(it));
             text.extend(item.iter().chain(&[0]));
         }
         // Short items between NUL bytes would look like UTF-16.
@@ -338,6 +359,13 @@ impl Command {
     pub fn input(&mut self, name: impl Into<String>, from: impl Into<Input>) -> &mut Command {
         self.inputs.push((name.into(), from.into()));
         self
+    }
+
+    /// Works like [`Command::input`], for a path that has no placeholders, whatever its braces.
+    #[doc(hidden)]
+    pub fn literal_input(&mut self, name: &str, from: Input) -> &mut Command {
+        self.literal_inputs.push(name.to_owned());
+        self.input(name, from)
     }
 
     /// Gives tasks a file as their standard input, which is otherwise empty.

@@ -18,10 +18,10 @@ use proto::description::{
 use proto::ids::JobId;
 
 use super::builder::{Command, Identity, Program, Start, Tasks};
-use super::input::{Drafted, Imports, Input};
+use super::input::{Braces, Drafted, Imports, Input};
 use crate::error::{Error, Result};
 use crate::flags::Numbers;
-use crate::front_end::FrontEnd;
+use crate::front_end::{FrontEnd, local_file};
 use crate::options::Limits;
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
@@ -87,11 +87,8 @@ impl Command {
 
     fn drafted(&self) -> Result<CheckedCommand> {
         self.mistake.clone().map_or_else(|| self.settings.check(), Err)?;
-        if let Some(option) = self.local_option().filter(|_| self.front_end == FrontEnd::Http) {
-            return Err(Error::invalid(format!("`{option}` names a file of your machine"))
-                .with_hint("upload it first with PUT /api/v1/names/NAME, and write name:NAME")
-                .about(option));
-        } else if !self.named_after.is_empty() {
+        self.refuse_local()?;
+        if !self.named_after.is_empty() {
             return Err(Error::invalid("the job waits for one that it names without a UUID")
                 .with_hint("Cluster::submit finds such a job"));
         }
@@ -117,8 +114,8 @@ impl Command {
         Ok(CheckedCommand { draft, identity, notes, imports, front_end, _stdin_file, implied })
     }
 
-    /// Returns an option that needs a file of this machine.
-    fn local_option(&self) -> Option<&'static str> {
+    /// Fails if a command that has come over HTTP needs a file of this machine.
+    pub(crate) fn refuse_local(&self) -> Result<()> {
         let is_local = |it: &Input| matches!(it, Input::Local(_));
         let is_in_registry =
             |it: &Input| matches!(it, Input::Url(url) if url.starts_with("docker://"));
@@ -134,11 +131,20 @@ impl Command {
             ("workdir", matches!(self.start, Start::CopyOf(_))),
             ("in_place", matches!(self.start, Start::InPlace(_))),
         ];
-        all.into_iter().find_map(|(option, is_local)| is_local.then_some(option))
+        let found = all.into_iter().find(|it| it.1 && self.front_end == FrontEnd::Http);
+        found.map_or(Ok(()), |(option, _)| Err(local_file(option)))
     }
 
     pub(crate) fn has_table(&self) -> bool {
         matches!(self.tasks, Tasks::Table(_))
+    }
+
+    /// Returns the meaning of braces in the path of an input.
+    fn braces_in(&self, input: &str) -> Braces {
+        match self.literal_inputs.iter().any(|it| it == input) {
+            true => Braces::Text,
+            false => Braces::of(self.has_table()),
+        }
     }
 
     /// Turns the text of `--array` into an array, or a choice among the lines.
@@ -150,8 +156,13 @@ impl Command {
             );
         }
         let numbers = Numbers::parse(&text)?;
-        if let Some(most) = numbers.at_most.filter(|_| !self.settings.has_own_cap()) {
-            self.limits(Limits::new().at_most(most));
+        match numbers.at_most {
+            Some(most) if self.settings.has_own_cap() => {
+                self.notes
+                    .add(NoteKind::Limits, [format!("--at-most replaces the %{most} of --array")]);
+            }
+            Some(most) => _ = self.limits(Limits::new().at_most(most)),
+            None => {}
         }
         let first = numbers.lowest();
         if matches!(self.tasks, Tasks::Lines(_) | Tasks::Table(_)) {
@@ -305,7 +316,7 @@ impl Command {
         for (name, input, software) in inputs.chain(stdin).chain(image).chain(conda) {
             let drafted = match software? {
                 Some(import) => Drafted::Files(imports.add(name.into(), import, String::new())),
-                None => input.draft(name, self.has_table(), imports)?,
+                None => input.draft(name, self.braces_in(name), imports)?,
             };
             match drafted {
                 Drafted::Files(input) => draft.inputs.push(input),
@@ -387,6 +398,7 @@ mod tests {
         assert_eq!(count(|it| it.numbers("5,1-3")), Some(4));
         assert_eq!(count(|it| it.numbers("0,2").lines(["a", "b", "c"])), Some(2));
         assert_eq!(count(|it| it.lines(["one\ntwo", "three", ""])), Some(3));
+        assert_eq!(count(|it| it.lines(["one", "\x1a"])), Some(2));
         let wrong: [fn(&mut Command) -> &mut Command; 10] = [
             |it| it.array(5..5),
             |it| it.array(5..),
@@ -447,7 +459,7 @@ mod tests {
             error.to_string()
         };
         assert!(error(FrontEnd::Flags).starts_with("--output takes"));
-        assert!(error(FrontEnd::Rust).starts_with("`Command::output` takes"));
+        assert!(error(FrontEnd::Rust).starts_with("`output` takes"));
         assert!(error(FrontEnd::Python).starts_with("`outputs` takes"));
     }
 }

@@ -74,7 +74,7 @@ impl Input {
             return Ok(Input::Job { job: job.to_owned(), path: path.to_owned() });
         } else if is_url(text.as_bytes()) {
             let url = text.to_str().ok_or_else(not_text)?;
-            return Location::parse(split_url(url, true).0)
+            return Location::parse(Braces::AnyWord.split_url(url).0)
                 .map(|_| url.into())
                 .map_err(Error::from);
         }
@@ -97,7 +97,7 @@ impl Input {
                 let last = if path.is_empty() { job } else { path.rsplit('/').next()? };
                 (!last.contains('{')).then(|| last.into())
             }
-            _ if has_placeholder(self.path(), has_table) => None,
+            _ if Braces::of(has_table).are_in(self.path()) => None,
             Input::Url(url) => Location::parse(url).ok()?.file_name().map(OsString::from),
             // `.` has a name only once it is resolved.
             Input::Local(path) => path
@@ -120,19 +120,19 @@ impl Input {
     pub(super) fn draft(
         &self,
         name: &str,
-        has_table: bool,
+        braces: Braces,
         imports: &mut Imports,
     ) -> Result<Drafted> {
         let name = String::from_utf8_lossy(&tidy_path(name.as_bytes())).into_owned();
         let wrong = |why: &str| Error::invalid(format!("the input {name:?} {why}"));
         let text = |path: Vec<u8>| String::from_utf8(path).map_err(|_| wrong("is not UTF-8"));
-        let is_divided = has_placeholder(self.path(), has_table);
+        let is_divided = braces.are_in(self.path());
         let (from, entry) = match self {
             Input::Local(path) if !is_divided => (InputFrom::Local(path.clone()), Vec::new()),
             Input::Local(_) => {
                 // Upload only the folder that is needed.
                 let mut parts: Vec<&[u8]> = self.path().split(|byte| *byte == b'/').collect();
-                let shared = parts.iter().take_while(|it| !has_placeholder(it, has_table)).count();
+                let shared = parts.iter().take_while(|it| !braces.are_in(it)).count();
                 let entry = tidy_path(&parts.split_off(shared).join(&b'/'));
                 let folder = parts.join(&b'/');
                 if folder.is_empty() {
@@ -143,7 +143,7 @@ impl Input {
                 (InputFrom::Local(OsString::from_vec(folder).into()), entry)
             }
             Input::Url(url) => {
-                let (shared, entry) = split_url(url, has_table);
+                let (shared, entry) = braces.split_url(url);
                 let location = Location::parse(shared)?;
                 if !entry.is_empty() && matches!(location, Location::Web { .. }) {
                     let text = "the URL of a web server is one file, and cannot have a placeholder";
@@ -232,18 +232,37 @@ fn check_task(job: &str, path: &str) -> Result<()> {
     )))
 }
 
-/// Splits a URL before the first part of its path that has a placeholder.
-fn split_url(url: &str, has_table: bool) -> (&str, &str) {
-    let is_placeholder =
-        |at: &usize| has_table || ["{index}", "{line}"].iter().any(|it| url[*at..].starts_with(it));
-    let first = url.match_indices('{').map(|it| it.0).find(is_placeholder);
-    url.split_at(first.and_then(|at| url[..at].rfind('/')).map_or(url.len(), |at| at + 1))
+/// The words in braces that are placeholders in a path.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Braces {
+    Text,
+    IndexAndLine,
+    /// The job has a table.
+    AnyWord,
 }
 
-fn has_placeholder(path: &[u8], has_table: bool) -> bool {
-    let opened = path.split(|it| *it == b'{').skip(1);
-    let mut words = opened.filter_map(|rest| rest.get(..rest.iter().position(|it| *it == b'}')?));
-    words.any(|word| matches!(word, b"index" | b"line") || has_table && !word.is_empty())
+impl Braces {
+    pub(super) fn of(has_table: bool) -> Braces {
+        if has_table { Braces::AnyWord } else { Braces::IndexAndLine }
+    }
+
+    /// Returns true if a path has a placeholder.
+    fn are_in(self, path: &[u8]) -> bool {
+        let opened = path.split(|it| *it == b'{').skip(1);
+        let mut words =
+            opened.filter_map(|rest| rest.get(..rest.iter().position(|it| *it == b'}')?));
+        words.any(|word| match self {
+            Braces::Text => false,
+            Braces::IndexAndLine => matches!(word, b"index" | b"line"),
+            Braces::AnyWord => !word.is_empty(),
+        })
+    }
+
+    /// Splits a URL before the first part of its path that has a placeholder.
+    fn split_url(self, url: &str) -> (&str, &str) {
+        let shared = url.split_inclusive('/').take_while(|it| !self.are_in(it.as_bytes()));
+        url.split_at(shared.map(str::len).sum())
+    }
 }
 
 #[cfg(test)]
@@ -265,15 +284,20 @@ mod tests {
             (name("b"), Some(("n/b", ""))),
             (Source::job(uuid::Uuid::max()).join("out").into(), None),
         ] {
-            let found = input.draft("a", false, &mut Imports::default()).ok().map(|it| match it {
-                Drafted::Files(DraftInput { from: InputFrom::Local(path), entry, .. }) => {
-                    (path.display().to_string(), entry)
-                }
-                Drafted::Files(DraftInput {
-                    from: InputFrom::Name { name, path }, entry, ..
-                }) => (name + &String::from_utf8_lossy(&path), entry),
-                _ => panic!("{input:?}"),
-            });
+            let found =
+                input.draft("a", Braces::IndexAndLine, &mut Imports::default()).ok().map(|it| {
+                    match it {
+                        Drafted::Files(DraftInput {
+                            from: InputFrom::Local(path), entry, ..
+                        }) => (path.display().to_string(), entry),
+                        Drafted::Files(DraftInput {
+                            from: InputFrom::Name { name, path },
+                            entry,
+                            ..
+                        }) => (name + &String::from_utf8_lossy(&path), entry),
+                        _ => panic!("{input:?}"),
+                    }
+                });
             assert_eq!(found.as_ref().map(|it| (&*it.0, &*it.1)), wanted, "{input:?}");
         }
     }

@@ -77,7 +77,7 @@ impl Command {
         if matches!(self.conda, Some(Input::Local(_)))
             && draft.settings().resources.contains_key("gpu")
         {
-            notes.add(NoteKind::Program, about_cuda());
+            notes.add(NoteKind::Program, crate::remote::cuda_note());
         }
         Ok(())
     }
@@ -106,14 +106,6 @@ fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
             format_bytes(size.bytes)
         )
     }))
-}
-
-fn about_cuda() -> Option<String> {
-    let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some()
-        || Path::new("/proc/driver/nvidia").exists();
-    let text = "this machine has no NVIDIA driver, so conda may choose builds without CUDA; set \
-                CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6";
-    (!sees_cuda).then(|| text.to_owned())
 }
 
 /// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.

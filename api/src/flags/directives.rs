@@ -27,8 +27,8 @@ impl Command {
     /// Returns a note if the script has `#REMUDA` lines, for a command that does not read them.
     pub(super) fn note_of_unread_directives(&self) -> Option<String> {
         let (name, script) = self.readable_program()?;
-        let has_some = text::lines(&script).any(|it| it.starts_with(b"#REMUDA -"));
-        has_some.then(|| format!("the {DIRECTIVE} lines of {name} count only with --directives"))
+        has_directives(&script)
+            .then(|| format!("the {DIRECTIVE} lines of {name} count only with --directives"))
     }
 
     /// Returns the name and the start of a script or a local program. If that is unreadable, a later
@@ -38,11 +38,14 @@ impl Command {
             let name = if self.script_name.is_empty() { "the script" } else { &self.script_name };
             return Some((name.to_owned(), script.into()));
         }
-        let path =
-            self.local_program().filter(|it| self.front_end != FrontEnd::Http && it.is_file())?;
+        let path = self.local_program().filter(|it| it.is_file())?;
         let start = start_of(&path, 1 << 20).ok().filter(|it| !it.starts_with(b"\x7fELF"))?;
         Some((path.display().to_string(), start.into()))
     }
+}
+
+pub(crate) fn has_directives(script: &[u8]) -> bool {
+    text::lines(script).any(|it| it.starts_with(b"#REMUDA -"))
 }
 
 /// Parses the `#REMUDA` lines before a script's first command.
@@ -113,13 +116,14 @@ fn parse(line: &[u8], reader: FrontEnd) -> Result<Submit, String> {
     }
 }
 
-/// Returns a flag whose value is read on this machine while it is parsed. The check of a command finds
-/// all other local files.
+/// Returns a flag whose value is read on this machine while it is parsed. [`Command::refuse_local`]
+/// finds all other local files.
 fn local_flag(flags: &Submit) -> Option<&'static str> {
     let lacks_value = |it: &OsString| !it.as_encoded_bytes().contains(&b'=');
     let all = [
         ("each-line", flags.each_line.is_some()),
         ("table", flags.table.is_some()),
+        ("input", flags.inputs.iter().any(|it| super::inputs::is_local(it))),
         ("env", flags.environment.iter().any(lacks_value)),
         ("stdin", flags.stdin.as_ref().is_some_and(|it| it == "-")),
     ];

@@ -7,27 +7,31 @@ use node::text::{is_url, tidy_path};
 
 use crate::command::Input;
 use crate::error::{Error, Result};
-use crate::front_end::FrontEnd;
 
-/// Parses `[NAME=]VALUE`.
-pub(super) fn read(text: &OsStr, has_table: bool, reader: FrontEnd) -> Result<(String, Input)> {
+/// Splits `[NAME=]VALUE`.
+fn split(text: &OsStr) -> (Option<OsString>, &OsStr) {
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
-    let (name, value) = match (parts.next().unwrap_or_default(), parts.next()) {
-        _ if is_url(text.as_bytes()) => (None, text.as_bytes()),
-        (name, Some(value)) => (Some(OsString::from_vec(tidy_path(name))), value),
-        (value, None) => (None, value),
-    };
+    match (parts.next().unwrap_or_default(), parts.next()) {
+        (name, Some(value)) if !is_url(text.as_bytes()) => {
+            (Some(OsString::from_vec(tidy_path(name))), OsStr::from_bytes(value))
+        }
+        _ => (None, text),
+    }
+}
+
+pub(super) fn is_local(text: &OsStr) -> bool {
+    matches!(Input::parse(split(text).1), Ok(Input::Local(_)))
+}
+
+pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Input)> {
+    let (name, value) = split(text);
     let wrong = |why: &str| Error::invalid(format!("--input {text:?} {why}")).about("inputs");
     if value.is_empty() {
         return Err(wrong("has nothing after the =").with_hint(
             "write NAME=VALUE: VALUE is a path, a URL, name:N[/PATH], file:UUID[/PATH] or job:JOB",
         ));
     }
-    let input = Input::parse(OsStr::from_bytes(value))?;
-    // Even the name of a local path would tell something about this machine.
-    if reader == FrontEnd::Http && matches!(input, Input::Local(_)) {
-        return Err(wrong("names a file of your machine").verbatim());
-    }
+    let input = Input::parse(value)?;
     let name = name.or_else(|| input.usual_name(has_table)).ok_or_else(|| wrong("has no name"));
     let name =
         name.and_then(|it| it.into_string().map_err(|_| wrong("has a name that is not UTF-8")));
@@ -44,7 +48,7 @@ mod tests {
 
     #[test]
     fn inputs_have_an_explicit_or_derived_name() {
-        let read = |text: &str| read(OsStr::new(text), false, FrontEnd::Flags);
+        let read = |text: &str| read(OsStr::new(text), false);
         for (text, name) in [
             ("data=/tmp/x", "data"),
             ("a/b=x=y", "a/b"),

@@ -38,6 +38,7 @@ impl Submit {
 impl Command {
     /// Returns this command with the flags of its script, if it wants them.
     pub(crate) fn with_directives(&self) -> Result<Command> {
+        self.refuse_local()?;
         let mut command = self.clone();
         match self.directives {
             Directives::Read => {}
@@ -85,19 +86,10 @@ impl Command {
 
     fn fill_program(&mut self, layers: &[Submit]) -> Result<()> {
         let words = layers.iter().map(|it| &it.command[..]).find(|it| !it.is_empty());
-        match (layers.iter().find_map(|it| it.script.as_ref()), words) {
-            (Some(path), words) => {
-                self.program = Program::Script(reading::script(path)?);
-                if path != Path::new("-") {
-                    self.script_name(path.to_string_lossy());
-                }
-                self.args(words.unwrap_or_default());
-            }
-            (None, Some([program, arguments @ ..])) => {
-                self.program = Program::Path(program.into());
-                self.args(arguments);
-            }
-            (None, _) => {}
+        let path = layers.iter().find_map(|it| it.script.as_deref());
+        self.set_words(path.map(reading::script).transpose()?, words.unwrap_or_default());
+        if let Some(path) = path.filter(|it| *it != Path::new("-")) {
+            self.script_name(path.to_string_lossy());
         }
         Ok(())
     }
@@ -122,8 +114,7 @@ impl Command {
     }
 
     fn fill_files(&mut self, flags: &Submit) -> Result<()> {
-        let inputs =
-            flags.inputs.iter().map(|it| inputs::read(it, self.has_table(), self.front_end));
+        let inputs = flags.inputs.iter().map(|it| inputs::read(it, self.has_table()));
         let inputs = inputs.collect::<Result<_>>()?;
         put_below(&mut self.inputs, inputs);
         match &flags.stdin {

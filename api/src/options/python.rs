@@ -1,13 +1,11 @@
-//! Generates the keywords of the Python package. `UPDATE=1` rewrites their file.
-
-use std::path::Path;
+//! Generates the keywords of the Python package. `UPDATE_EXPECT=1` rewrites their file.
 
 use super::declarations::{DECLARATIONS, Scope};
 use super::kind::Kind;
 
 const HEAD: &str = r#""""The keywords of the plain options.
 
-Generated from `api/src/options/declarations.rs`, by `UPDATE=1 make test-rust TESTS=keywords`.
+Generated from `api/src/options/declarations.rs`, by `UPDATE_EXPECT=1 make test-rust TESTS=keywords`.
 """
 
 from __future__ import annotations
@@ -53,10 +51,5 @@ fn module() -> String {
 
 #[test]
 fn the_keywords_are_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/remuda/_declared.py");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, module()).unwrap();
-    }
-    let is_current = std::fs::read_to_string(path).unwrap() == module();
-    assert!(is_current, "run: UPDATE=1 make test-rust TESTS=keywords");
+    expect_test::expect_file!["../../../python/remuda/_declared.py"].assert_eq(&module());
 }

@@ -51,6 +51,16 @@ pub fn key_of(file: &Path) -> Result<String> {
     Ok(Recipe::read(file).map_err(|it| it.at(file.display()))?.key())
 }
 
+/// Returns a warning for an environment that is built here for tasks with a GPU.
+#[must_use]
+pub fn cuda_note() -> Option<String> {
+    let sees_cuda = std::env::var_os("CONDA_OVERRIDE_CUDA").is_some()
+        || Path::new("/proc/driver/nvidia").exists();
+    let text = "this machine has no NVIDIA driver, so conda may choose builds without CUDA; set \
+                CONDA_OVERRIDE_CUDA to the workers' version, such as 12.6";
+    (!sees_cuda).then(|| text.to_owned())
+}
+
 impl Transfers<'_> {
     pub(crate) fn import_conda(&mut self, file: &Path) -> Result<Pointer> {
         let recipe = Recipe::read(file)?;

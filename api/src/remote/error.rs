@@ -26,6 +26,17 @@ impl Error {
         Error::Failed(node::log::chain(error))
     }
 
+    /// Creates the failure of an action on this machine.
+    pub fn cannot(action: impl fmt::Display, cause: &dyn std::error::Error) -> Error {
+        crate::Error::cannot(action, cause).into()
+    }
+
+    /// Adds the way out.
+    #[must_use]
+    pub fn hint(self, hint: &str) -> Error {
+        crate::Error::from(self).with_hint(hint).into()
+    }
+
     /// Puts the URL or path in front of the message.
     pub fn at(self, place: impl fmt::Display) -> Error {
         match self {

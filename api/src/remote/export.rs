@@ -21,9 +21,6 @@ use crate::{ErrorKind, Source};
 /// The most parts that S3 takes for one object.
 const PARTS: u64 = 10_000;
 
-/// The starts of the codes by which servers say that they no longer have an upload.
-const STALE: [&str; 4] = ["NoSuch", "NotFound", "InvalidPart", "InvalidArgument"];
-
 struct Export<'a> {
     remote: &'a Remote,
     to: S3Location,
@@ -39,7 +36,12 @@ struct Export<'a> {
 
 impl Transfers<'_> {
     /// Writes a file as an object, or the content of a folder below a prefix.
-    pub fn export(&mut self, source: &Source, to: &S3Location, overwrites: bool) -> Result<()> {
+    pub(crate) fn export(
+        &mut self,
+        source: &Source,
+        to: &S3Location,
+        overwrites: bool,
+    ) -> Result<()> {
         let (to, files) = self.objects_of(source, to)?;
         let remote = &self.remote(to.to_string())?;
         let mut export = Export {
@@ -60,11 +62,10 @@ impl Transfers<'_> {
             return result;
         }
         let is_cancelled = |job: &Job| job.status().is_ok_and(|it| it.state == JobState::Cancelled);
-        if can_resume
+        if result.is_err()
+            && can_resume
+            && !self.has_stale_upload
             && !jobs.last().is_some_and(is_cancelled)
-            && result
-                .as_ref()
-                .is_err_and(|it| !STALE.iter().any(|code| it.to_string().contains(code)))
         {
             let parts =
                 if uploads.is_empty() { "" } else { "; until then, its multipart uploads remain" };

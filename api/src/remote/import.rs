@@ -15,7 +15,7 @@ use crate::remote::outline::{Outline, parts};
 
 impl Transfers<'_> {
     /// Stores data or software, and gives it a name once all of it is durable.
-    pub fn import(&mut self, import: &Import, name: Option<&str>) -> Result<Pointer> {
+    pub(crate) fn import(&mut self, import: &Import, name: Option<&str>) -> Result<Pointer> {
         let imported = match import {
             Import::Data(location) => self.import_data(location),
             Import::Image(source) => self.import_image(source),

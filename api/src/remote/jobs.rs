@@ -15,7 +15,9 @@ use serde::de::DeserializeOwned;
 use crate::blocking::{Cluster, Job};
 use crate::remote::credentials::{self, ENDPOINT};
 use crate::remote::error::{Error, Result, fail};
-use crate::remote::order::{ANSWER, EXIT_NOT_REFUSED, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order};
+use crate::remote::order::{
+    ANSWER, EXIT_NOT_REFUSED, EXIT_STALE, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order,
+};
 use crate::view::JobStatus;
 use crate::{Command, Limits, Source, Transferred};
 
@@ -58,7 +60,7 @@ impl Watcher for Notes {
 }
 
 /// The transfers of one command.
-pub struct Transfers<'a> {
+pub(crate) struct Transfers<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) client: Client,
     pub(crate) watcher: &'a mut dyn Watcher,
@@ -66,9 +68,11 @@ pub struct Transfers<'a> {
     /// The user, as the masters name the owner of a job. It is known after the first job.
     owner: Option<String>,
     /// The priority of its jobs.
-    pub priority: i32,
+    pub(crate) priority: i32,
     /// True once the server has answered, so that its absence is an outage and not a wrong address.
     pub(crate) is_server_known: bool,
+    /// True if the last step has failed with [`EXIT_STALE`].
+    pub(crate) has_stale_upload: bool,
 }
 
 /// The order and the input files of one task.
@@ -145,7 +149,11 @@ impl Started<'_> {
 }
 
 impl<'a> Transfers<'a> {
-    pub fn new(cluster: &'a Cluster, replica_count: u8, watcher: &'a mut dyn Watcher) -> Self {
+    pub(crate) fn new(
+        cluster: &'a Cluster,
+        replica_count: u8,
+        watcher: &'a mut dyn Watcher,
+    ) -> Self {
         let client = cluster.client().with_replicas(replica_count);
         Transfers {
             cluster,
@@ -155,6 +163,7 @@ impl<'a> Transfers<'a> {
             owner: None,
             priority: 0,
             is_server_known: false,
+            has_stale_upload: false,
         }
     }
 
@@ -354,15 +363,17 @@ impl<'a> Transfers<'a> {
     }
 
     /// Takes the outputs of the tasks that are done. Returns the error of one that has failed.
-    fn collect(&self, id: JobId, started: &mut Started<'_>) -> Result<Option<String>> {
+    fn collect(&mut self, id: JobId, started: &mut Started<'_>) -> Result<Option<String>> {
         let (missing, mut reason) = (started.missing(), None);
         let job = self.cluster.job_with_id(id.to_uuid());
         let has_failures = job.status()?.failed > 0;
+        self.has_stale_upload = false;
         let mut all = self.client.outputs(id, 0..missing.len() as u64);
         while let Some(mut task) = all.next_task()? {
             if has_failures
                 && let Some(failed) = job.result(task.task_index)?.filter(|it| !it.success())
             {
+                self.has_stale_upload |= failed.exit_code == Some(EXIT_STALE.into());
                 let text = String::from_utf8_lossy(failed.stderr.trim_ascii());
                 let advice =
                     started.step.remote.advice(failed.exit_code != Some(EXIT_NOT_REFUSED.into()));

@@ -28,6 +28,9 @@ pub const KNOWN_VARIABLE: &str = "_REMUDA_SERVER_IS_KNOWN";
 /// The exit code of a task whose failure has nothing to do with credentials.
 pub const EXIT_NOT_REFUSED: u8 = 3;
 
+/// The exit code of a task whose server no longer has an upload, or will never take it.
+pub const EXIT_STALE: u8 = 4;
+
 /// The size of one request. It is a multiple of a block, and an export's task holds eight in memory.
 pub const PIECE_BYTES: u64 = 16 << 20;
 

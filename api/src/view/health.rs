@@ -14,7 +14,6 @@ use proto::messages::access::{AccessEntry, AccessQuery};
 use proto::status::{KeyRole, RingState, Role};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::storage::free_on_disks;
@@ -145,11 +144,12 @@ pub(super) fn health(survey: &Survey) -> Health {
         let address = it.node.plain_address();
         let text = match survey.heard.contains(&it.node.node) {
             true => format!("it runs, but cannot reach {address} from here; see `reachable`"),
-            false => survey.status(it)["disk_warning"].as_str()?.to_owned(),
+            false => survey.status(it).node.disk_warning.clone()?,
         };
         Some(format!("{} {}: {text}", it.node.role, roster.place(&it.node)))
     });
-    let is_paused = survey.nodes.iter().any(|it| is_true(survey.status(it), "deletion_paused"));
+    let mut masters = survey.nodes.iter().filter_map(|it| survey.status(it).master.as_ref());
+    let is_paused = masters.any(|it| it.deletion_paused);
     let paused = is_paused.then(|| "deletion is paused: remuda cluster resume-deletion".to_owned());
     let reset = survey.losses.as_ref().and_then(losses::warning);
     Health { state, tiers, warnings: paused.into_iter().chain(reset).chain(of_nodes).collect() }
@@ -162,7 +162,7 @@ fn has_only_personal_workers(client: &Client, survey: &Survey) -> bool {
     let is_shared = |it: AccessEntry| {
         it.role == KeyRole::Worker.to_wire() && workers.contains(&it.entry_uuid.into())
     };
-    let is_leading = nodes.iter().any(|it| is_true(survey.status(it), "leads"));
+    let is_leading = nodes.iter().any(|it| survey.status(it).leader().is_some());
     let keys = || client.ask(&AccessQuery::default(), &[]);
     client.credentials().is_some()
         && is_leading
@@ -239,24 +239,15 @@ fn is_walled_in(survey: &Survey) -> bool {
     !survey.heard.is_empty() && others().all(|it| it.status.is_none())
 }
 
-fn number(status: &Value, name: &str) -> u64 {
-    status.get(name).and_then(Value::as_u64).unwrap_or(0)
-}
-
-fn is_true(status: &Value, name: &str) -> bool {
-    status.get(name).and_then(Value::as_bool).unwrap_or(false)
-}
-
 fn masters(survey: &Survey) -> TierHealth {
     let (mut masters, nodes) = tier(Role::Master, survey);
-    let leading =
-        nodes.iter().map(|it| (it, survey.status(it))).filter(|(_, it)| is_true(it, "leads"));
+    let leading = nodes.iter().filter_map(|it| Some((it, survey.status(it).leader()?.term)));
     // A leader that was cut off may briefly claim to lead, but its term is lower.
-    let leader = leading.max_by_key(|(_, status)| number(status, "term"));
+    let leader = leading.max_by_key(|(_, term)| *term);
     let has_majority = masters.answering > masters.nodes / 2;
     match leader {
-        Some((leader, status)) if has_majority => {
-            let (address, term) = (survey.roster.place(&leader.node), number(status, "term"));
+        Some((leader, term)) if has_majority => {
+            let address = survey.roster.place(&leader.node);
             masters.text = format!("{address} leads in term {term}");
         }
         _ => {
@@ -267,7 +258,7 @@ fn masters(survey: &Survey) -> TierHealth {
     }
     // A listed master that has lost its log counts again only when it has caught up.
     let learners =
-        nodes.iter().filter(|it| survey.status(it)["votes"] == false).map(|it| it.node.node);
+        nodes.iter().filter(|it| survey.status(it).votes() == Some(false)).map(|it| it.node.node);
     let learners = survey.roster.listed(learners);
     if !learners.is_empty() {
         masters.degrade(&format!("not voting yet: {learners}"));
@@ -285,15 +276,14 @@ fn balancers(survey: &Survey) -> TierHealth {
     }
     let mut texts = Vec::new();
     for (group, members) in groups {
-        let primary = members.iter().map(|it| (it, survey.status(it)));
-        let primary = primary.filter(|(_, status)| is_true(status, "is_primary"));
-        let primary = primary.max_by_key(|(_, status)| number(status, "epoch"));
-        let Some((primary, status)) = primary else {
+        let primaries =
+            members.iter().filter_map(|it| Some((it, survey.status(it).primary()?.epoch)));
+        let Some((primary, epoch)) = primaries.max_by_key(|(_, epoch)| *epoch) else {
             balancers.state = HealthState::Down;
             texts.push(format!("group {group} has no active balancer"));
             continue;
         };
-        let (address, epoch) = (survey.roster.place(&primary.node), number(status, "epoch"));
+        let address = survey.roster.place(&primary.node);
         let others = members.iter().filter(|it| it.status.is_some()).count() - 1;
         let auxiliary = match others {
             0 => "no auxiliary",
@@ -313,8 +303,9 @@ fn balancers(survey: &Survey) -> TierHealth {
 
 fn workers(survey: &Survey) -> TierHealth {
     let (mut workers, nodes) = tier(Role::Worker, survey);
-    let sum = |name: &str| -> u64 { nodes.iter().map(|it| number(survey.status(it), name)).sum() };
-    let (slots, free) = (sum("slots"), sum("free_slots"));
+    let statuses = || nodes.iter().filter_map(|it| survey.status(it).worker.as_ref());
+    let slots: u64 = statuses().map(|it| it.slots).sum();
+    let free: u64 = statuses().map(|it| it.free_slots).sum();
     if nodes.iter().any(|it| it.status.is_some()) {
         workers.text = format!("{} of {slots} slots are busy", slots.saturating_sub(free));
     }
@@ -380,8 +371,7 @@ fn storage(survey: &Survey) -> TierHealth {
 
 /// Returns the damaged blocks that a node has yet to repair. One before 0.4.0 counts all that it found.
 fn unrepaired(survey: &Survey, node: &NodeState) -> u64 {
-    let status = survey.status(node);
-    status["unrepaired"].as_u64().unwrap_or_else(|| number(status, "damaged"))
+    survey.status(node).storage.as_ref().map_or(0, |it| it.unrepaired.unwrap_or(it.damaged))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use proto::messages::loss::LossState;
 use proto::status::{self as wire, Role};
 
 use super::health::{Health, health};
+use super::status::Published;
 use super::storage::{Owner, owners};
 use super::survey::Survey;
 use super::totals::Totals;
@@ -91,7 +92,8 @@ fn of_tiers(survey: &Survey, health: &Health) -> Vec<Metric> {
     });
     let nodes = survey.nodes.iter().map(|it| ([it.node.role.name(), state(it)], 1));
     let slots = survey.of(Role::Worker).into_iter().flat_map(|it| {
-        let (all, free) = (u64::from(it.node.slot_count), survey.status(it)["free_slots"].as_u64());
+        let all = u64::from(it.node.slot_count);
+        let free = survey.status(it).worker.as_ref().map(|it| it.free_slots);
         let busy = free.map_or(0, |free| all.saturating_sub(free));
         let rest = match (state(it), free) {
             ("ok", Some(_)) => "free",
@@ -152,16 +154,13 @@ fn of_nodes(survey: &Survey) -> Vec<Metric> {
             });
         Metric::new(name, help, ["tier", "node", "name"], values)
     };
-    let field = |name, help, field: &str| {
-        each(name, help, &|it| {
-            let value = &survey.status(it)[field];
-            value.as_u64().or(value.as_bool().map(u64::from))
-        })
+    let field = |name, help, value: fn(&Published) -> Option<u64>| {
+        each(name, help, &|it| value(survey.status(it)))
     };
     let lacking =
         |it: &NodeState| Some(survey.ring.as_ref()?.node(it.node.node)?.progress.lacking_count);
     let free = |it: &NodeState| {
-        it.storage.map(|it| it.free_bytes).or(survey.status(it)["disk_free_bytes"].as_u64())
+        it.storage.map(|it| it.free_bytes).or(survey.status(it).node.disk_free_bytes)
     };
     vec![
         each("node_up", "1 if the node answers, or the cluster hears from it", &|it| {
@@ -171,16 +170,18 @@ fn of_nodes(survey: &Survey) -> Vec<Metric> {
         field(
             "node_refused_total",
             "The connections and requests that it refused because of their key",
-            "refused_count",
+            |it| it.node.refused_count,
         ),
-        field("master_leader", "1 if the master leads", "leads"),
-        field("master_term", "The term of the master", "term"),
-        field(
-            "master_applied_index",
-            "The last log entry that the master has applied",
-            "applied_index",
-        ),
-        field("balancer_primary", "1 if the balancer dispatches", "is_primary"),
+        field("master_leader", "1 if the master leads", |it| {
+            Some(it.master.as_ref()?.leads.into())
+        }),
+        field("master_term", "The term of the master", |it| Some(it.master.as_ref()?.term)),
+        field("master_applied_index", "The last log entry that the master has applied", |it| {
+            Some(it.master.as_ref()?.applied_index)
+        }),
+        field("balancer_primary", "1 if the balancer dispatches", |it| {
+            Some(it.balancer.as_ref()?.is_primary.into())
+        }),
         each("storage_size_bytes", "The size of the file system", &|it| {
             Some(it.storage?.total_bytes)
         }),

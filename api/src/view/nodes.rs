@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::ring::report_if_quick;
+use super::status::Published;
 use super::text::plain_text;
 use super::words::{InputWay, RingState, Tier};
 use crate::blocking::Cluster;
@@ -60,8 +61,7 @@ impl Cluster {
             (self.client().recent_statuses(&roster.nodes)?, report_if_quick(self.client()));
         let nodes = roster.nodes.iter().zip(statuses).map(|(node, status)| {
             let (profile, answers) = (roster.profile(node.node), status.is_some());
-            let status: Value =
-                serde_json::from_str(&status.unwrap_or_default()).unwrap_or_default();
+            let worker = Published::read(node.role, status.as_deref()).worker;
             Node {
                 node: node.node.to_uuid(),
                 name: profile.name.clone(),
@@ -74,19 +74,17 @@ impl Cluster {
                 incarnation: node.incarnation.0,
                 group: node.group,
                 slots: node.slot_count,
-                busy_slots: status["slots"]
-                    .as_u64()
-                    .zip(status["free_slots"].as_u64())
-                    .filter(|_| node.role == proto::status::Role::Worker)
-                    .map(|(all, free)| all.saturating_sub(free)),
+                busy_slots: worker.as_ref().map(|it| it.slots.saturating_sub(it.free_slots)),
                 zone: node.zone.clone(),
                 machine: (!node.machine.is_nil()).then(|| node.machine.to_uuid()),
                 ring: ring
                     .as_ref()
                     .and_then(|it| it.node(node.node))
                     .map(|it| RingState::of(it.state)),
-                inputs: serde_json::from_value(status["inputs"].clone()).ok(),
-                resources: status["resources"].as_object().cloned(),
+                inputs: worker
+                    .as_ref()
+                    .and_then(|it| serde_json::from_value((*it.inputs).into()).ok()),
+                resources: worker.and_then(|it| it.resources),
             }
         });
         let mut nodes: Vec<Node> = nodes.collect();

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use client::{Client, OwnerUsage};
+use proto::status::Role;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::ring::report_if_quick;
+use super::status::Published;
 use super::words::RingState;
 use crate::blocking::Cluster;
 use crate::error::Result;
@@ -98,9 +99,8 @@ impl Cluster {
             .iter()
             .filter_map(|(node, it)| Some((node.clone(), it.as_ref()?.free_bytes)))
             .unzip();
-        let parse =
-            |it: Option<String>| serde_json::from_str(&it.unwrap_or_default()).unwrap_or_default();
-        let statuses: Vec<Value> = client.statuses(&answering)?.into_iter().map(parse).collect();
+        let read = |it: Option<String>| Published::read(Role::Storage, it.as_deref());
+        let statuses: Vec<_> = client.statuses(&answering)?.into_iter().map(read).collect();
         let free_bytes = free_on_disks(statuses.iter().zip(free));
         let nodes = states.into_iter().map(|(node, state)| {
             let on_ring = ring.as_ref().and_then(|it| it.node(node.node));
@@ -127,10 +127,10 @@ impl Cluster {
 }
 
 /// Adds up the free bytes of nodes, once for each disk that their statuses name.
-pub(super) fn free_on_disks<'a>(nodes: impl Iterator<Item = (&'a Value, u64)>) -> u64 {
+pub(super) fn free_on_disks<'a>(nodes: impl Iterator<Item = (&'a Published, u64)>) -> u64 {
     let mut seen = BTreeSet::new();
     nodes
-        .filter(|(status, _)| status["disk"].as_str().is_none_or(|it| seen.insert(it)))
+        .filter(|(status, _)| status.node.disk.as_ref().is_none_or(|it| seen.insert(it)))
         .map(|it| it.1)
         .sum()
 }

@@ -8,9 +8,9 @@ use client::{NodeState, Roster, survey_recent, survey_roster};
 use proto::ids::NodeId;
 use proto::messages::loss::LossState;
 use proto::status::Role;
-use serde_json::Value;
 
 use super::ring;
+use super::status::Published;
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -26,9 +26,9 @@ pub(super) struct Survey {
     pub(super) losses: Option<(LossState, String)>,
     /// The nodes that this machine cannot reach, although the cluster hears from them.
     pub(super) heard: BTreeSet<NodeId>,
-    statuses: BTreeMap<NodeId, Value>,
+    statuses: BTreeMap<NodeId, Published>,
     /// The judgements of the leading master on storage nodes, and of primaries on workers.
-    sick: BTreeMap<NodeId, Value>,
+    sick: BTreeMap<NodeId, String>,
 }
 
 impl Survey {
@@ -71,22 +71,20 @@ impl Survey {
         ring: Option<RingReport>,
     ) -> Survey {
         nodes.sort_by(|one, other| one.node.address.cmp(&other.node.address));
-        let parse =
-            |it: &NodeState| Some((it.node.node, serde_json::from_str(it.status.as_ref()?).ok()?));
-        let statuses: BTreeMap<NodeId, Value> = nodes.iter().filter_map(parse).collect();
-        let judges =
-            nodes.iter().filter(|it| matches!(it.node.role, Role::Master | Role::Balancer));
-        let judges = judges.filter_map(|it| statuses.get(&it.node.node));
-        let judges = judges.filter(|it| it["leads"] == true || it["is_primary"] == true);
-        let listed = judges.filter_map(|it| it["sick_nodes"].as_object()).flatten();
+        let read =
+            |it: &NodeState| (it.node.node, Published::read(it.node.role, it.status.as_deref()));
+        let statuses: BTreeMap<NodeId, Published> = nodes.iter().map(read).collect();
+        let of_leaders = statuses.values().filter_map(|it| Some(&it.leader()?.sick_nodes));
+        let of_primaries = statuses.values().filter_map(|it| Some(&it.primary()?.sick_workers));
+        let listed = of_leaders.chain(of_primaries).flatten();
         let sick =
             listed.filter_map(|(node, text)| Some((node.parse().ok()?, text.clone()))).collect();
         Survey { roster, nodes, ring, losses: None, heard: BTreeSet::new(), statuses, sick }
     }
 
-    /// Returns a node's status, or null if it is unresponsive or has not published one yet.
-    pub(super) fn status(&self, node: &NodeState) -> &Value {
-        self.statuses.get(&node.node.node).unwrap_or(&Value::Null)
+    /// Returns the status of one of its nodes.
+    pub(super) fn status(&self, node: &NodeState) -> &Published {
+        &self.statuses[&node.node.node]
     }
 
     /// Returns the nodes of a tier.
@@ -103,9 +101,8 @@ impl Survey {
     pub(super) fn faults(&self) -> Vec<(&NodeSummary, String)> {
         let mut faults = Vec::new();
         for node in &self.nodes {
-            let own = self.status(node)["faults"].as_array().into_iter().flatten();
-            let texts = own.chain(self.sick.get(&node.node.node)).filter_map(Value::as_str);
-            faults.extend(texts.map(|it| (&node.node, it.to_owned())));
+            let texts = self.status(node).node.faults.iter().chain(self.sick.get(&node.node.node));
+            faults.extend(texts.map(|it| (&node.node, it.clone())));
         }
         faults.dedup();
         faults

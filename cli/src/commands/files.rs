@@ -2,10 +2,10 @@
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use node::stop::Stop;
-use remuda::remote::{S3Location, Transfers};
+use remuda::remote::S3Location;
 use remuda::{Source, Upload};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::{Context, Failure};
@@ -42,10 +42,10 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     if let Some(name) = name {
         upload.name(name);
     }
-    let (file, notes) = if let Some(import) = upload.import()? {
-        let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
-        let stored = Transfers::new(&cluster, replicas, &mut bar).import(&import, name)?;
-        (stored.file.to_uuid(), Vec::new())
+    // A wrong URL is reported even if no cluster is found.
+    let (file, notes) = if upload.is_import()? {
+        let file = cluster(&flags.cluster_args)?.import(&upload, &mut RemoteBar::default())?;
+        (file.expect("it is an import"), Vec::new())
     } else if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
         let outputs = Source::parse(path)?;
         let name = name.ok_or_else(|| {
@@ -78,25 +78,16 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
     if let Some(url) = url_of(flags.to.as_deref().map(Path::as_os_str).unwrap_or_default())? {
-        let (to, cluster) = (S3Location::parse(url)?, cluster(&flags.cluster_args)?);
-        let mut bar = RemoteBar::default();
-        return Ok(Transfers::new(&cluster, 0, &mut bar).export(&source, &to, flags.overwrite)?);
+        S3Location::parse(url)?;
+        let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
+        return Ok(cluster.export_watched(&source, url, flags.overwrite, &mut bar)?);
     } else if flags.overwrite {
         return Err(Failure::usage("--overwrite is only for a destination in S3"));
     }
-    let to = match &flags.to {
-        Some(to) if to.is_dir() => to.join(source.file_name()),
-        Some(to) => to.clone(),
-        None => PathBuf::from(source.file_name()),
-    };
-    let cluster = cluster(&flags.cluster_args)?;
-    guard_download(&to)?;
-    let mut bar = TransferBar::default();
-    let notes = cluster.download(&source, &to, move |so_far| bar.show(so_far))?;
-    output::notes(notes);
-    if let Some(folder) = flags.to.as_ref().filter(|it| **it != to && to.is_dir()) {
-        output::note(&format!("{} exists, so the files are in {}", folder.display(), to.display()));
-    }
+    let (cluster, mut bar) = (cluster(&flags.cluster_args)?, TransferBar::default());
+    guard_download()?;
+    let show = move |so_far| bar.show(so_far);
+    cluster.fetch(&source, flags.to.as_deref(), show, &mut |_, text| output::note(text))?;
     // The download succeeded, so ignore it if the masters have stopped responding since.
     let job = job_of(&source).and_then(|job| cluster.job(&job).and_then(|it| it.status()).ok());
     output::notes(
@@ -105,16 +96,8 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes the leftovers of killed downloads next to `to`, and installs a signal handler that
-/// cleans up this download.
-fn guard_download(to: &Path) -> Result<(), Failure> {
-    let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    for path in client::remove_leftovers(folder) {
-        output::note(&format!(
-            "removed {}, the leftover of a download that was killed",
-            path.display()
-        ));
-    }
+/// Installs a signal handler that cleans up the download.
+fn guard_download() -> Result<(), Failure> {
     let failed = || "watch for signals".to_owned();
     node::stop::survive_file_size_limit().context(failed)?;
     let stop = Stop::on_signals().context(failed)?;

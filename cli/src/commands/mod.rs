@@ -7,8 +7,6 @@
 mod access;
 mod accounting;
 mod backup;
-mod backup_hold;
-mod backup_state;
 mod change;
 mod check;
 mod cluster;

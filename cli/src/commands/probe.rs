@@ -5,6 +5,7 @@ use launch::serve::AnyTier;
 use proto::access::with_key;
 use proto::status::Role;
 use remuda::admin::keys::connect_as;
+use remuda::view::Published;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
@@ -32,9 +33,9 @@ pub(super) fn run(probe: Probe) -> Result<(), Failure> {
     };
     own.address = address;
     let status = client.statuses(std::slice::from_ref(&own)).or_fail()?.pop().flatten();
-    let status: serde_json::Value =
-        serde_json::from_str(&status.unwrap_or_default()).unwrap_or_default();
-    match own.role != Role::Master || status["votes"] == true {
+    match own.role != Role::Master
+        || Published::read(own.role, status.as_deref()).votes() == Some(true)
+    {
         true => Ok(()),
         false => Err(Failure::failed("the master does not vote yet")),
     }

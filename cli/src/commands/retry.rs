@@ -1,8 +1,8 @@
 //! `remuda retry`: creates a new job from the failed or cancelled tasks of another job.
 
-use remuda::Retry;
 use remuda::flags::{script, variables};
 use remuda::view::Retried;
+use remuda::{FrontEnd, Retry};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::{self, json};
@@ -25,7 +25,7 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
         (false, true) => (Retry::cancelled(), "cancelled"),
         (_, false) => (Retry::failed(), "failed"),
     };
-    retry.limits(&flags.limits);
+    retry.written_by(FrontEnd::Flags).limits(&flags.limits);
     if let Some(name) = &flags.name {
         retry.name(name);
     }
@@ -33,11 +33,7 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
     flags.exit_code.map(|it| retry.exit_code(it));
     flags.workdir.as_ref().map(|folder| retry.workdir(folder));
     variables(&flags.environment)?.into_iter().for_each(|(name, value)| _ = retry.env(name, value));
-    if let Some(path) = &flags.script {
-        retry.script(script(path)?, command);
-    } else if let Some((program, arguments)) = command.split_first() {
-        retry.program(program, arguments);
-    }
+    retry.words(flags.script.as_deref().map(script).transpose()?, command);
     let such = if flags.cause.is_some() || flags.exit_code.is_some() { "such " } else { "" };
     let cluster = cluster(&flags.listing.cluster_args)?;
     let other = job_to_read(&cluster, &job)?;

@@ -187,6 +187,8 @@ fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<&'static str> {
         None if *start != Start::Scratch && !is_sent => {
             "the retry runs the stored command, with the files of its folder as they are now"
         }
-        None => "the retry runs the stored program; give a repaired one after --, or with --script",
+        None => {
+            "the retry runs the stored program; give a repaired one with --script, or as a command: remuda retry JOB -- PROGRAM"
+        }
     })
 }

@@ -104,16 +104,6 @@ pub(super) fn page_size(limit: Option<u32>) -> problem::Result<u32> {
     size.ok_or_else(|| Code::Invalid.because("the limit is from 1 to 1000"))
 }
 
-/// Refuses a program that would be uploaded from this machine.
-pub(super) fn installed(program: &str) -> problem::Result<&str> {
-    if program.contains('/') && !program.starts_with('/') {
-        return Err(Code::Invalid
-            .because(format!("the program {program:?} is a relative path"))
-            .hint("send its text as `script`, or upload it and name it in `inputs`"));
-    }
-    Ok(program)
-}
-
 pub(super) fn stored(text: &str) -> problem::Result<Source> {
     let hint = "upload it first with PUT /api/v1/names/NAME, and write name:NAME";
     text.parse().map_err(|error| Problem::from(error).hint(hint))

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use remuda::view::{Cause, JobSearch, JobState, JobStatus, Retried, Stream, TaskRun, TaskState};
-use remuda::{Limits, Retry, Uuid};
+use remuda::{FrontEnd, Limits, Retry, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::inputs::{Nothing, WithOptions, installed, page_size};
+use super::inputs::{Nothing, WithOptions, page_size};
 use crate::call::Call;
 use crate::problem::{Code, Result};
 use crate::route::{Pace, Route};
@@ -218,18 +218,14 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
 fn retry(call: &Call, WithOptions(new, limits): WithOptions<NewRetry, Limits>) -> Result<Retried> {
     let NewRetry { job, cancelled, cause, exit_code, name, script, command, env } = new;
     let mut retry = if cancelled == Some(true) { Retry::unsuccessful() } else { Retry::failed() };
-    retry.for_remote_user().limits(&limits);
+    retry.written_by(FrontEnd::Http).limits(&limits);
+    retry.words(script.map(String::into_bytes), &command.unwrap_or_default());
     job.map(|it| retry.id(it));
     cause.map(|it| retry.cause(it));
     exit_code.map(|it| retry.exit_code(it));
     name.map(|it| retry.name(it));
     for (name, value) in env.unwrap_or_default() {
         retry.env(name, value);
-    }
-    match (script, &command.unwrap_or_default()[..]) {
-        (Some(script), arguments) => _ = retry.script(script, arguments),
-        (None, [program, arguments @ ..]) => _ = retry.program(installed(program)?, arguments),
-        (None, []) => {}
     }
     let job = call.job()?.retry(&retry)?;
     Ok(job.ok_or_else(|| Code::NotFound.because("the job has no such tasks"))?.status()?.into())

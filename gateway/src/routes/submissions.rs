@@ -14,7 +14,7 @@ use remuda::{Command, Flow, FrontEnd, Input, Settings, Source, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::inputs::{self, Nothing, WithOptions, installed, stored};
+use super::inputs::{self, Nothing, WithOptions, stored};
 use super::transfers::Waiter;
 use crate::call::Call;
 use crate::pipe;
@@ -147,7 +147,11 @@ fn submit(call: &Call, body: &Body, id: Option<Uuid>) -> Result<Accepted> {
 }
 
 fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
-    let mut command = program(new)?;
+    if new.script.is_none() && new.command.is_empty() {
+        return Err(Code::Invalid.because("the job needs a `command` or a `script`"));
+    }
+    inputs::timeout(new.timeout.as_deref())?;
+    let mut command = Command::of_words(new.script.clone().map(String::into_bytes), &new.command);
     command.written_by(FrontEnd::Http, None).settings(settings);
     set_tasks(call, new, &mut command)?;
     for (name, source) in &new.inputs {
@@ -178,26 +182,16 @@ fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
     Ok(command)
 }
 
-fn program(new: &NewJob) -> Result<Command> {
-    let (mut command, arguments) = match (&new.script, &new.command[..]) {
-        (Some(script), arguments) => (Command::script(script.as_bytes()), arguments),
-        (None, [program, arguments @ ..]) => (Command::new(installed(program)?), arguments),
-        (None, []) => return Err(Code::Invalid.because("the job needs a `command` or a `script`")),
-    };
-    command.args(arguments);
-    Ok(command)
-}
-
 fn input(text: &str) -> Result<Input> {
     Ok(match Input::parse(text)? {
         Input::Job { job, path } if let Ok(id) = job.parse() => Source::job(id).join(path).into(),
-        Input::Local(_) => stored(text)?.into(),
         other => other,
     })
 }
 
 fn umask(text: &str) -> Result<u32> {
-    let mask = u32::from_str_radix(text, 8).ok().filter(|it| *it <= 0o777);
+    let mask =
+        u32::from_str_radix(text, 8).ok().filter(|it| *it <= 0o777 && !text.starts_with('+'));
     mask.ok_or_else(|| Code::Invalid.because("umask: expected three octal digits, such as 027"))
 }
 

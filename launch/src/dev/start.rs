@@ -14,6 +14,7 @@ use proto::ids::ClusterId;
 use proto::status::Role;
 use proto::time::Duration;
 use remuda::admin::masters;
+use remuda::view::Published;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -489,7 +490,7 @@ fn do_all_vote(client: &client::Client, plan: &Plan) -> bool {
     let mut own = Vec::from_iter(members.iter().map(|it| it.summary.clone()));
     own.retain(|it| plan.of(Role::Master).any(|planned| planned.listen == it.plain_address()));
     let votes =
-        |status: &Option<String>| status.as_ref().is_some_and(|it| it.contains(r#""votes":true"#));
+        |it: &Option<String>| Published::read(Role::Master, it.as_deref()).votes() == Some(true);
     client.statuses(&own).is_ok_and(|all| all.iter().all(votes))
 }
 

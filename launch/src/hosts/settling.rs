@@ -187,6 +187,17 @@ impl Admin {
         Ok(self.nodes()?.into_iter().find(is_it).map(|it| it.node))
     }
 
+    /// Returns that node if it gives its files away, as after an interrupted removal.
+    pub(super) fn drained_storage(
+        &self,
+        host: &Host,
+        state: &Reply,
+    ) -> Result<Option<NodeId>, Failure> {
+        let Some(node) = self.storage_of(host, state)? else { return Ok(None) };
+        Ok(matches!(self.ring_state(node)?, Some(RingState::Draining | RingState::Drained))
+            .then_some(node))
+    }
+
     /// Drains the worker and the storage node of a running host.
     pub(super) fn hand_over(
         &self,

@@ -239,6 +239,15 @@ impl Run {
             self.run_tiers(&admin, Vec::new(), false)?;
             self.remember_keys()?;
         }
+        for Surveyed { host, state, .. } in &self.hosts {
+            if let Some(node) = admin.drained_storage(host, state)? {
+                output::note(&format!(
+                    "{0}: its storage node is drained, and gets no files; finish its removal with \
+                     `remuda up --remove {0}`, or keep it: remuda ring add {node}",
+                    host.name
+                ));
+            }
+        }
         // After an interrupted removal, the fourth master is a successor that waits.
         if self.errors.is_empty() && !admin.await_voters(self.record.master_count().min(3))? {
             self.errors.push("not all masters vote: see `remuda cluster masters`".into());

@@ -248,3 +248,55 @@ fn one_connection_serves_threads_and_runtimes() {
         .unwrap();
     assert_eq!(limited.results().next().unwrap().unwrap().cause, Some(Cause::TimeLimit));
 }
+
+#[test]
+fn the_async_api_stores_plans_controls_and_inspects() {
+    let local = Cluster::small();
+    with_api(&local, async |cluster| {
+        cluster.set_secret("KEY", "hidden").await?;
+        assert_eq!(cluster.secrets().await?[0].name, "KEY");
+        cluster.remove_secret("KEY").await?;
+        cluster.set_value("k/1", "one").await?;
+        assert_eq!(cluster.values("k/").await?[0].bytes, b"one");
+        cluster.remove_value("k/1").await?;
+        assert!(cluster.values("k/").await?.is_empty() && cluster.secrets().await?.is_empty());
+
+        let mut command = shell("echo $REMUDA_INDEX; test $REMUDA_INDEX != 1");
+        let commands = [command.array(0..4).hold(true).name("j").clone()];
+        assert_eq!(cluster.plan(&commands).await?[0].tasks, 4);
+        let job = cluster.submit_all(&commands).await?.remove(0);
+        assert!(job.wait_timeout(MOMENT).await?.is_none());
+        assert!(job.explain(None).await?.to_string().contains("held"));
+        job.cancel_tasks(std::iter::once(3..4)).await?;
+        assert_eq!(job.set_priority(7).await?.priority, 7);
+        job.release().await?;
+        let status = job.wait().await?;
+        assert_eq!((status.done, status.failed, status.cancelled), (2, 1, 1));
+        assert_eq!(job.tasks(Some(TaskState::Failed)).await?.len(), 1);
+        assert_eq!((job.failures().await?.len(), job.accounting().await?.tasks.len()), (1, 3));
+
+        let script = "#!/bin/sh\n#REMUDA --cpus 2\ntrue";
+        let retry = job.retry(Retry::failed().script(script, [""; 0])).await?.unwrap();
+        assert!(
+            retry.notes().iter().any(|it| it.contains("no #REMUDA line")),
+            "{:?}",
+            retry.notes()
+        );
+        assert_eq!(retry.whole_job().await?.id(), job.id());
+        retry.wait_for_success().await?;
+
+        let to = local.place().join("fetched");
+        cluster.get(&job.outputs(), &to).await?;
+        assert_eq!(std::fs::read(to.join("2/stdout")).unwrap(), b"2\n");
+        cluster.put(&to, "kept").await?;
+        assert_eq!(cluster.names("").await?[0].name, "kept");
+        let refused =
+            cluster.export(&Source::name("kept"), "https://a/b", false).await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Invalid);
+        cluster.remove_name("kept").await?;
+        assert!(cluster.names("").await?.is_empty());
+        let answering: usize = cluster.health().await?.tiers.iter().map(|it| it.answering).sum();
+        assert_eq!(cluster.nodes().await?.len(), answering);
+        Ok(())
+    });
+}

@@ -216,7 +216,10 @@ fn of_two_open_retries_the_first_done_outcome_counts_for_good() {
            one=$(retry one); two=$(retry two)
            touch two-b; has_done $two 1; touch one-d; has_done $one 1
            remuda wait merge; remuda logs merge --stdout | xargs
+           read_all() { remuda submit --reuse --wait --input p=job:fit -- true; }
+           reader=$(read_all); time=$(remuda status fit | grep time)
            touch one-b; remuda wait $one; remuda logs fit --stdout | xargs
+           sleep 1; test $reader = $(read_all); test "$time" = "$(remuda status fit | grep time)"
            touch two-d; remuda wait $two; remuda logs fit --stdout | xargs"#,
         &"old a two old c one\n".repeat(3),
     );

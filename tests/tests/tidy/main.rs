@@ -24,7 +24,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("client", &["proto", "node"]),
     ("remuda", &["proto", "node", "client"]),
     ("gateway", &["node", "remuda"]),
-    ("transfer", &["proto", "node", "client", "remuda"]),
+    ("transfer", &["proto", "node", "master", "client", "remuda"]),
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
     ("python", &["proto", "node", "client", "remuda"]),

@@ -45,7 +45,7 @@ pub(super) struct Pack {
 }
 
 /// The packs in one place.
-pub struct Archive<'a> {
+pub(super) struct Archive<'a> {
     pub(super) place: Place<'a>,
     /// The names that were there at the start.
     found: BTreeSet<String>,
@@ -54,17 +54,17 @@ pub struct Archive<'a> {
     pub(super) blocks: BTreeMap<BlockId, usize>,
     open: (Vec<Entry>, Vec<u8>),
     /// The packs that are cut off or damaged, as far as they were looked at.
-    pub damaged: BTreeSet<String>,
+    pub(super) damaged: BTreeSet<String>,
 }
 
 impl<'a> Archive<'a> {
     /// Returns true if a backup with files was completed in this place.
-    pub fn exists(place: Place<'_>) -> Result<bool> {
+    pub(super) fn exists(place: Place<'_>) -> Result<bool> {
         Ok(place.list()?.keys().any(|name| ending(name) == Some("index")))
     }
 
     /// Finds the packs. If `verifies` is set, reads them all, and leaves out those with any damage.
-    pub fn open(place: Place<'a>, verifies: bool) -> Result<Archive<'a>> {
+    pub(super) fn open(place: Place<'a>, verifies: bool) -> Result<Archive<'a>> {
         let mut lengths = place.list()?;
         lengths.retain(|name, _| ending(name).is_some());
         let named = |wanted| lengths.keys().filter(move |name| ending(name) == Some(wanted));
@@ -115,7 +115,7 @@ impl<'a> Archive<'a> {
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.packs.is_empty()
     }
 
@@ -154,7 +154,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Makes sure that every needed pack is there, and has an index. The new state may follow.
-    pub fn complete(&mut self) -> Result<()> {
+    pub(super) fn complete(&mut self) -> Result<()> {
         let lengths = self.place.list()?;
         let needed = self.packs.iter().filter(|it| it.is_needed);
         if let Some(gone) = needed.into_iter().find(|it| lengths.get(&it.name) != Some(&it.length))
@@ -178,7 +178,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Deletes what only earlier backups needed, while `is_alone` holds. The new state must be durable.
-    pub fn prune(mut self, is_alone: impl Fn() -> bool) -> Result<()> {
+    pub(super) fn prune(mut self, is_alone: impl Fn() -> bool) -> Result<()> {
         for pack in self.packs.iter().filter(|it| it.is_needed) {
             pack.index.iter().chain([&pack.name]).for_each(|name| _ = self.found.remove(name));
         }

@@ -27,9 +27,9 @@ pub struct Tally {
 
 /// The blocks that were copied, and the state of the cluster's data.
 #[derive(Debug)]
-pub struct Copied {
-    pub tally: Tally,
-    pub checkup: Checkup,
+pub(super) struct Copied {
+    pub(super) tally: Tally,
+    pub(super) checkup: Checkup,
 }
 
 impl Tally {
@@ -44,7 +44,7 @@ type Writers<'s> = VecDeque<ScopedJoinHandle<'s, Result<()>>>;
 impl<'a> Archive<'a> {
     /// Copies the blocks that the keepers need and that the archive lacks. Fails as soon as `progress`
     /// returns false.
-    pub fn save(
+    pub(super) fn save(
         &mut self,
         client: &Client,
         keepers: &Keepers,
@@ -95,7 +95,7 @@ impl<'a> Archive<'a> {
 
     /// Stores the blocks that the keepers miss. A tree that is back shows further ones, so this walks
     /// until nothing more comes back.
-    pub fn refill(
+    pub(super) fn refill(
         &mut self,
         client: &Client,
         keepers: &Keepers,

@@ -10,7 +10,7 @@ use remuda::remote::error::{Error, Result};
 use super::vault::{BLOCKS, Vault};
 
 #[derive(Clone, Copy)]
-pub enum Place<'a> {
+pub(super) enum Place<'a> {
     Folder(&'a Path),
     S3(&'a Vault),
 }

@@ -33,10 +33,10 @@ pub(super) const BLOCKS: &str = "blocks";
 const KEY_BYTES: usize = 16;
 
 /// The contents of files by their names.
-pub type Files = BTreeMap<String, Vec<u8>>;
+pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
 /// The place of a backup, and its key.
-pub struct Vault {
+pub(super) struct Vault {
     /// The object of the state.
     location: S3Location,
     /// The prefix of the packs.
@@ -48,7 +48,7 @@ pub struct Vault {
 }
 
 impl Vault {
-    pub fn open(url: &str, key_file: &Path) -> Result<Vault> {
+    pub(super) fn open(url: &str, key_file: &Path) -> Result<Vault> {
         let place = S3Location::parse(url)?;
         let (location, blocks) = (place.join("state.sealed"), place.join(BLOCKS).join(""));
         let wrong = |why: String| Error::Invalid(why).at(key_file.display());
@@ -72,7 +72,7 @@ impl Vault {
     }
 
     /// Returns no files if there is no backup.
-    pub fn read(&self) -> Result<Files> {
+    pub(super) fn read(&self) -> Result<Files> {
         let Some(bytes) = self.fetch().map_err(|it| it.at(&self.location))? else {
             return Ok(Files::new());
         };
@@ -105,7 +105,7 @@ impl Vault {
         Ok(bytes)
     }
 
-    pub fn write(&self, files: &Files) -> Result<()> {
+    pub(super) fn write(&self, files: &Files) -> Result<()> {
         let (salt, mut bytes) = (node::random::bits()?.to_le_bytes(), postcard::to_stdvec(files)?);
         let (key, nonce) = self.cipher(&salt);
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).expect("it is below 256 GiB");

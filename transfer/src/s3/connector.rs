@@ -24,6 +24,12 @@ use crate::patience::Setback;
 /// The longest response that is not an object.
 const RESPONSE_BYTES: u64 = 64 << 20;
 
+/// The starts of the codes by which servers say that they no longer have an upload.
+const STALE: [&str; 4] = ["NoSuch", "NotFound", "InvalidPart", "InvalidArgument"];
+
+/// True once a server has answered a write with such a code.
+pub(crate) static IS_STALE: AtomicBool = AtomicBool::new(false);
+
 /// The file to which the content of a successful response is added. The library gets an empty one.
 #[derive(Clone)]
 pub(super) struct Destination {
@@ -92,6 +98,8 @@ impl Findings {
             self.needs_checksums.store(true, Ordering::Relaxed);
             return self.exchange(request);
         }
+        let is_stale = code.is_some_and(|code| STALE.iter().any(|it| code.starts_with(it)));
+        IS_STALE.fetch_or(is_stale && (is_put || request.method() == "POST"), Ordering::Relaxed);
         // The completion of an upload may fail after its status 200.
         if (!is_success || code.is_some())
             && let passing @ Setback::Passing(_) = response.refusal_with(&text)

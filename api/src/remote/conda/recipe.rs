@@ -1,7 +1,9 @@
 //! The file of a conda environment, and the local files that it names.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use proto::digest::Digest;
 use proto::ids::FileId;
@@ -116,8 +118,26 @@ impl Recipe {
 
     /// Returns true if the file is new.
     fn add(&mut self, path: &Path) -> Result<bool> {
-        Ok(self.named.insert(path.canonicalize()?, digest_of(&std::fs::read(path)?)).is_none())
+        let path = path.canonicalize()?;
+        let digest = digest_of_file(&path)?;
+        Ok(self.named.insert(path, digest).is_none())
     }
+}
+
+/// Python asks for the key at each call, so a large file is read again only after a change.
+fn digest_of_file(path: &Path) -> Result<FileId> {
+    static KNOWN: Mutex<BTreeMap<(u64, u64, i64, i64), FileId>> = Mutex::new(BTreeMap::new());
+    let (file, known) = (path.metadata()?, || KNOWN.lock().unwrap_or_else(PoisonError::into_inner));
+    let version = (file.dev(), file.ino(), file.ctime(), file.ctime_nsec());
+    if let Some(digest) = known().get(&version) {
+        return Ok(*digest);
+    }
+    let digest = digest_of(&std::fs::read(path)?);
+    // A file that has just changed may change again within the tick of its clock.
+    let is_settled =
+        file.ctime().unsigned_abs() + 2 < node::clock::time_of_day().as_millis() / 1_000;
+    known().extend(is_settled.then_some((version, digest)));
+    Ok(digest)
 }
 
 /// Returns the variables and files by which micromamba chooses other packages for the same recipe.

@@ -14,7 +14,7 @@ use crate::blocking::Cluster;
 use crate::error::{Error, ErrorKind, Result};
 use crate::view::health::{Health, health};
 use crate::view::survey::Survey;
-use crate::view::words::HealthState;
+use crate::view::words::{HealthState, KeyRole};
 
 /// How long the masters and the storage nodes may take for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,7 +53,10 @@ impl Cluster {
         let answering = survey.nodes.iter().filter(|it| it.status.is_some()).map(|it| &it.node);
         let asked: Vec<_> = answering.map(|node| (node, needed_addresses(&survey, node))).collect();
         let results = client.check_nodes(&asked, input, CHECK_TIMEOUT)?;
-        if let Some(Err(text)) = results.first().filter(|_| results.iter().all(is_refused)) {
+        if let Some(Err(text)) = results.first()
+            && results.iter().all(Result::is_err)
+            && self.is_no_admin()
+        {
             return Err(Error::new(
                 ErrorKind::NotAllowed,
                 format!("no node lets you check it: {text}"),
@@ -81,6 +84,13 @@ impl Cluster {
             ring.as_ref(),
         ));
         Ok(entries.into_iter().chain(overall.map(Entry::from)).collect())
+    }
+
+    /// Returns true if this client has a key, but not that of an admin.
+    fn is_no_admin(&self) -> bool {
+        let own = self.client().credentials().map(|it| it.key.public().to_string());
+        let keys = own.as_ref().and_then(|_| self.access_keys().ok()).unwrap_or_default();
+        keys.iter().any(|it| Some(&it.key) == own.as_ref() && it.role != KeyRole::Admin)
     }
 }
 
@@ -114,10 +124,6 @@ fn of_survey(survey: &Survey) -> Vec<Entry> {
         add(&state.node, finding);
     }
     entries
-}
-
-fn is_refused(result: &Result<Checked, String>) -> bool {
-    result.as_ref().is_err_and(|text| text.contains("only an admin"))
 }
 
 /// Returns the addresses of the living nodes to which `from` connects.

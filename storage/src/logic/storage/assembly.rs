@@ -124,7 +124,7 @@ impl Storage {
     fn continue_assembly(&mut self, id: u64, effects: &mut Vec<Effect>) {
         let Some(assembly) = self.assemblies.get(&id) else { return };
         let open = assembly.pieces.iter().filter(|piece| piece.length.is_none()).count();
-        let length = assembly.pieces.iter().filter_map(|piece| piece.length).sum();
+        let length: u64 = assembly.pieces.iter().filter_map(|piece| piece.length).sum();
         let manifest = assembly.manifest.as_ref();
         let rest = (assembly.pieces.len()..).map_while(|next| Some(manifest?.block(next)?.0));
         let blocks: Vec<BlockId> = rest.take(PIECES_AT_ONCE.saturating_sub(open)).collect();

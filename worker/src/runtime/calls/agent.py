@@ -72,6 +72,9 @@ class Agent:
         self._unwritten = select.poll()
         for pipe in self._pipes:
             self._unwritten.register(os.open(f"/proc/self/fd/{pipe}", os.O_RDONLY), select.POLLIN)
+        # The writing end of a pipe is never readable, but a file that a call has put there is.
+        for stream in (1, 2):
+            self._unwritten.register(stream, select.POLLIN)
         self._scratch = os.open(".", os.O_RDONLY)
         self._scratch_path = os.getcwd()
         self._peak = self._least_peak = 0
@@ -301,6 +304,7 @@ class Agent:
                     file.write(content)
         except OSError as error:
             sys.exit(f"remuda: cannot write the result of the call: {error}")
+        self._restore_streams()
         while not is_spent and any(it[1] & select.POLLIN for it in self._unwritten.poll(0)):
             sleep(0.00002)
         with self._lock:
