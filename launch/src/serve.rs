@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use client::credentials::resolve;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
+use node::logic::network::Dismissal;
 use node::stop::Stop;
 use remuda::flags::ClusterArgs;
 use rustix::process::{Pid, Signal};
@@ -117,12 +118,18 @@ fn serve<C: DeserializeOwned + Serialize>(
         stop.clone(),
         if entrance.temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
     );
-    if let Some(dismissal) = stop.dismissal().filter(|_| stop.signal().is_none()) {
-        return dismissal::obey(&dismissal, settings, tier);
-    }
-    if has_moved.is_requested() && stop.signal().is_none() {
+    let change = match stop.dismissal() {
+        _ if stop.signal().is_some() => None,
+        Some(Dismissal::Namesake(reason)) => {
+            return dismissal::obey(&reason, false, settings, tier);
+        }
+        Some(Dismissal::Outdated(reason)) => return dismissal::obey(&reason, true, settings, tier),
+        Some(Dismissal::Restored) => Some("the masters were restored from a backup"),
+        None => has_moved.is_requested().then_some("the machine has another address now"),
+    };
+    if let Some(change) = change {
         drop(entrance);
-        return Err(moving::start_again(copy.is_none()));
+        return Err(moving::start_again(change, copy.is_none()));
     }
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),

@@ -498,6 +498,7 @@ struct hello_reply {
     uint32_t window;
     uint64_t binary_version_length;
     uint64_t masters_length;
+    uint64_t revived_index;
 };
 
 /* Refuses a record, or reports that a request failed. */
@@ -3132,7 +3133,7 @@ static_assert(sizeof(struct file_request_extended) == 81, "packed");
 static_assert(sizeof(struct file_response) == 49, "packed");
 static_assert(sizeof(struct file_response_extended) == 89, "packed");
 static_assert(sizeof(struct hello) == 159, "packed");
-static_assert(sizeof(struct hello_reply) == 114, "packed");
+static_assert(sizeof(struct hello_reply) == 122, "packed");
 static_assert(sizeof(struct error_reply) == 80, "packed");
 static_assert(sizeof(struct ping) == 57, "packed");
 static_assert(sizeof(struct pong) == 57, "packed");

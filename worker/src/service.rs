@@ -13,7 +13,7 @@ use node::clock::Clock;
 use node::config::NodeConfig;
 use node::daemon::{self, Daemon, DaemonError, system};
 use node::logic::explanations::explain_reply;
-use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
+use node::logic::network::{Dismissal, NetworkEffect, NetworkEvent, Peer};
 use node::logic::refusal::Refusal;
 use node::logic::updates::AlertLevel;
 use node::status::WorkerStatus;
@@ -338,7 +338,7 @@ impl Service {
             {
                 effects.push(Effect::Network(answer));
             }
-            self.perform(&mut effects)?;
+            self.perform(&mut effects, stop)?;
             if let Some(crash_reports) =
                 self.crash_reports.take_if(|_| !self.logic.has_unacknowledged_crashes())
                 && let Err(error) = crash_reports.forget()
@@ -346,7 +346,7 @@ impl Service {
                 tracing::warn!(%error, "the crashed tasks of an earlier start will be reported again");
             }
             self.periodic_checks(&mut effects);
-            self.perform(&mut effects)?;
+            self.perform(&mut effects, stop)?;
             let now = self.daemon.clock.now();
             let own = self.logic.next_deadline(now);
             let deadline = [own, self.slots.next_deadline(), Some(self.status_due)];
@@ -368,7 +368,7 @@ impl Service {
             if self.logic.next_deadline(now).is_some_and(|deadline| deadline <= now) {
                 self.logic.handle(now, Event::Tick, &mut effects);
             }
-            self.perform(&mut effects)?;
+            self.perform(&mut effects, stop)?;
         }
         tracing::info!("the worker stops");
         Ok(is_due)
@@ -387,7 +387,7 @@ impl Service {
         self.leaves_at.into_iter().chain(idle_until).any(|at| at <= now)
     }
 
-    fn perform(&mut self, effects: &mut Vec<Effect>) -> Result<(), WorkerError> {
+    fn perform(&mut self, effects: &mut Vec<Effect>, stop: &Stop) -> Result<(), WorkerError> {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Network(effect) => self.daemon.network.perform(effect),
@@ -397,6 +397,7 @@ impl Service {
                 }
                 Effect::Cancel { slot } => self.slots.cancel(slot),
                 Effect::Join { cluster } => self.daemon.join(cluster)?,
+                Effect::StartAgain => stop.dismiss(Dismissal::Restored),
                 Effect::Warn(text) => {
                     tracing::warn!("{text}");
                     self.daemon.publisher.alert(AlertLevel::Unexpected, &text);

@@ -197,6 +197,7 @@ impl StandIns {
                 network.set_cluster(cluster);
                 self.joined_count += 1;
             }
+            Effect::StartAgain => tracing::warn!("the masters were restored"),
             Effect::Warn(text) => tracing::warn!("{text}"),
         }
     }

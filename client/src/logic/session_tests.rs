@@ -99,6 +99,7 @@ impl TestSession {
             sender: TestSession::sender(role),
             cluster: ClusterId(5),
             applied_index: LogIndex(applied_index),
+            revived_index: Default::default(),
             window: 64,
             masters: masters.to_owned(),
             again: false,

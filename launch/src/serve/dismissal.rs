@@ -10,7 +10,6 @@ use std::process::Command;
 
 use node::config::NodeConfig;
 use node::keys::NODE_FILE;
-use node::logic::network::Dismissal;
 use node::text::quoted;
 use proto::status::Role;
 use terminal::failure::{Context, Failure};
@@ -47,14 +46,13 @@ pub(super) fn refuse_marked(data: &Path, tier: Role) -> Result<(), Failure> {
 
 /// Starts this program again with a repaired identity, or marks the folder and fails.
 pub(super) fn obey(
-    dismissal: &Dismissal,
+    reason: &str,
+    is_outdated: bool,
     settings: &NodeConfig,
     tier: Role,
 ) -> Result<(), Failure> {
     let failed = || format!("handle the dismissal of this {tier}");
     let folder = node::daemon::open_folder(settings, tier).context(failed)?;
-    let (Dismissal::Namesake(reason) | Dismissal::Outdated(reason)) = dismissal;
-    let is_outdated = matches!(dismissal, Dismissal::Outdated(_));
     let key = settings.data.join(NODE_FILE);
     let can_join = settings.join.is_some() || !key.exists();
     match tier {

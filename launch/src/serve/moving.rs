@@ -37,10 +37,11 @@ pub(super) fn watch(listen: &str, masters: Vec<String>, stop: Stop) -> Stop {
 }
 
 /// Replaces this process, unless its configuration came from a pipe.
-pub(super) fn start_again(can_read_again: bool) -> Failure {
+pub(super) fn start_again(change: &str, can_read_again: bool) -> Failure {
+    tracing::warn!("{change}, so the node starts again");
     if can_read_again && let Ok(program) = std::env::current_exe() {
         let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
         tracing::warn!(%error, "the node cannot start again by itself");
     }
-    Failure::failed("the machine has another address now: start the node again")
+    Failure::failed(format!("{change}: start the node again"))
 }

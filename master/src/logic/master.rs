@@ -443,6 +443,7 @@ impl Master {
     fn greet(&self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Greet(Greeting {
             applied_index: self.cluster().applied,
+            revived_index: self.cluster().backups.revived,
             window: limits::CLIENT_WINDOW,
             masters: self.addresses.clone(),
         }));

@@ -83,6 +83,8 @@ pub enum NetworkEvent<'a> {
         cluster: ClusterId,
         /// The log index that a master has applied, or 0 for other tiers.
         applied_index: LogIndex,
+        /// See [`Greeting::revived_index`].
+        revived_index: LogIndex,
         /// The maximum number of requests in flight.
         window: u32,
         /// The masters' addresses, separated by commas.
@@ -177,6 +179,8 @@ pub enum Dismissal {
     Namesake(String),
     /// The folder is older than the cluster remembers it. Holds the explanation.
     Outdated(String),
+    /// The masters were restored from a backup. A worker starts again with the same folder.
+    Restored,
 }
 
 /// The values that a tier sends in reply to each `hello`.
@@ -184,6 +188,8 @@ pub enum Dismissal {
 pub struct Greeting {
     /// The log index that a master has applied, or 0 for other tiers.
     pub applied_index: LogIndex,
+    /// The log index at which the masters' log began with their last restore, or 0.
+    pub revived_index: LogIndex,
     /// The maximum number of requests that the peer may have in flight.
     pub window: u32,
     /// The masters' addresses, separated by commas, with the leader first if known.

@@ -62,6 +62,11 @@ message! {
         binary_version_length: u64,
         /// Bytes of `masters`.
         masters_length: u64,
+        later {
+            /// Log index at which the masters' log began with their last restore, or 0. A worker with
+            /// an older assignment must report nothing that it has begun, and start again.
+            revived_index: u64,
+        }
     }
     parts {
         /// Version of the answering node's program, for display.

@@ -476,6 +476,7 @@ impl World {
                     sender,
                     cluster: CLUSTER,
                     applied_index: LogIndex(0),
+                    revived_index: Default::default(),
                     window: 64,
                     masters: MASTER.to_owned(),
                     again: false,

@@ -281,6 +281,7 @@ impl WorkerProcess {
                     }
                 }
                 Effect::Join { cluster } => self.edge.set_cluster(cluster),
+                Effect::StartAgain => unreachable!("no simulated cluster is restored"),
                 // Warnings are only for the operator.
                 Effect::Warn(_) => {}
             }

@@ -18,7 +18,10 @@ fn a_backup_restores_a_cluster_whose_masters_all_lost_their_disks() {
     site.ok("as anna submit --name early -- echo result; echo named > a; as anna remuda put a kept
              remuda register set 7 seven
              as anna remuda submit --name running --array 0-29 -- sh -c 'sleep 0.3; echo {index}'
-             remuda cluster backup saved --cluster master-1");
+             remuda submit --name part -- false
+             remuda submit --name merge --input p=job:part -- sh -c 'cat $REMUDA_INPUTS/p/0/stdout'
+             remuda wait part || remuda cluster backup saved --cluster master-1
+             remuda retry part --failed -- echo lost; remuda wait merge");
     // The nodes then see a later ring version, round and epoch than the backup has.
     site.restart("balancer-1");
     let newer = site.ok("echo newer > b; remuda put b late; remuda wait running >&2
@@ -42,6 +45,10 @@ fn a_backup_restores_a_cluster_whose_masters_all_lost_their_disks() {
     site.prints(
         "as anna remuda logs early --stdout; remuda cat name:kept; remuda register get 7",
         "result\nnamed\nseven",
+    );
+    site.prints(
+        "remuda retry part --failed -- echo new >&2; remuda wait merge >&2; remuda logs merge --stdout",
+        "new\n",
     );
     site.ok("remuda wait running; remuda get job:running out; cat out/*/stdout | sort -n | diff - <(seq 0 29)");
     site.prints("as anna run --input a -- sh -c 'cat $REMUDA_INPUTS/a'", "named\n");

@@ -184,6 +184,9 @@ pub enum Effect {
     Cancel { slot: u32 },
     /// Record that the data folder belongs to this cluster.
     Join { cluster: ClusterId },
+    /// Start the worker again. The masters were restored, and may give the UUIDs of its jobs to other
+    /// jobs, or those jobs other inputs.
+    StartAgain,
     /// Log a one-sentence warning for the operator.
     Warn(String),
 }
@@ -508,6 +511,14 @@ impl Worker {
             return;
         }
         match event {
+            NetworkEvent::Connected { link: MASTER_LINK, revived_index, .. }
+                if (1..revived_index.0).contains(&self.membership.assignment) =>
+            {
+                // Without an assignment, it sends no frame.
+                self.membership.assignment = 0;
+                self.masters.fail(now, network);
+                effects.push(Effect::StartAgain);
+            }
             NetworkEvent::Connected { link: MASTER_LINK, masters, cluster, .. } => {
                 self.masters.connected(now, &masters);
                 self.storing.master_changed(now);

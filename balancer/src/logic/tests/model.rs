@@ -357,6 +357,7 @@ impl World {
                 sender: master(),
                 cluster: ClusterId(1),
                 applied_index: LogIndex(1),
+                revived_index: Default::default(),
                 window: 64,
                 masters: String::new(),
                 again: false,

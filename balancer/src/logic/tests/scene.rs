@@ -292,6 +292,7 @@ impl Scene {
             sender: master(),
             cluster: CLUSTER,
             applied_index: LogIndex(5),
+            revived_index: Default::default(),
             window: 64,
             masters: "tcp://10.0.0.1:1,tcp://10.0.0.2:1".into(),
             again: false,

@@ -191,6 +191,7 @@ mod tests {
                 sender: Sender { peer, node: NodeId(9), role, incarnation, permit: None },
                 cluster: ClusterId(5),
                 applied_index: LogIndex(7),
+                revived_index: Default::default(),
                 window: 64,
                 masters: masters.to_owned(),
                 again: false,

@@ -28,6 +28,8 @@ pub(crate) struct Backups {
     pub(crate) replaced: OrdMap<JobId, Vec<NamedFile>>,
     /// The log index of the backup that the last restore used.
     pub(crate) restored: LogIndex,
+    /// The log index at which the log began with this restore.
+    pub(crate) revived: LogIndex,
     /// The jobs that this restore has held until their files are back.
     pub(crate) held_jobs: BTreeSet<JobId>,
 }

@@ -34,6 +34,7 @@ impl Cluster {
         self.backups.restored = index;
         let leap = age_s + MARGIN_S;
         let index = LogIndex(index.0 + leap * ENTRIES_PER_SECOND);
+        self.backups.revived = index;
         (self.applied, self.feed_index, self.feed_floor) = (index, index, index);
         let roster = &mut self.nodes;
         roster.last_epoch = Epoch(roster.last_epoch.0 + leap);

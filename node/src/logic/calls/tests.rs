@@ -271,6 +271,7 @@ fn requests_are_resent_at_once_to_a_restarted_peer() {
             sender,
             cluster: Default::default(),
             applied_index: Default::default(),
+            revived_index: Default::default(),
             window: 1,
             masters: String::new(),
             again,

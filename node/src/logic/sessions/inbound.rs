@@ -324,6 +324,7 @@ impl Sessions {
             cluster_uuid: self.identity.cluster.to_wire(),
             incarnation: self.identity.incarnation.0,
             applied_index: self.greeting.applied_index.0,
+            revived_index: self.greeting.revived_index.0,
             window: self.greeting.window,
             ..Default::default()
         };

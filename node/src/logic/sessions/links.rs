@@ -283,6 +283,7 @@ impl Sessions {
                 sender,
                 cluster,
                 applied_index: LogIndex(reply.applied_index),
+                revived_index: LogIndex(reply.revived_index),
                 window: reply.window,
                 masters,
                 again,

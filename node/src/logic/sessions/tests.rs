@@ -206,6 +206,7 @@ fn stamped(node: u128, generation: u64, sequence: u64) -> Vec<u8> {
 fn records_share_the_frame_of_the_hello_and_arrive_in_order() {
     let mut pair = Pair::new();
     pair.server.set_greeting(Greeting {
+        revived_index: LogIndex(0),
         applied_index: LogIndex(9),
         window: 64,
         masters: "tcp://a:1,tcp://b:2".into(),

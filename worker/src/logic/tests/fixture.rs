@@ -162,6 +162,7 @@ impl Fixture {
             sender,
             cluster: ClusterId(9),
             applied_index: LogIndex(1),
+            revived_index: Default::default(),
             window: 64,
             masters: masters.into(),
             again: false,

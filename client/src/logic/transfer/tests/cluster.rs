@@ -403,6 +403,7 @@ impl Cluster {
                         sender: sender(link, node),
                         cluster: ClusterId(1),
                         applied_index: LogIndex(0),
+                        revived_index: Default::default(),
                         window: 0,
                         masters: String::new(),
                         again,
