@@ -60,6 +60,17 @@ def test_a_download_goes_on_after_an_error_a_break_and_a_stall(site, has_ranges)
     assert imported(site, site.serve(answer)) == digest(content)
 
 
+def test_two_versions_of_one_date_are_not_joined(site):
+    def answer(request):
+        headers = {"Last_Modified": request.date_time_string(0)}
+        if request.headers.get("Range", "bytes=0-").startswith("bytes=0-"):
+            return request.reply(200, b"old old", 4, ETag='W/"old"', **headers)
+        return request.reply(206, b"new", ETag='W/"new"', Content_Range="bytes 4-6/7", **headers)
+
+    site.run(f"remuda put {site.serve(answer)}/data", fails=True)
+    assert "changed" in site.stderr
+
+
 def test_inputs_are_named_by_their_path_and_keep_their_query(site):
     url = site.serve(lambda it: it.send_file(it.path.encode()))
     flags = f"--input '{url}/a%20b.fa?x={'1' * 300}' --input 'c={url}/?q=2' --stdin {url}/d"

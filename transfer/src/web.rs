@@ -140,23 +140,46 @@ pub(crate) struct Download<'a> {
     pub(crate) meter: &'a Meter,
 }
 
+/// What identifies the content of a file that has no strong ETag.
+struct Version {
+    date: String,
+    weak_tag: Option<String>,
+}
+
+impl Version {
+    fn of(response: &Response) -> Option<Version> {
+        // A file may change twice within the second in which it is sent.
+        let date =
+            response.header("last-modified").filter(|it| Some(*it) != response.header("date"))?;
+        Some(Version { date: date.to_owned(), weak_tag: response.header("etag").map(Into::into) })
+    }
+
+    fn differs_from(&self, response: &Response) -> bool {
+        let tags = self.weak_tag.as_deref().zip(response.header("etag"));
+        response.header("last-modified").is_some_and(|it| it != self.date)
+            || tags.is_some_and(|(old, new)| {
+                old.trim_start_matches("W/") != new.trim_start_matches("W/")
+            })
+    }
+}
+
 impl Download<'_> {
     pub(crate) fn into_file(self, to: &Path) -> Result<()> {
-        let (file, mut modified) = (File::create(to)?, None);
+        let (file, mut begun) = (File::create(to)?, None);
         let is_pinned = self.piece.object.tag.is_some() || self.sha256.is_some();
         let position = || (&file).stream_position().unwrap_or(0);
         persist_with(position, || {
-            modified.take_if(|_| is_pinned);
-            if !is_pinned && modified.is_none() || Some(position()) == self.piece.length() {
+            begun.take_if(|_| is_pinned);
+            if !is_pinned && begun.is_none() || Some(position()) == self.piece.length() {
                 (&file).rewind()?;
             }
-            self.rest(&file, &mut modified)
+            self.rest(&file, &mut begun)
         })?;
         self.sha256.map_or(Ok(()), |it| it.verify(File::open(to)?))
     }
 
-    /// `modified` is the date of the version whose start the file has.
-    fn rest(&self, mut file: &File, modified: &mut Option<String>) -> Result<(), Setback> {
+    /// `begun` is the version whose start the file has.
+    fn rest(&self, mut file: &File, begun: &mut Option<Version>) -> Result<(), Setback> {
         let Download { get, piece: piece @ Piece { object, range }, .. } = self;
         let start = range.as_ref().map_or(0, |it| it.start) + file.stream_position()?;
         let last = range.as_ref().map(|it| (it.end - 1).to_string()).unwrap_or_default();
@@ -166,7 +189,7 @@ impl Download<'_> {
             headers.extend(
                 [("range", &*wanted)]
                     .into_iter()
-                    .chain(modified.as_deref().map(|it| ("if-range", it))),
+                    .chain(begun.as_ref().map(|it| ("if-range", &*it.date))),
             );
         }
         let mut response = match get(&headers)? {
@@ -174,20 +197,13 @@ impl Download<'_> {
             refused if refused.status() == 412 && tag.is_some() => get(&headers[1..])?,
             response => response,
         };
-        // A file may change twice within the second in which it is sent.
-        let date =
-            response.header("last-modified").filter(|it| Some(*it) != response.header("date"));
         match response.status() {
             200 | 206 if tag.is_some() && strong_tag(&response) != tag => fail!("{CHANGED}"),
             200 if range.is_none() => {
-                *modified = date.map(str::to_owned);
+                *begun = Version::of(&response);
                 file.rewind()?;
             }
-            206 if modified
-                .as_deref()
-                .zip(response.header("last-modified"))
-                .is_some_and(|it| it.0 != it.1) =>
-            {
+            206 if begun.as_ref().is_some_and(|it| it.differs_from(&response)) => {
                 fail!("{CHANGED}")
             }
             206 if response.range().is_some_and(|it| it.0 == start) => {}
