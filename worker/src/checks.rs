@@ -63,8 +63,8 @@ fn without_mount(reason: &str) -> Finding {
 }
 
 fn limits(cgroups: &Cgroups) -> Finding {
-    let advice = "it needs root and a cgroup of its own: `remuda serve worker --install` on a plain \
-                  machine, worker.mount in the chart; `remuda up` and batch systems give none";
+    let advice = "it needs root and a cgroup of its own: `remuda serve worker --install` or \
+                  `remuda up` as root, worker.mount in the chart; batch systems give none";
     match (cgroups.way(), cgroups.pids_cgroups().limit()) {
         ("measured", _) => Finding::warning("cgroups", "memory is measured, not enforced", advice),
         (_, None) => {
