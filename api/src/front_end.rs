@@ -82,6 +82,8 @@ impl Error {
 pub(crate) fn local_file(option: &'static str) -> Error {
     let hint = match option {
         "command" => "send its text as `script`, or upload it and name it in `inputs`",
+        "image" => "write docker://NAME for a registry, or name:NAME for a stored image",
+        "workdir" | "in_place" => "leave it out, and give the files as `inputs`",
         _ => "upload it first with PUT /api/v1/names/NAME, and write name:NAME",
     };
     Error::invalid(format!("`{option}` names a file of your machine")).with_hint(hint).about(option)

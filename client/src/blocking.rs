@@ -194,7 +194,12 @@ impl Client {
     }
 
     fn request(&self, request: Request) -> Result<Answer, ClientError> {
-        self.begin(request).wait()?
+        let answer = self.begin(request).wait()?;
+        if answer.as_ref().is_err_and(ClientError::is_lapsed) {
+            // The known round may be hours old, and the next try would lapse too.
+            self.ring()?;
+        }
+        answer
     }
 
     /// Submits a job and returns the index of its log entry. After this returns, the job survives
@@ -339,7 +344,10 @@ impl Client {
     /// Returns the ring of storage nodes.
     pub fn ring(&self) -> Result<RingAnswer, ClientError> {
         match self.request(Request::Ring)? {
-            Answer::Ring(ring) => Ok(ring),
+            Answer::Ring(ring) => {
+                self.service.learn_round(ring.sweep_round);
+                Ok(ring)
+            }
             _ => Err(ClientError::OtherAnswer),
         }
     }

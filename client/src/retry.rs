@@ -126,7 +126,7 @@ impl Client {
         let (mut options, mut description) =
             (full.options(), self.whole_description(full.description)?);
         // The other job may be forgotten before this one is accepted.
-        let stored_round = self.sweep_round()?;
+        let stored_round = self.ring()?.sweep_round;
         description.files().iter().try_for_each(|named| self.keep(named))?;
         let first = before.retry_of.unwrap_or(before.job);
         let sources = whole.parts().iter().zip(whole.counted(&tasks)).filter(|it| !it.1.is_empty());

@@ -198,6 +198,10 @@ impl ServiceHandle {
         self.sweep_round.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn learn_round(&self, round: u64) {
+        self.sweep_round.fetch_max(round, Ordering::Relaxed);
+    }
+
     /// Sends a command to the thread. Blocks while the queue is full.
     pub(crate) fn tell(&self, command: Command) -> Result<(), Closed> {
         self.commands.send(command).map_err(|_| Closed)?;
@@ -427,7 +431,7 @@ impl Service {
             }
         }
         let round = self.client.transfer().sweep_round();
-        self.sweep_round.store(round, Ordering::Relaxed);
+        self.sweep_round.fetch_max(round, Ordering::Relaxed);
         self.network.flush();
     }
 

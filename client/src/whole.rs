@@ -54,7 +54,8 @@ impl Client {
     /// Returns the job that `job` retries, unless it is forgotten, and otherwise `job` itself.
     pub fn first_job(&self, job: &JobSummary) -> Result<JobId, ClientError> {
         match job.retry_of.map(|first| self.status(JobSelector::Id(first))) {
-            Some(Ok(first)) => Ok(first.job),
+            // The UUID of a forgotten job may have come back.
+            Some(Ok(first)) if first.submitted <= job.submitted => Ok(first.job),
             Some(Err(error)) if !error.is_of_missing_job() => Err(error),
             _ => Ok(job.job),
         }
@@ -88,6 +89,19 @@ impl Client {
         }
         Ok(all)
     }
+
+    /// Returns the position of the first of these jobs that the masters list. Those before 0.4.0 name
+    /// none.
+    ///
+    /// The UUIDs of reused jobs count up, and the masters remember a forgotten one only for a week.
+    /// So a search looks [`Client::LOOKED_AHEAD`] further before it takes an unknown one for the end.
+    pub fn first_listed(&self, jobs: &[JobId]) -> Result<Option<usize>, ClientError> {
+        let listed = self.parts(jobs)?.unwrap_or_default();
+        Ok(jobs.iter().position(|it| listed.contains_key(it)))
+    }
+
+    /// See [`Client::first_listed`].
+    pub const LOOKED_AHEAD: u64 = 256;
 
     /// Maps each listed job to itself and its retries. Returns `None` for masters before 0.4.0.
     fn parts(&self, jobs: &[JobId]) -> Result<Option<BTreeMap<JobId, Vec<Part>>>, ClientError> {

@@ -221,6 +221,7 @@ export type Plan = {
   max_fails: number | null;
   memory_bytes: number | null;
   name: string;
+  notes: Array<string>;
   numbers: string | null;
   only_changed: boolean;
   options: Settings;

@@ -13,6 +13,8 @@ from . import _modules
 
 _LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FROM_DICT_OR_GLOBALS")
 
+_WRITING = ("a", "ab", "at", "w", "wb", "wt")
+
 
 @dataclasses.dataclass
 class Uses:
@@ -75,11 +77,8 @@ def uses(code: types.CodeType) -> Uses:
             is_free = step.opname != "LOAD_DEREF" or step.argval in code.co_freevars
             chain = (step.argval,) if step.opname in _LOADS and is_free else ()
             if chain or (step.opname == "LOAD_CONST" and isinstance(step.argval, str)):
-                key, after = (
-                    (bool(chain), step.argval),
-                    [it.argval for it in steps[at + 1 : at + 3]],
-                )
-                found.only_writes[key] = found.only_writes.get(key, True) and _writes(*after)
+                key = (bool(chain), step.argval)
+                found.only_writes[key] = found.only_writes.get(key, True) and _writes(steps, at)
             if step.opname in ("STORE_GLOBAL", "DELETE_GLOBAL"):
                 found.written.add(step.argval)
             if step.opname == "IMPORT_NAME":
@@ -94,10 +93,16 @@ def uses(code: types.CodeType) -> Uses:
     return found
 
 
-def _writes(first: object = None, second: object = None) -> bool:
-    """True for what follows the path in `open(path, "a")`, `path.open("a")` or `path.write_text(…)`."""
-    mode = second if first == "open" else first
-    return mode in ("a", "ab", "at", "w", "wb", "wt") or first in ("write_text", "write_bytes")
+def _writes(steps: list[dis.Instruction], at: int) -> bool:
+    """True for the path in `open(path, "a")`, `path.open("a")` or `path.write_text(…)`."""
+    before = next((it for it in steps[max(at - 2, 0) : at][::-1] if it.opname != "PUSH_NULL"), None)
+    after = steps[at + 1 : at + 3]
+    if after and after[0].opname in ("LOAD_ATTR", "LOAD_METHOD"):
+        before = after.pop(0)
+        if before.argval in ("write_text", "write_bytes"):
+            return True
+    opens = before is not None and before.argval == "open" and before.opname != "LOAD_CONST"
+    return opens and any(it.opname == "LOAD_CONST" and it.argval in _WRITING for it in after[:1])
 
 
 def imported(function: types.FunctionType) -> set[str]:

@@ -346,12 +346,14 @@ class Client:
     ) -> dict[str, Any]:
         """Checks a job and stores nothing. Returns what `remuda submit --dry-run --json` prints."""
         request = self._request(keywords, PlanArguments).with_program(args)
-        ((plan, notes),) = self._connection().library.plan(request)
-        for note in notes:
+        (plan,) = json.loads(self._connection().library.plan(request))
+        for note in plan["notes"]:
             warn(note)
-        return dict(json.loads(plan))
+        return dict(plan)
 
     def _request(self, arguments: Mapping[str, Any], keywords: type) -> Request:
+        if arguments.get("directives"):
+            _commands.refuse_removals(arguments, "a script")
         request = Request.of(self._options, arguments, keywords)
         request.options = nested(request.options)
         return request
@@ -393,7 +395,13 @@ class Client:
             found, _ = connection.files.look(stored.pointer, inside)
             named = (found.uuid, found.length, False)
         if name is not None:
-            connection.files.set_name(name, named, stored.round or 0, None)
+            try:
+                connection.files.set_name(name, named, stored.round or 0, None)
+            except ClusterError as error:
+                if error.code != "lapsed":
+                    raise
+                stored.renew(connection)
+                connection.files.set_name(name, named, stored.round or 0, None)
         return file
 
     def download(
@@ -470,8 +478,8 @@ class Client:
         found, parts, _ = whole(connection, str(job))
         program, _ = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
-        if not resumed and (first := connection.jobs.retry_of(found.id)):
-            say(f"job {found.id} is a retry, and has only its own tasks; the whole job is {first}")
+        if not resumed and (note := connection.library.part_note(found.id)):
+            say(note)
         handle = Job[Any](self, resumed or parts, found.name, program is not None)
         handle.id = (
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)

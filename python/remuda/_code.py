@@ -80,7 +80,7 @@ class Finder:
             is_recent and wanted <= self._wanted and self._imported == self._specs(code)
         ):
             self._wanted |= wanted
-            code = self._scan(connection)
+            code = self._scan(connection, rescan)
             self._imported, self._scanned = self._specs(code), time.monotonic()
             self._survey_due = 0.0
         if (code.sources or not code.state) and not self._can_skip_survey(connection):
@@ -95,9 +95,9 @@ class Finder:
         )
         return len(sys.modules), tuple(map(id, specs))
 
-    def _scan(self, connection: Connection) -> Code:
+    def _scan(self, connection: Connection, rescan: bool) -> Code:
         options = self._options
-        code = Code(software=_remote.software(connection, options))
+        code = Code(software=_remote.software(connection, options, rescan=rescan))
         for name, path in _modules.local_modules().items():
             if _modules.is_users(name) and (source := _source.of(name, path)):
                 code.sources[name] = source

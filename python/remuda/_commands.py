@@ -9,6 +9,7 @@ import operator
 import os
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Protocol, TypedDict, Union
 
 from . import _remote
@@ -58,7 +59,7 @@ class CommandArguments(_Options, total=False):
     table: StrPath | Iterable[Mapping[str, object]] | None
     stdin: Input | bytes | None
     keep_links: bool
-    script: str | bytes | None
+    script: StrPath | bytes | None
     upload: bool
     directives: bool
     after: JobName | Iterable[JobName]
@@ -88,7 +89,7 @@ class RetryArguments(_RetryOptions, total=False):
     cause: str | None
     exit_code: int | None
     args: Sequence[StrPath]
-    script: str | bytes | None
+    script: StrPath | bytes | None
 
 
 @dataclasses.dataclass
@@ -139,7 +140,7 @@ class Request:
 
     def with_stored_software(self, connection: Connection) -> Request:
         """Takes the image and the conda environment that this connection has stored before."""
-        for name, tree in _remote.software(connection, self.options).items():
+        for name, tree in _remote.software(connection, self.options, rescan=True).items():
             tree.renew(connection)
             self.options = self.options.changed({name[1:]: f"file:{tree.pointer[0]}"})
         return self
@@ -260,7 +261,8 @@ def _is_literal(value: Input) -> bool:
 
 def _input(value: Input) -> str:
     if isinstance(value, File):
-        return f"file:{value._stored().pointer[0]}/{value._inside}"
+        (stored := value._stored()).renew(value._connection)
+        return f"file:{stored.pointer[0]}/{value._inside}"
     if isinstance(value, str) and not (value.startswith("job:") and _is_literal(value)):
         return value
     if isinstance(value, (str, os.PathLike)):
@@ -289,12 +291,14 @@ _READERS: dict[str, Any] = {
     **dict.fromkeys(["id", "cause"], str),
     "name": lambda value: value or None,
     "args": _args,
-    "script": os.fsencode,
+    "script": lambda it: Path(it).read_bytes() if isinstance(it, os.PathLike) else os.fsencode(it),
     "count": _count,
     "array": _array,
     "lines": _lines,
     "each_line": os.fspath,
     "table": _table,
-    "inputs": lambda value: [(name, _input(it), _is_literal(it)) for name, it in value.items()],
+    "inputs": lambda value: [
+        (name, _input(it), _is_literal(it)) for name, it in dict(value).items()
+    ],
     "stdin": lambda value: value if isinstance(value, bytes) else _input(value),
 }

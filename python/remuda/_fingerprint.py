@@ -20,7 +20,17 @@ import types
 from concurrent import futures
 from typing import Any
 
-from . import _accessors, _bytecode, _essence, _layout, _local_state, _modules, _scope, _source
+from . import (
+    _accessors,
+    _bytecode,
+    _essence,
+    _layout,
+    _local_state,
+    _modules,
+    _scope,
+    _settings,
+    _source,
+)
 from ._code import Code
 from ._constant import ATOMS
 from ._digest import Digester, code_form, encoded
@@ -59,7 +69,7 @@ class _Walk(Digester):
         # The labels of the parts that will differ in the next run, each with the class at fault.
         self.doubts: dict[str, str] = {}
         self.paths: set[str] = set()
-        # True for each path that the functions only write.
+        # True for each absolute path that the functions only write.
         self.only_writes: dict[str, bool] = {}
 
     def form_of_part(self, label: str, value: Any) -> object:
@@ -177,7 +187,9 @@ class _Walk(Digester):
         for (is_name, word), writes in uses.only_writes.items():
             path = cells.get(word, namespace.get(word)) if is_name else word
             if type(path) is str or issubclass(type(path), pathlib.PurePath):
-                self.only_writes[str(path)] = self.only_writes.get(str(path), True) and writes
+                path = os.path.abspath(str(path))
+                self.only_writes[path] = self.only_writes.get(path, True) and writes
+        self.paths.update(it for it in uses.texts if it.startswith("/") and len(it) < 400)
         used: list[object] = []
         for name, *attributes in sorted(uses.chains):
             value = cells[name] if name in cells else namespace.get(name)
@@ -349,13 +361,17 @@ class Fingerprint:
         state = options.__getstate__()
         for name in ("cpu_milli", "resources", "python", "packages", "in_place"):
             around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(state[name])
+        if context := _settings.of_script(False).get("decimal"):
+            around["the context of decimal"] = repr(context)
         around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)
         around.update({_VERSION + name: it for name, it in _versions().items()})
         parts = walk.finish()
         # Code counts by its content.
         script = _modules.attributes(sys.modules.get(_scope.MAIN)).get("__file__")
         own = {os.path.abspath(it) for it in (script, *code.files.values()) if isinstance(it, str)}
-        for path in sorted(it for it in walk.paths if not walk.only_writes.get(it)):
+        for path in sorted(
+            it for it in walk.paths if not walk.only_writes.get(os.path.abspath(it))
+        ):
             if (stamp := _essence.stamp(path)) and os.path.abspath(path) not in own:
                 around[_INPUT + path] = stamp
         return Record(parts, around)

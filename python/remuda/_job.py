@@ -119,6 +119,7 @@ class Job(Generic[T]):
         self._is_done = False
         self._told: set[str] = set()
         self._has_told_all = False
+        self._may_wait = True
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
 
@@ -355,6 +356,7 @@ class Job(Generic[T]):
                     if arrival is None:
                         # This raises if the LocalCluster was closed meanwhile.
                         self._client._connection()
+                        self._check_dependencies()
                         yield None
                     elif len(arrival) == 2:
                         raise arrival[1]
@@ -369,6 +371,11 @@ class Job(Generic[T]):
                                     connection, job, task + offset, entry, job in self._new_parts
                                 )
                         yield item + task - first, decoder, task, entries
+
+    def _check_dependencies(self) -> None:
+        """Raises if the job waits for one that has failed. Stages of calls get its exceptions."""
+        if self._may_wait and not self._has_calls:
+            self._may_wait = self._connection.library.check_dependencies(self._parts[0].job)
 
     def _on_interrupt(self) -> None:
         if not self._is_own:
@@ -422,6 +429,7 @@ class Job(Generic[T]):
                     self._tell_notices()
                     return status
                 self._check(deadline)
+                self._check_dependencies()
                 if next(ticks, True):
                     if lookout.is_due():
                         lookout.look({part.job: self._echo for part in self._parts})

@@ -139,6 +139,8 @@ class Options:
         if name in ("gpus", "resources"):
             amounts = {**self.resources, **({"gpu": value} if name == "gpus" else dict(value))}
             name, value = "resources", {k: n for k, n in amounts.items() if operator.index(n)}
+        if name == "secrets" and isinstance(value, Mapping):
+            raise TypeError("give a list of names; Client.set_secret stores a value")
         if name in FORMS:
             plain = {k: v for k, v in self.plain.items() if k != name}
             if value is not None:
@@ -167,10 +169,8 @@ def _number(value: Any) -> float | str:
 
 
 def _texts(value: Any) -> list[str]:
-    texts = [value] if isinstance(value, str) else list(value)
-    if isinstance(value, Mapping) or not all(isinstance(it, str) for it in texts):
-        raise TypeError("give a list of names; for a secret, Client.set_secret stores the value")
-    return texts
+    texts = [value] if isinstance(value, (str, os.PathLike)) else value
+    return [os.fspath(it) for it in texts]
 
 
 def _amounts(value: Any) -> int | dict[str, int]:

@@ -11,6 +11,7 @@ class Summary(NamedTuple):
     done: int
     failed: int
     running: int
+    submitted_us: int
 
     @property
     def is_active(self) -> bool:

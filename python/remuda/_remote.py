@@ -40,8 +40,11 @@ def file_of(connection: Connection, url: str, imported: Stored) -> File:
     return File(connection, Stored.by(connection, store), name)
 
 
-def software(connection: Connection, options: Options) -> dict[str, Stored]:
-    """Returns the image and the conda environment, by the names of their inputs."""
+def software(connection: Connection, options: Options, *, rescan: bool) -> dict[str, Stored]:
+    """Returns the image and the conda environment, by the names of their inputs.
+
+    Without `rescan`, the files in an image's folder count as they were at the last look.
+    """
     found = {}
     for kind, source in (("image", options.image), ("conda", options.conda)):
         if source is None:
@@ -51,11 +54,20 @@ def software(connection: Connection, options: Options) -> dict[str, Stored]:
         is_recipe = kind == "conda" and os.path.isfile(source)
         if is_recipe and options.resources.get("gpu") and (note := _native.cuda_note()):
             warn(note, "program")
-        version = os.path.exists(source) and os.stat(source).st_ctime_ns
+        if rescan:
+            connection.cache.pop(("version", source), None)
+        inner = cached(connection, ("version", source), functools.partial(_last_change, source))
+        version = os.path.exists(source) and (os.stat(source).st_ctime_ns, inner)
         key = (kind, source, _native.conda_key(source) if is_recipe else version)
         make = functools.partial(_tree, connection, kind, source, options.replicas)
         found["." + kind] = cached(connection, key, make)
     return found
+
+
+def _last_change(folder: str) -> int:
+    """Returns the time of the last change of anything below a folder, or 0."""
+    below = (os.path.join(at, it) for at, inner, files in os.walk(folder) for it in inner + files)
+    return max((os.lstat(it).st_ctime_ns for it in below), default=0)
 
 
 def _tree(connection: Connection, kind: str, source: str, replicas: int) -> Stored:

@@ -8,7 +8,6 @@ to the digests of its code.
 from __future__ import annotations
 
 import dataclasses
-import itertools
 import json
 import pickle
 import uuid
@@ -35,6 +34,9 @@ _NAMESPACE = uuid.UUID("7c0f0b5e-52f4-4d0b-9a53-1f6f0d7c2e91")
 
 _FINAL = ("done", "failed", "cancelled")
 
+# A search for the jobs of a map passes this many unknown UUIDs.
+_LOOKED_AHEAD = 256
+
 # A message names this many changes.
 _NAMED = 6
 
@@ -57,18 +59,25 @@ def _mark(program: bytes | None) -> Mark:
     return (pickle.loads(program)["resume"] if program else None) or {}
 
 
-def _history(connection: Connection, key: str, last: int | None = None) -> History:
-    first = None
-    for counter in itertools.count() if last is None else range(last + 1):
+def _history(connection: Connection, key: str, last: int | None = None, known: int = 0) -> History:
+    """Finds the jobs up to the counter `last`, or all. `known` is the counter of one that may exist."""
+    first, counter = None, 0
+    while last is None or counter <= last:
         job = _job_id(key, counter)
         try:
             if connection.jobs.describe(job)[1] is None:
                 first = job
         except JobNotFound as error:
             if error.code != "forgotten" and last is None:
-                break
+                # The masters remember a forgotten job only for a week.
+                later = [*range(counter + 1, counter + _LOOKED_AHEAD), max(known, counter + 1)]
+                at = connection.jobs.first_listed([_job_id(key, it) for it in later])
+                if at is None:
+                    break
+                counter = later[at] - 1
             # Its results are gone, and later jobs hold only the rest.
             first = None
+        counter += 1
     parts = whole(connection, first)[1] if first else []
     marks = [_mark(connection.jobs.describe(part.job)[0]) for part in parts]
     return History(key, parts, marks, counter)
@@ -153,7 +162,11 @@ class NamedMap:
             mark["has_released"] = True
         # A user keeps their work when they log in to another machine.
         user = options.owner.partition("@")[0]
-        history = _history(self._connection, repr((user, self._name, fingerprint.of_items())))
+        key, known = (
+            repr((user, self._name, fingerprint.of_items())),
+            self._latest.get("counter", 0),
+        )
+        history = _history(self._connection, key, known=known)
         if looks_back and not history.parts:
             older = _history(self._connection, repr((user, self._name, released.digest())))
             if older.parts:
@@ -161,7 +174,7 @@ class NamedMap:
                 mark["function"] = _released_digests.of_function(function, options.modules)
         while not (parts := self._go_on(calls, history, mark, record, name_of(function))):
             # Another process took this counter first.
-            history = _history(self._connection, history.key)
+            history = _history(self._connection, history.key, known=history.counter)
         return parts, history.key
 
     def _go_on(
@@ -219,9 +232,13 @@ class NamedMap:
                     f"forgotten parts, so this map starts anew{rest}"
                 )
             return []
-        last = history.marks[-1]
-        if last.get("origins", []) != mark["origins"]:
+        last, jobs = history.marks[-1], self._connection.jobs
+        # The UUID of a forgotten job comes back.
+        times = [jobs.status(it).submitted_us for it in (history.parts[0].job, *mark["origins"])]
+        if last.get("origins", []) != mark["origins"] or max(times) > times[0]:
             return self._start_anew(history, "the job whose results it takes has started anew")
+        if any(jobs.has_lost_results(part.job) for part in history.parts):
+            return self._start_anew(history, "some of its results are lost")
         changes = self._changes(history, mark, record, function)
         if changes and self._resume == "auto":
             self._start_anew(history, f"this has changed: {changes}")

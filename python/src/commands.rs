@@ -99,7 +99,7 @@ impl Request {
         self.array.as_ref().map(|text| command.numbers(text));
         match &self.table {
             Some(Content::Named(path)) => command.table(path),
-            Some(Content::Bytes(text)) => command.table_in(&text[..]),
+            Some(Content::Bytes(text)) => command.rows_in(&text[..]),
             None => command,
         };
     }

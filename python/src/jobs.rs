@@ -67,6 +67,7 @@ fn summary(job: JobSummary) -> Summary {
         done: job.done_count,
         failed: job.failed_count,
         running: job.running_count,
+        submitted_us: job.submitted.0,
     }
 }
 
@@ -144,12 +145,18 @@ impl Jobs {
     fn notices(&self, py: Python<'_>, job: &str, has_calls: bool) -> PyResult<Vec<String>> {
         let (job, notices) =
             (id(job)?, if has_calls { Client::notices_of_workers } else { Client::notices });
-        self.0.run(py, move |client| notices(client, &client.whole(job)?))
+        let notices = self.0.run(py, move |client| notices(client, &client.whole(job)?))?;
+        Ok(notices.iter().map(|it| remuda::FrontEnd::Python.spell(it)).collect())
     }
 
-    fn retry_of(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
-        let job = JobSelector::Id(id(job)?);
-        self.0.run(py, |client| Ok(client.status(job)?.retry_of.map(|it| it.to_string())))
+    fn first_listed(&self, py: Python<'_>, jobs: Vec<String>) -> PyResult<Option<usize>> {
+        let jobs = jobs.into_iter().map(|it| id(&it)).collect::<PyResult<Vec<_>>>()?;
+        self.0.run(py, move |client| client.first_listed(&jobs))
+    }
+
+    fn has_lost_results(&self, py: Python<'_>, job: &str) -> PyResult<bool> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.has_lost_results(job))
     }
 
     fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {

@@ -62,17 +62,26 @@ impl Library {
         Ok(jobs.iter().map(receipt).zip(are_new).collect())
     }
 
-    /// Returns the plan and the notes of each job.
-    fn plan(&self, py: Python<'_>, request: Request) -> PyResult<Vec<(String, Vec<String>)>> {
+    fn plan(&self, py: Python<'_>, request: Request) -> PyResult<String> {
         let commands = request.commands(py)?;
-        let plans = self.0.call(py, move |cluster| cluster.plan(&commands))?;
-        plans.into_iter().map(|it| Ok((json(&it)?, it.notes))).collect()
+        json(&self.0.call(py, move |cluster| cluster.plan(&commands))?)
     }
 
     /// Returns `None` if there is no such task.
     fn retry(&self, py: Python<'_>, job: &str, request: RetryRequest) -> PyResult<Option<Receipt>> {
         let retry = request.retry(py)?;
         Ok(self.of_job(py, job, move |job| job.retry(&retry))?.as_ref().map(receipt))
+    }
+
+    /// Returns a sentence if the job is only a retry.
+    fn part_note(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
+        self.of_job(py, job, Job::part_note)
+    }
+
+    /// Returns true if the job waits for others. Raises if one of them has not succeeded.
+    fn check_dependencies(&self, py: Python<'_>, job: &str) -> PyResult<bool> {
+        let job = id(job)?;
+        self.transfer(py, move |cluster, _| cluster.job_with_id(job).check_dependencies())
     }
 
     fn hold(&self, py: Python<'_>, job: &str) -> PyResult<()> {

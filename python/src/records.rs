@@ -35,6 +35,7 @@ record!(Summary {
     done: u64,
     failed: u64,
     running: u64,
+    submitted_us: u64,
 });
 
 record!(Outcome { start: u64, end: u64, state: &'static str, cause: &'static str, exit_code: i32 });

@@ -152,6 +152,13 @@ CASES = {
             HERE.touch()
             client.map(work, [0], name="logged", resume="auto").result()
     """, None),
+    "a text after a path is no mode": ("""
+        import pathlib
+        DATA = pathlib.Path("strains.txt")
+        for text in ("old", "newer"):
+            DATA.write_text(text)
+            client.map(lambda _: str((DATA, "wt")), [0], name="strain", resume="auto").result()
+    """, "the input strains.txt"),
     "an unstable value is noticed in the first run": ("""
         class Model:
             def __getstate__(self):

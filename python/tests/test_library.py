@@ -1,6 +1,7 @@
 """What Python has from the crate `remuda`. `front_ends.rs` compares the jobs of all front ends."""
 
 import pickle
+import subprocess
 import threading
 import time
 import uuid
@@ -8,6 +9,7 @@ import uuid
 import pytest
 
 import remuda
+from remuda._connection import find_program
 
 
 def test_a_plan_stores_nothing_and_warns_with_a_kind(client, tmp_path):
@@ -155,3 +157,49 @@ def test_a_path_that_exists_is_taken_as_it_is(client, tmp_path, monkeypatch):
     inputs = {"a": "{index}", "b": "job:a", "c": client.upload("{index}")}
     job = client.submit_command(["sh", "-c", "cd $REMUDA_INPUTS; cat a b c"], inputs=inputs)
     assert [it.stdout for it in job] == [b"{index}job:a{index}"]
+
+
+def test_each_dictionary_of_a_table_is_a_task(client):
+    rows = [{"a": "b"}, {"a": ""}, {"a": "1"}, {"a": None}]
+    job = client.submit_command(["echo", "<{a}>"], table=rows)
+    assert [it.stdout for it in job] == [b"<b>\n", b"<>\n", b"<1>\n", b"<>\n"]
+
+
+def test_a_wait_ends_when_an_awaited_job_fails(client):
+    first = client.submit_command(["false"], hold=True)
+    second = client.submit_command(["true"], after=first)
+    first.release()
+    for wait in (second.wait, second.result):
+        with pytest.raises(remuda.ClusterError, match="which failed"):
+            wait()
+    second.cancel()
+
+
+def test_a_changed_file_in_the_folder_of_an_image_counts(client, tmp_path):
+    (tool := tmp_path / "bin" / "tool").parent.mkdir()
+    jobs = []
+    for text in ("one", "two"):
+        tool.write_text(text)
+        jobs.append(client.submit_command(["tool"], image=tmp_path, hold=True, reuse=True))
+    assert jobs[0].id != jobs[1].id
+    for job in jobs:
+        job.cancel()
+
+
+def test_a_client_that_was_idle_during_sweeps_goes_on(tmp_path):
+    with remuda.LocalCluster(slots=1) as cluster:
+        client, path = cluster.client, tmp_path / "data"
+        path.write_text("text")
+        client.upload(path, "kept")
+        file, failed = client.upload(__file__), client.submit_command(["false"])
+        failed.wait()
+        sweep = [find_program(), "ring", "sweep", "--wait", "--cluster", cluster.address]
+        steps = [
+            lambda: client.submit_command(["true"], inputs={"a": "name:kept"}).result(),
+            lambda: failed.retry(args=["true"]).result(),
+            lambda: client.upload(path, "again"),
+            lambda: client.submit_command(["true"], inputs={"a": file}).result(),
+        ]
+        for step in steps:
+            subprocess.run(sweep, check=True, timeout=60, capture_output=True)
+            assert step()

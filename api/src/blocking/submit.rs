@@ -13,6 +13,7 @@ use super::job::Job;
 use crate::command::{CheckedCommand, Identity};
 use crate::error::{Error, ErrorKind, Result};
 use crate::front_end::FrontEnd;
+use crate::options::Settings;
 use crate::retry::Retry;
 use crate::transfer::Transferred;
 use crate::view::JobStatus;
@@ -53,12 +54,14 @@ impl Cluster {
             match accepted {
                 Ok((job, equal)) => {
                     client.label(job, draft.labels());
+                    let is_open = equal.as_ref().is_some_and(|it| !it.state.is_final());
                     of_reuse.extend(equal.map(|it| {
                         let (age, state) = (span(it.age), JobStatus::of(&it).label());
                         format!(
                             "job {job} of {age} ago is the same, nothing new runs; it is {state}"
                         )
                     }));
+                    of_reuse.extend(is_open.then(|| self.kept_options(job, &draft)).flatten());
                     let mut notes = Notes::default();
                     notes.add(NoteKind::Files, remarks);
                     notes.add(NoteKind::Reuse, of_reuse);
@@ -84,6 +87,20 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Names the options in which an unfinished equal job differs from the wanted one.
+    fn kept_options(&self, job: JobId, wanted: &CheckedDraft) -> Option<String> {
+        let whole = self.client().whole(job).ok()?;
+        let (full, _) = self.client().describe_fully(whole.newest().id()).ok()?;
+        let own = Settings::of(&full.description, &full.options());
+        let flags = own.other_limits(&Settings::of(wanted.settings(), wanted.options()));
+        (!flags.is_empty()).then(|| {
+            format!(
+                "it keeps its own --{}; for yours: remuda cancel {job}, and submit again",
+                flags.join(" and --")
+            )
+        })
     }
 
     /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
@@ -131,7 +148,9 @@ impl Cluster {
             let note = job.part_note().ok()??;
             // An input has all parts, as long as the first is there.
             let is_read = options.results.iter().any(|it| it.job == id);
-            (!is_read || job.whole_job().ok()?.id == id).then_some(note)
+            let first = job.whole_job().ok()?.id;
+            let has_whole = is_read || options.needed_jobs().any(|it| it == first);
+            (!has_whole || first == id).then_some(note)
         };
         BTreeSet::from_iter(options.needed_jobs()).into_iter().filter_map(note).collect()
     }

@@ -56,6 +56,7 @@ pub struct Command {
     pub(crate) conda: Option<Input>,
     pub(crate) is_transfer: bool,
     pub(crate) tasks: Tasks,
+    pub(crate) has_exact_rows: bool,
     /// The value of `--array`. It chooses among the lines, if there are any.
     pub(crate) numbers: Option<String>,
     pub(crate) step: Option<u64>,
@@ -336,6 +337,14 @@ impl Command {
     pub fn table_in(&mut self, text: impl Into<Vec<u8>>) -> &mut Command {
         self.tasks = Tasks::Table(LinesFrom::Memory(text.into()));
         self
+    }
+
+    /// Works like [`Command::table_in`], for a text with commas that a program has made. Its first row
+    /// is the header, and an empty row is a task.
+    #[doc(hidden)]
+    pub fn rows_in(&mut self, text: impl Into<Vec<u8>>) -> &mut Command {
+        self.has_exact_rows = true;
+        self.table_in(text)
     }
 
     /// Runs only some numbers, lines or rows, given by their positions from 0, in ascending order.

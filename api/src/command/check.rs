@@ -95,6 +95,7 @@ impl Command {
         let (mut notes, mut imports) = (self.notes.clone(), Imports::default());
         let (mut draft, mut extras) = (Draft::new(self.work(&mut notes)?), Extras::default());
         (extras.is_table, extras.keeps_links) = (self.has_table(), self.keeps_links);
+        extras.has_exact_rows = self.has_exact_rows;
         extras.labels.program.clone_from(&self.script_name);
         self.set_fields(&mut draft.settings, &mut extras.options)?;
         let implied = self.set_variables(&mut draft.settings, &mut extras.options);

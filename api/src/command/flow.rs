@@ -11,7 +11,7 @@ use super::check::CheckedCommand;
 use super::imports::Imported;
 use super::input::Input;
 use crate::blocking::{Cluster, Job};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::remote::Watcher;
 use crate::source::{Root, Source};
 use crate::view::Plan;
@@ -34,6 +34,8 @@ struct Needed {
     /// The job that `job` retries, or `job` itself.
     original: Uuid,
     newest_retry: Option<Uuid>,
+    /// True if a name has led to a retry whose first job is forgotten.
+    is_orphan: bool,
 }
 
 /// Returns what stands for an earlier job until that has a UUID, which with `reuse` follows from its
@@ -59,7 +61,7 @@ impl Flow {
     /// Replaces the texts by which a command names jobs by their UUIDs.
     fn find_jobs(&self, command: &mut Command, connect: Connect<'_>) -> Result<()> {
         for (text, is_any_end) in std::mem::take(&mut command.named_after) {
-            let Needed { job, original, newest_retry } = self.find(&text, connect)?;
+            let Needed { job, original, newest_retry, .. } = self.find(&text, connect)?;
             if is_any_end {
                 command.read_partly(original);
                 // Masters before 0.4.0 do not wait for retries by themselves.
@@ -78,7 +80,16 @@ impl Flow {
                 }
                 _ => continue,
             };
-            let job = Source::job(self.find(text, connect)?.original);
+            let needed = self.find(text, connect)?;
+            if needed.is_orphan {
+                let text = format!(
+                    "job {text} is a retry whose first job was forgotten, so its other results are gone"
+                );
+                return Err(
+                    Error::new(ErrorKind::NotFound, text).with_hint("submit that job again")
+                );
+            }
+            let job = Source::job(needed.original);
             *input = Source { path: path.to_vec(), ..job }.into();
         }
         Ok(())
@@ -92,7 +103,7 @@ impl Flow {
         let (above, below) = self.names.split_at(self.waiting.len());
         if let Some(at) = above.iter().rposition(|name| name == text || text == "last") {
             let job = stand_in(at).to_uuid();
-            return Ok(Needed { job, original: job, newest_retry: None });
+            return Ok(Needed { job, original: job, newest_retry: None, is_orphan: false });
         }
         // A single command may read the last job of its own name.
         if self.is_written_in_order() && below.iter().any(|name| name == text) {
@@ -101,12 +112,13 @@ impl Flow {
             )));
         }
         let cluster = connect()?;
-        let found = cluster.job_to_use(text)?.status()?;
-        let original = found.retry_of.filter(|it| cluster.job_with_id(*it).status().is_ok());
+        let job = cluster.job_to_use(text)?;
+        let (found, original) = (job.status()?, job.whole_job()?.id());
         Ok(Needed {
             job: found.job,
-            original: original.unwrap_or(found.job),
+            original,
             newest_retry: found.retries.last().copied(),
+            is_orphan: found.name == text && found.retry_of.is_some() && original == found.job,
         })
     }
 

@@ -45,7 +45,9 @@ impl Command {
 }
 
 pub(crate) fn has_directives(script: &[u8]) -> bool {
-    text::lines(script).any(|it| it.starts_with(b"#REMUDA -"))
+    let mut rests = text::lines(script)
+        .filter_map(|it| it.trim_ascii_start().strip_prefix(DIRECTIVE.as_bytes()));
+    rests.any(|it| it.trim_ascii_start().starts_with(b"-"))
 }
 
 /// Parses the `#REMUDA` lines before a script's first command.

@@ -6,7 +6,9 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use node::text;
-use toml::{Table, Value};
+use serde::Deserialize;
+use toml::de::{DeTable, DeValue};
+use toml::{Spanned, Table, Value};
 
 use super::reading::{standard_input, start_of};
 use super::submit::Submit;
@@ -61,7 +63,7 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
     }
     let content = text::decode(&bytes)
         .map_err(|it| Error::invalid(it.sentence(name)).with_hint(it.hint(name)))?;
-    let mut file: Table = content.parse().map_err(|error: toml::de::Error| {
+    let mut file = parse(&content).map_err(|error| {
         let (line, why) =
             text::explain_syntax(&content, error.span().map_or(0, |it| it.start), error.message());
         Error::invalid(format!("line {line} of {name} is not TOML: {why}"))
@@ -76,6 +78,28 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
         (None, None) => format!("{name} has no job"),
     };
     Err(Error::invalid(why).with_hint("begin each job with a line [[job]]"))
+}
+
+/// Parses TOML. A number such as `3.10` in a command or a variable stays as it is written.
+fn parse(content: &str) -> Result<Table, toml::de::Error> {
+    fn keep_digits<'a>(value: &mut Spanned<DeValue<'a>>, content: &'a str, is_text: bool) {
+        let written = &content[value.span()];
+        match value.get_mut() {
+            number @ DeValue::Float(_) if is_text => *number = DeValue::String(written.into()),
+            DeValue::Array(all) => all.iter_mut().for_each(|it| keep_digits(it, content, is_text)),
+            DeValue::Table(all) => all.iter_mut().for_each(|(key, it)| {
+                keep_digits(
+                    it,
+                    content,
+                    is_text || ["command", "env", "name"].contains(&&**key.get_ref()),
+                )
+            }),
+            _ => {}
+        }
+    }
+    let mut file = DeTable::parse(content)?;
+    file.get_mut().iter_mut().for_each(|(_, it)| keep_digits(it, content, false));
+    Table::deserialize(toml::de::Deserializer::from(file))
 }
 
 /// Converts a table to the equivalent command line.
@@ -116,5 +140,18 @@ fn scalar(value: &Value) -> Option<String> {
         Value::String(text) => Some(text.clone()),
         Value::Integer(_) | Value::Float(_) => Some(value.to_string()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_in_a_command_or_a_variable_keep_their_digits() {
+        let file =
+            parse("[[job]]\ncpus = 0.50\nenv = { V = 3.10 }\ncommand = ['echo', 1.10]").unwrap();
+        let found = words(file["job"][0].as_table().unwrap()).unwrap();
+        assert_eq!(found, ["--cpus=0.5", "--env=V=3.10", "--", "echo", "1.10"]);
     }
 }

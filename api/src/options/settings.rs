@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::description::{ALL_CPUS, JobDescription, Noop, Options, Runtime};
 use serde_json::{Value, json};
 
-use super::declarations::{DECLARATIONS, Declaration, Described};
+use super::declarations::{DECLARATIONS, Declaration, Described, Scope};
 use super::kind::Kind;
 use crate::error::{Error, Result};
 
@@ -36,6 +36,13 @@ impl Settings {
             it.kind.to_words(value).into_iter().map(|word| (it.flag(), word))
         };
         self.entries().flat_map(words).collect()
+    }
+
+    /// Returns the flags of the limits that have another value in `other`.
+    pub(crate) fn other_limits(&self, other: &Settings) -> Vec<String> {
+        let differs = |it: &&Declaration| self.values.get(it.key) != other.values.get(it.key);
+        let limits = DECLARATIONS.iter().filter(|it| it.scope == Scope::Limit);
+        limits.filter(differs).map(Declaration::flag).collect()
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (&'static Declaration, &Value)> {

@@ -9,6 +9,8 @@ pub enum Error {
     /// The user's address or file is wrong.
     Invalid(String),
     Failed(String),
+    /// The server has refused the address or the keys.
+    Refused(String),
     Cluster(crate::Error),
 }
 
@@ -42,6 +44,7 @@ impl Error {
         match self {
             Error::Invalid(text) => Error::Invalid(format!("{place}: {text}")),
             Error::Failed(text) => Error::Failed(format!("{place}: {text}")),
+            Error::Refused(text) => Error::Refused(format!("{place}: {text}")),
             other => other,
         }
     }
@@ -50,7 +53,7 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Invalid(text) | Error::Failed(text) => f.write_str(text),
+            Error::Invalid(text) | Error::Failed(text) | Error::Refused(text) => f.write_str(text),
             Error::Cluster(error) => error.fmt(f),
         }
     }
@@ -67,6 +70,7 @@ impl From<Error> for crate::Error {
         match error {
             Error::Invalid(text) => crate::Error::invalid(text),
             Error::Failed(text) => crate::Error::failed(text),
+            Error::Refused(text) => crate::Error::new(crate::ErrorKind::NotFound, text),
             Error::Cluster(error) => error,
         }
     }

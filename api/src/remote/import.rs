@@ -23,7 +23,7 @@ impl Transfers<'_> {
         };
         let pointer = imported.map_err(|error| error.at(import))?;
         // The jobs that hold the blocks may be forgotten at any time.
-        let round = self.client.sweep_round()?;
+        let round = self.client.ring()?.sweep_round;
         self.client.keep(&pointer.into())?;
         name.map(|name| self.client.set_name(name, pointer, round)).transpose()?;
         Ok(pointer)

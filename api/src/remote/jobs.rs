@@ -313,7 +313,7 @@ impl<'a> Transfers<'a> {
             self.wait(&job, &started.step)?;
             let reason = self.collect(JobId(job.id().as_u128()), started)?;
             match (job.wait_for_success(), reason) {
-                (Err(_), Some(reason)) => fail!("{reason}"),
+                (Err(_), Some(reason)) => return Err(reason),
                 (ending, _) => drop(ending?),
             }
         }
@@ -363,7 +363,7 @@ impl<'a> Transfers<'a> {
     }
 
     /// Takes the outputs of the tasks that are done. Returns the error of one that has failed.
-    fn collect(&mut self, id: JobId, started: &mut Started<'_>) -> Result<Option<String>> {
+    fn collect(&mut self, id: JobId, started: &mut Started<'_>) -> Result<Option<Error>> {
         let (missing, mut reason) = (started.missing(), None);
         let job = self.cluster.job_with_id(id.to_uuid());
         let has_failures = job.status()?.failed > 0;
@@ -377,8 +377,10 @@ impl<'a> Transfers<'a> {
                 let text = String::from_utf8_lossy(failed.stderr.trim_ascii());
                 let advice =
                     started.step.remote.advice(failed.exit_code != Some(EXIT_NOT_REFUSED.into()));
+                let kind = if failed.exit_code == Some(1) { Error::Refused } else { Error::Failed };
                 reason = reason
-                    .or((!text.is_empty()).then(|| text.replace(char::is_control, " ") + &advice));
+                    .or((!text.is_empty())
+                        .then(|| kind(text.replace(char::is_control, " ") + &advice)));
                 continue;
             }
             self.client.expand(&mut task.outputs)?;

@@ -119,7 +119,6 @@ pub struct Plan {
     #[serde(skip)]
     pub lines_file: Option<PathBuf>,
     /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
-    #[serde(skip)]
     pub notes: Vec<String>,
 }
 

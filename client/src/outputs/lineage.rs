@@ -121,7 +121,7 @@ impl Client {
         path: &[u8],
         cut: &mut CutStreams,
     ) -> Result<(Pointer, u64), ClientError> {
-        let round = self.sweep_round()?;
+        let round = self.ring()?.sweep_round;
         let found = (!path.is_empty())
             .then(|| ResultReader::new(lineage.clone()).at(self, path, cut))
             .transpose()?;

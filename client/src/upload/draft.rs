@@ -118,6 +118,8 @@ pub struct Extras {
     pub options: Options,
     /// True if the lines are a CSV table.
     pub is_table: bool,
+    /// True if a program has made that table, so that its first row is the header and each other a task.
+    pub has_exact_rows: bool,
     /// True if every link in a local folder stays a link.
     pub keeps_links: bool,
     /// The labels. Checking fills in all but the name of a script.
@@ -350,7 +352,11 @@ impl Draft {
         let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
         names.push("line".to_owned());
         let list = if extras.is_table {
-            let table = table::read(given, &placeholders::texts(trial, &extras.options))?;
+            let table = table::read(
+                given,
+                &placeholders::texts(trial, &extras.options),
+                extras.has_exact_rows,
+            )?;
             extras.labels.header.clone_from(&table.names);
             names.extend(table.names.into_iter().filter(|it| !it.is_empty()));
             names.extend(table.columns.iter().map(|(_, spelling)| spelling.clone()));

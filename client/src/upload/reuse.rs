@@ -39,10 +39,13 @@ impl Client {
         let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
         let content = self.content_of(submission, full.clone())?;
         let (content, mut note) = (Digest::of(BlockKind::Content, &content).file_id(), None);
-        let mut counter = 0u64;
-        loop {
+        let job_of = |counter: u64| {
             let text = format!("remuda: job {content}, number {counter}");
-            let job = JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0);
+            JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0)
+        };
+        let mut counter = 0;
+        loop {
+            let job = job_of(counter);
             match self.whole(job) {
                 Ok(equal) => match self.reuse(&equal, &full)? {
                     Ok(()) => return Ok((job, Some(equal.summary()))),
@@ -52,6 +55,11 @@ impl Client {
                 },
                 Err(error) if error.code() == Some(ErrorCode::Forgotten) => {}
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
+                    let later = (1..=Client::LOOKED_AHEAD).map(|it| job_of(counter + it));
+                    if let Some(at) = self.first_listed(&Vec::from_iter(later))? {
+                        counter += at as u64 + 1;
+                        continue;
+                    }
                     match self.submit(Submission { job, ..submission.clone() }) {
                         // Another client submitted the job first.
                         Err(it)
@@ -103,7 +111,12 @@ impl Client {
                 return Ok(Err("a retry of a job that it needs has been forgotten since"));
             }
             if has_missed_results(equal, &input, job, &options) {
-                return Ok(Err("it started before all tasks that it needs were done"));
+                return Ok(Err(match equal.parts()[0].entry.ready_us {
+                    0 => {
+                        "masters before 0.4.0 did not record if it waited for all tasks that it needs"
+                    }
+                    _ => "it started before all tasks that it needs were done",
+                }));
             }
         }
         if self.has_cut_stdout(equal)? {

@@ -30,7 +30,7 @@ pub(super) struct Table {
 }
 
 /// Reads a table for a job that has its placeholders in `texts`.
-pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError> {
+pub(super) fn read(from: LinesFrom, texts: &[&[u8]], is_exact: bool) -> Result<Table, DraftError> {
     let name = from.name().replace("the list", "the table");
     let bytes = from.into_bytes()?;
     if bytes.contains(&0) {
@@ -44,7 +44,9 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError
     };
     let clean = text::lines(&bytes).collect::<Vec<_>>().join(&b'\n');
     let placeholders = Placeholders::of(texts);
-    let header = Header::find(&clean, &placeholders).ok_or_else(no_task)?;
+    let header =
+        if is_exact { Some(Header::first(&clean)) } else { Header::find(&clean, &placeholders) };
+    let header = header.ok_or_else(no_task)?;
     check_header(&header, &name)?;
     let mut notes = Vec::from_iter((!header.is_first).then(|| {
         let line = header.row.line;
@@ -57,7 +59,7 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError
     let (mut blank, mut blank_before_task) = (None, None);
     for row in header.rows.clone() {
         check_quotes(&row, &name)?;
-        if row.width() == 0 {
+        if row.width() == 0 && !is_exact {
             blank.get_or_insert(row.line);
             continue;
         }
@@ -76,7 +78,7 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]]) -> Result<Table, DraftError
         blank_before_task
             .map(|line| format!("empty rows of {name} are not tasks; the first is line {line}")),
     );
-    notes.extend(doubts.about_title(&header, &name).filter(|_| columns.is_empty()));
+    notes.extend(doubts.about_title(&header, &name).filter(|_| columns.is_empty() && !is_exact));
     notes.extend(doubts.notes(&name));
     if let Err(error @ NotText::NotUtf8(_)) = text::decode(&bytes) {
         notes.push(format!(

@@ -43,11 +43,23 @@ impl Declared for Limits {
 }
 
 /// With serde's `flatten`, unknown fields would pass.
-impl<'de, T: DeserializeOwned, O: Declared> Deserialize<'de> for WithOptions<T, O> {
+impl<'de, T: DeserializeOwned + JsonSchema, O: Declared> Deserialize<'de> for WithOptions<T, O> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut fields = deserializer.deserialize_map(Fields)?;
         let options = O::take_from(&mut fields).map_err(D::Error::custom)?;
-        Ok(WithOptions(T::deserialize(fields).map_err(D::Error::custom)?, options))
+        let own = T::deserialize(&fields).map_err(|error| {
+            let schema = schemars::schema_for!(Self);
+            let known =
+                schema.get("properties").and_then(Value::as_object).cloned().unwrap_or_default();
+            let names = Vec::from_iter(known.keys().map(|it| format!("`{it}`"))).join(", ");
+            match fields.keys().find(|it| !known.contains_key(*it)) {
+                Some(name) => {
+                    D::Error::custom(format!("unknown field `{name}`, expected one of {names}"))
+                }
+                None => D::Error::custom(error),
+            }
+        });
+        Ok(WithOptions(own?, options))
     }
 }
 

@@ -295,3 +295,22 @@ fn the_reason_of_lost_attempts_reaches_the_user() {
         "the last reason: cannot make the task's folder",
     );
 }
+
+#[test]
+fn a_reused_job_that_is_unfinished_says_which_limits_it_keeps() {
+    Cluster::small().says(
+        "remuda submit --reuse --hold --time-limit 1s -- true; remuda submit --reuse --time-limit 1h -- true",
+        0,
+        "it keeps its own --time-limit;",
+    );
+}
+
+#[test]
+fn a_retry_without_its_first_job_is_no_input() {
+    Cluster::small().says(
+        "first=$(remuda submit --name fit -- false); remuda wait fit || remuda retry fit --failed --wait -- true
+         remuda forget $first; remuda submit --input job:fit -- true",
+        1,
+        "first job was forgotten",
+    );
+}

@@ -22,6 +22,17 @@ pub(super) struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
+    /// Returns the first row of a text with commas.
+    pub(super) fn first(text: &'a [u8]) -> Header<'a> {
+        Header { is_first: true, ..Header::at(text, 1, b',') }
+    }
+
+    fn at(rest: &'a [u8], line: usize, separator: u8) -> Header<'a> {
+        let (row, rows) = Rows::with_header(rest, line, separator);
+        let names = (0..row.fields.len()).map(|column| row.text(column)).collect();
+        Header { row, names, separator, rows, is_first: false }
+    }
+
     /// Returns the header of a text whose lines end with LF, or `None` if all rows are blank.
     pub(super) fn find(text: &'a [u8], placeholders: &Placeholders) -> Option<Header<'a>> {
         let mut start = 0;
@@ -35,9 +46,7 @@ impl<'a> Header<'a> {
         let given = lines.next_if(|(_, line, _)| matches!(line, [b's', b'e', b'p', b'=', _]));
         let read = |(number, _, rest): (usize, &[u8], &'a [u8])| {
             let separator = given.map_or_else(|| most_frequent_separator(rest), |it| it.1[4]);
-            let (row, rows) = Rows::with_header(rest, number, separator);
-            let names = (0..row.fields.len()).map(|column| row.text(column)).collect();
-            Header { row, names, separator, rows, is_first: false }
+            Header::at(rest, number, separator)
         };
         let first = lines.by_ref().map(read).find(|it| it.row.width() > 0)?;
         let first = Header { is_first: true, ..first };

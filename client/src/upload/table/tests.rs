@@ -9,7 +9,7 @@ use super::*;
 fn tasks(table: &str, command: &str) -> Result<(Vec<String>, String), String> {
     let from = LinesFrom::Memory(table.into());
     let Table { columns, list, .. } =
-        read(from, &[command.as_bytes()]).map_err(|it| it.to_string())?;
+        read(from, &[command.as_bytes()], false).map_err(|it| it.to_string())?;
     let LinesFrom::Memory(text) = list.from else { unreachable!("a table is converted") };
     let fill = |line: &str| {
         let fields: Vec<&str> = line.split('\0').collect();
@@ -162,7 +162,7 @@ proptest! {
     #[test]
     fn no_text_causes_a_panic(text in "(sep=.\n)?[aAb #,;\t\"\n\rß]{0,40}") {
         let from = LinesFrom::Memory(text.into());
-        if let Ok(table) = read(from, &[b"{a} {b}"]) {
+        if let Ok(table) = read(from, &[b"{a} {b}"], false) {
             prop_assert!(table.list.index.line_count > 0);
         }
     }

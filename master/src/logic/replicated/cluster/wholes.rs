@@ -21,8 +21,13 @@ impl Cluster {
     /// Returns the first job of the whole that `id` belongs to. A retry that has outlived its first
     /// job is a whole of its own.
     pub(crate) fn first_of(&self, id: JobId) -> JobId {
-        let first = self.jobs.get(&id).map_or(id, |job| job.original(id));
-        let is_first = self.jobs.get(&first).is_some_and(|job| job.original(first) == first);
+        let Some(own) = self.jobs.get(&id) else { return id };
+        let first = own.original(id);
+        // The UUID of a forgotten job may have come back.
+        let is_first = self
+            .jobs
+            .get(&first)
+            .is_some_and(|it| it.original(first) == first && it.index <= own.index);
         if is_first && !self.is_internal(first) { first } else { id }
     }
 

@@ -171,6 +171,22 @@ fn a_named_job_keeps_what_it_consists_of_and_what_its_retry_needs() {
 }
 
 #[test]
+fn a_retry_is_no_part_of_a_later_job_with_the_uuid_of_its_first() {
+    let mut masters = Masters::new();
+    masters.submit(1, 1, |_, _| ());
+    masters.end(1, 0..1, 1);
+    masters.retry(2, 0, "kept");
+    masters.end(2, 0..1, 0);
+    masters.cluster.forget(JobId(1), masters.now_us);
+    assert_eq!(masters.pass(8), [2]);
+    masters.submit(1, 1, |_, _| ());
+    masters.end(1, 0..1, 1);
+    masters.after(3, 1, "");
+    assert_eq!(masters.cluster.first_of(JobId(2)), JobId(2));
+    assert!(masters.waits(3));
+}
+
+#[test]
 fn the_parts_of_a_job_expire_together_and_not_right_after_a_reuse() {
     let mut masters = Masters::new();
     masters.submit(1, 1, |_, _| ());
