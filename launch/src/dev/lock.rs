@@ -13,6 +13,9 @@ use terminal::failure::{Context, Failure};
 
 const FILE: &str = "lock";
 
+/// How often a supervisor waits for another process that only probes the lock.
+const PROBE_WAITS: u32 = 500;
+
 /// The lock of a folder, held by this process until it exits.
 #[derive(Debug)]
 pub(crate) struct Lock {
@@ -35,10 +38,14 @@ impl Lock {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let mut file = options.open(&path).context(failed)?;
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => return Ok(None),
-            Err(error) => return Err(node::data_folder::lock_error(error)).context(failed),
+        let mut waits = 0..PROBE_WAITS;
+        while let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            if error != rustix::io::Errno::WOULDBLOCK {
+                return Err(node::data_folder::lock_error(error)).context(failed);
+            } else if is_held(folder) || waits.next().is_none() {
+                return Ok(None);
+            }
+            std::thread::sleep(Duration::from_millis(10).to_std());
         }
         let pid = format!("{}\n", std::process::id());
         file.set_len(0).and_then(|()| file.write_all(pid.as_bytes())).context(failed)?;
@@ -99,5 +106,18 @@ mod tests {
         // A child that another test is starting may share the open file for a moment.
         rustix::fs::flock(&lock._file, FlockOperation::Unlock).unwrap();
         assert!(!is_held(folder.path()) && Holder::find(folder.path()).is_none());
+    }
+
+    #[test]
+    fn a_probe_keeps_nobody_from_the_lock() {
+        let folder = tempfile::tempdir().unwrap();
+        let probe = File::create(folder.path().join(FILE)).unwrap();
+        rustix::fs::flock(&probe, FlockOperation::LockShared).unwrap();
+        std::thread::scope(|scope| {
+            let taking = scope.spawn(|| Lock::take(folder.path()).unwrap().is_some());
+            std::thread::sleep(Duration::from_millis(50).to_std());
+            rustix::fs::flock(&probe, FlockOperation::Unlock).unwrap();
+            assert!(taking.join().unwrap());
+        });
     }
 }
