@@ -5,8 +5,10 @@ import ctypes
 import os
 import subprocess
 import sys
+import threading
 import time
 import zipfile
+from concurrent import futures
 
 import calls
 import cloudpickle
@@ -284,3 +286,24 @@ print(client.submit(eval, "__import__('tiny').VALUE").result())"""
     )
     assert done.stdout == "5\n", done.stderr
     assert [it.read_text().strip() for it in tmp_path.rglob("INSTALLER")] == [installer]
+
+
+def test_a_thread_that_outlives_its_call_stays_out_of_later_results(client):
+    def leave():
+        go, sys.printed = threading.Event(), threading.Event()
+        stream, sys.go, sys.pool = sys.stdout, go, futures.ThreadPoolExecutor(1)
+        sys.pool.submit(int).result()
+        late = lambda: (go.wait(), print("late"), stream.write("held"), sys.printed.set())  # noqa: E731
+        threading.Thread(target=late).start()
+        time.sleep(0.1)
+
+    def later():
+        sys.go.set()
+        sys.printed.wait(30)
+        sys.pool.submit(print, "own").result()
+
+    job = client.options(cpus="all", env={"OWN": "threads"}).map(lambda it: it(), [leave, later])
+    with pytest.warns(RuntimeWarning, match="a thread prints after its call has ended"):
+        list(job)
+    assert job.output(1).stdout == b"own\n"
+    assert b"late\nheld" in job.output(1).stderr

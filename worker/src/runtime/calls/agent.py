@@ -19,6 +19,7 @@ import signal
 import struct
 import sys
 import threading
+import warnings
 from time import monotonic_ns, process_time_ns, sleep
 from typing import Any, Callable
 
@@ -33,6 +34,50 @@ BRIEF_NS = 20_000
 
 # The modification time of a clean folder. Any change sets another.
 CLEAN = (1, 1)
+
+# The functions in which a thread waits for work. Later calls may give it some.
+WAITS_FOR_WORK = {("thread.py", "_worker"), ("pool.py", "worker"), ("queue.py", "get")}
+
+
+class Strays:
+    """Keeps the threads that calls have left at work out of the standard output of later calls."""
+
+    def __init__(self) -> None:
+        self.threads: set[threading.Thread] = set()
+        self._stream: Any = sys.stdout
+        self._write = self._stream.write
+        self._has_warned = False
+
+    def look(self) -> None:
+        """Finds them at the end of a call."""
+        frames, own = sys._current_frames(), threading.current_thread()
+        self.threads = {
+            it
+            for it in threading.enumerate()
+            if it is not own and is_at_work(frames.get(it.ident or 0))
+        }
+        self._has_warned = False
+        # Handlers of `logging` hold the stream itself, so another object in its place would not do.
+        self._stream.write = self._divert if self.threads else self._write
+
+    def _divert(self, text: str) -> int:
+        if threading.current_thread() not in self.threads:
+            return int(self._write(text))
+        if not self._has_warned:
+            self._has_warned = True
+            warning = RuntimeWarning(
+                "a thread prints after its call has ended, so that text goes to the standard error "
+                "of a later call. Join the thread, or end it with options(fresh=True)"
+            )
+            warnings.showwarning(warning, RuntimeWarning, "remuda", 0)
+        return sys.stderr.write(text)
+
+
+def is_at_work(frame: Any) -> bool:
+    while frame and frame.f_code.co_filename == threading.__file__:
+        frame = frame.f_back
+    place = frame and (os.path.basename(frame.f_code.co_filename), frame.f_code.co_name)
+    return place not in WAITS_FOR_WORK
 
 
 class Agent:
@@ -85,6 +130,7 @@ class Agent:
         self._memory_bytes = memory_bytes or machine // (os.cpu_count() or 1)
         self._first_bytes = 0
         self._kept_children: set[str] = set()
+        self._strays = Strays()
 
     def path(self, file: str, length: int, is_tree: bool) -> str:
         """Returns the path of a stored file or tree. It is valid until the call ends."""
@@ -102,7 +148,8 @@ class Agent:
         """
         with self._lock:
             reply = self._ask(
-                b"R", bytes.fromhex(job.replace("-", "")) + struct.pack("<QQ", start, end)
+                b"R",
+                bytes.fromhex(job.replace("-", "")) + struct.pack("<QQ", start, end),
             )
         tasks, at = [], 0
         while at < len(reply):
@@ -254,7 +301,10 @@ class Agent:
 
     def _reset_peak(self) -> None:
         """Keeps the memory that earlier calls have freed out of the next call's peak."""
-        with contextlib.suppress(OSError), open("/proc/self/clear_refs", "wb", 0) as file:
+        with (
+            contextlib.suppress(OSError),
+            open("/proc/self/clear_refs", "wb", 0) as file,
+        ):
             file.write(b"5")
         self._peak = self._least_peak = peak_bytes()
 
@@ -264,6 +314,8 @@ class Agent:
             # A forked child returned from the call.
             os._exit(0)
         sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+        if self._strays.threads or threading.active_count() > 1:
+            self._strays.look()
         now = cpu_ns()
         cpu, self._cpu = max(now - self._cpu, 0), now
         peak = peak_bytes()
@@ -325,7 +377,11 @@ class Agent:
         self._restore_streams()
         os.fchdir(self._scratch)
         os.makedirs(self.outputs, exist_ok=True)
-        for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):
+        for folder in (
+            self.outputs,
+            self._scratch_path,
+            os.path.dirname(self.progress),
+        ):
             for entry in os.scandir(folder):
                 if not entry.is_dir(follow_symlinks=False):
                     os.unlink(entry.path)
@@ -337,7 +393,10 @@ class Agent:
 def children() -> set[str]:
     found: set[str] = set()
     for thread in os.listdir("/proc/self/task"):
-        with contextlib.suppress(OSError), open(f"/proc/self/task/{thread}/children") as file:
+        with (
+            contextlib.suppress(OSError),
+            open(f"/proc/self/task/{thread}/children") as file,
+        ):
             found.update(file.read().split())
     return found
 
