@@ -106,6 +106,21 @@ def test_credentials_do_not_follow_a_redirect_to_another_server(site):
     assert imported(site, f"{url}/a/b") == digest(b"None")
 
 
+def test_a_redirect_to_another_file_with_an_equal_etag_is_fetched(site):
+    def answer(request):
+        if request.path == "/latest":
+            return request.reply(302, Location=f"/{version}?Signature={time.time()}")
+        asked.append(request.path)
+        return request.reply(200, request.path[1:3].encode(), ETag='"5-2"')
+
+    url, counts = site.serve(answer), []
+    for version in ("v1", "v2", "v1"):
+        asked = []
+        assert imported(site, f"{url}/latest") == digest(version.encode())
+        counts.append(len(asked))
+    assert counts == [2, 2, 1]
+
+
 def test_an_encoded_file_is_stored_as_it_comes_with_a_note(site):
     packed = gzip.compress(b"text")
     url = site.serve(lambda it: it.reply(200, packed, Content_Encoding="gzip"))

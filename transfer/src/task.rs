@@ -12,8 +12,8 @@ use remuda::remote::export::gather;
 use remuda::remote::image::manifest;
 use remuda::remote::location::{Location, S3Location};
 use remuda::remote::order::{
-    ANSWER, CHANGED, EXIT_NOT_REFUSED, EXIT_STALE, INPUT, Identity, NOTE, OBJECTS, ORDER, Order,
-    Part, Piece, Upload,
+    ANSWER, CHANGED, EXIT_NOT_REFUSED, EXIT_REFUSED, EXIT_STALE, INPUT, Identity, NOTE, OBJECTS,
+    ORDER, Order, Part, Piece, Upload,
 };
 use serde::Serialize;
 
@@ -43,7 +43,7 @@ pub fn task_main() -> ExitCode {
     eprintln!("{}", keys.fold(error.to_string(), |text, key| text.replace(key, "***")));
     match [&IS_STALE, &WAS_REFUSED].map(|it| it.load(Ordering::Relaxed)) {
         [true, _] => EXIT_STALE.into(),
-        [_, true] => ExitCode::FAILURE,
+        [_, true] => EXIT_REFUSED.into(),
         _ => EXIT_NOT_REFUSED.into(),
     }
 }

@@ -5,16 +5,21 @@ use std::io::Seek;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use proto::digest::Digest;
+use proto::status::BlockKind;
 use remuda::remote::error::{Error, Result, fail};
 use remuda::remote::hashing::Sha256;
 use remuda::remote::order::{CHANGED, Listing, Object, Piece};
-use url::{Origin, Url};
+use url::{Origin, Position, Url};
 
 use crate::http::{self, Response};
 use crate::meter::Meter;
 use crate::patience::{Setback, persist, persist_with};
 
 const REDIRECTS: usize = 10;
+
+/// Parts of the names by which a query shows that it is new for each request.
+const SIGNATURES: [&str; 4] = ["sig", "token", "expires", "jwt"];
 
 pub(crate) type Headers<'a> = &'a [(&'a str, &'a str)];
 
@@ -112,11 +117,24 @@ impl Resource {
             let tag = strong_tag(&response).map(str::to_owned);
             Ok(Listing {
                 has_ranges: response.status() == 206 && tag.is_some(),
-                objects: vec![Object { key: String::new(), length, tag }],
+                objects: vec![Object { key: self.target_key(response.0.url()), length, tag }],
                 prefix: None,
                 note: self.page_note(&response).or(response.encoding_note()),
             })
         })
+    }
+
+    /// Names the file to which redirects have led, because an ETag tells only its versions apart.
+    fn target_key(&self, target: &Url) -> String {
+        let is_signature =
+            |name: &str| SIGNATURES.iter().any(|it| name.to_lowercase().contains(it));
+        let is_signed = target.query_pairs().any(|(name, _)| is_signature(&name));
+        let end = if is_signed { Position::AfterPath } else { Position::AfterQuery };
+        match *target == self.url {
+            true => String::new(),
+            // The URL may open the file to anybody who reads the job.
+            false => Digest::of(BlockKind::Content, target[..end].as_bytes()).file_id().to_string(),
+        }
     }
 
     fn page_note(&self, response: &Response) -> Option<String> {

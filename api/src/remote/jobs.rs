@@ -16,7 +16,7 @@ use crate::blocking::{Cluster, Job};
 use crate::remote::credentials::{self, ENDPOINT};
 use crate::remote::error::{Error, Result, fail};
 use crate::remote::order::{
-    ANSWER, EXIT_NOT_REFUSED, EXIT_STALE, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order,
+    ANSWER, EXIT_NOT_REFUSED, EXIT_REFUSED, EXIT_STALE, INPUT, KNOWN_VARIABLE, NOTE, ORDER, Order,
 };
 use crate::view::JobStatus;
 use crate::{Command, Limits, Source, Transferred};
@@ -377,7 +377,8 @@ impl<'a> Transfers<'a> {
                 let text = String::from_utf8_lossy(failed.stderr.trim_ascii());
                 let advice =
                     started.step.remote.advice(failed.exit_code != Some(EXIT_NOT_REFUSED.into()));
-                let kind = if failed.exit_code == Some(1) { Error::Refused } else { Error::Failed };
+                let is_refusal = failed.exit_code == Some(EXIT_REFUSED.into());
+                let kind = if is_refusal { Error::Refused } else { Error::Failed };
                 reason = reason
                     .or((!text.is_empty())
                         .then(|| kind(text.replace(char::is_control, " ") + &advice)));

@@ -25,6 +25,9 @@ pub const CHANGED: &str = "it changed during the transfer: run the command again
 /// The variable that tells a task that its server has answered an earlier one.
 pub const KNOWN_VARIABLE: &str = "_REMUDA_SERVER_IS_KNOWN";
 
+/// The exit code of a task whose server has refused the address or the keys.
+pub const EXIT_REFUSED: u8 = 1;
+
 /// The exit code of a task whose failure has nothing to do with credentials.
 pub const EXIT_NOT_REFUSED: u8 = 3;
 

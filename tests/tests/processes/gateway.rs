@@ -1,8 +1,14 @@
 //! Tests `remuda serve gateway` with curl: tokens, TLS, uploads, submissions, streams and metrics.
 
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::closed_site::Site;
+use crate::cluster::Cluster;
+use crate::http::Dashboard;
 
 /// `ask TOKEN PATH [OPTION…]` prints the body. `code` prints the status and the code of a problem.
 const CURL: &str = r#"set -o pipefail
@@ -193,4 +199,19 @@ fn a_gateway_of_an_open_cluster_takes_the_token_of_its_file() {
         trap 'kill $!' EXIT; for _ in $(seq 300); do grep -q listens gateway-1.log && break; sleep 0.2; done\n";
     let script = r#"echo other >other; code other api/v1/jobs; code token api/v1/jobs -d '{"command": ["true"]}'; stat -c %a token"#;
     cluster.prints(&format!("{start}{CURL}{script}"), "401 no_login\n200\n600\n");
+}
+
+#[test]
+fn an_import_that_its_server_refuses_is_not_found() {
+    let cluster = Cluster::small();
+    let (dashboard, server) =
+        (Dashboard::of(&cluster, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let body = json!({ "url": format!("http://{}/absent", server.local_addr().unwrap()) });
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4_096]);
+            let _ = stream.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
+        }
+    });
+    assert_eq!(dashboard.ask("POST /api/v1/imports", &body.to_string()).code(), "404 not_found");
 }
