@@ -13,6 +13,8 @@ from . import _modules
 
 _RANDOM_NAME = re.compile(r"[\w.<>-]{0,80}[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
+_BUSY_FOLDERS = ("/tmp/", "/var/tmp/", "/dev/", "/dev/shm/", "/proc/", "/proc/self/", "/sys/")
+
 # Lower addresses are equal in each run, or cannot be told from numbers.
 _LOWEST_ADDRESS = 1 << 40
 
@@ -23,6 +25,26 @@ def stamp(path: Any) -> str | None:
         if stat.S_ISREG((state := os.stat(os.fspath(path))).st_mode):
             return f"{state.st_size} {state.st_mtime_ns}"
     return None
+
+
+def listings(paths: list[str], own: list[str], most: int) -> dict[str, list[str]]:
+    """Lists the data in the folders among `paths`, but not in one that has a path of `own` inside."""
+    found: dict[str, list[str]] = {}
+    for folder in filter(os.path.isdir, paths):
+        inside = os.path.join(os.path.abspath(folder), "")
+        if any(os.path.join(it, "").startswith(inside) for it in own) or inside in _BUSY_FOLDERS:
+            continue
+        files = found[folder] = []
+        for parent, folders, names in os.walk(folder):
+            folders[:] = sorted(filter(_is_data, folders))
+            files += [os.path.join(parent, it) for it in sorted(filter(_is_data, names))[:most]]
+            if (most := most - len(names) - 1) <= 0:
+                return found
+    return found
+
+
+def _is_data(name: str) -> bool:
+    return not name.startswith((".", "__pycache__")) and not name.endswith(".log")
 
 
 def _of_numba(function: Any) -> object:

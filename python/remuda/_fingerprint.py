@@ -48,9 +48,16 @@ _METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.c
 
 _VERSION = "the version of "
 _INPUT = "the input "
+_LISTING = "the files in "
+_DOCSTRING = "the docstring of "
+
+_LISTS_FOLDERS = ("listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 
 # The most texts and paths to look up as files.
 _INPUTS = 100_000
+
+# The most files to look at in the folders among those.
+_FOLDER_FILES = 20_000
 
 
 class _Walk(Digester):
@@ -71,6 +78,9 @@ class _Walk(Digester):
         self.paths: set[str] = set()
         # True for each absolute path that the functions only write.
         self.only_writes: dict[str, bool] = {}
+        # The names of all globals and attributes in the functions.
+        self.words: set[str] = set()
+        self._docstrings: dict[str, object] = {}
 
     def form_of_part(self, label: str, value: Any) -> object:
         try:
@@ -105,6 +115,8 @@ class _Walk(Digester):
             while self._waiting:
                 self.add_part(*self._waiting.popleft())
             self._add_imported()
+        if not self.words.isdisjoint(("__doc__", "getdoc", "model_json_schema")):
+            self.parts.update({name: self.digest(it) for name, it in self._docstrings.items()})
         for module in self._modules:
             if source := _local_state.edited_source(module):
                 label = f"the file of {module} (edited after its import)"
@@ -168,6 +180,7 @@ class _Walk(Digester):
     def _class(self, kind: Any) -> object:
         if not _modules.is_own(kind.__module__) and not hasattr(kind, "_fields"):
             return kind.__module__, kind.__qualname__
+        self._docstrings[_DOCSTRING + kind.__qualname__] = vars(kind).get("__doc__")
         members = {
             name: member
             for name, member in sorted(vars(kind).items())
@@ -184,9 +197,12 @@ class _Walk(Digester):
     def _function(self, function: types.FunctionType, cells: dict[str, Any]) -> object:
         uses, namespace = _bytecode.uses(function.__code__), function.__globals__
         self._modules.add(str(namespace.get("__name__")))
+        self.words |= uses.names
         for (is_name, word), writes in uses.only_writes.items():
             path = cells.get(word, namespace.get(word)) if is_name else word
             if type(path) is str or issubclass(type(path), pathlib.PurePath):
+                if is_name and len(str(path)) < 400:
+                    self.paths.add(str(path))
                 path = os.path.abspath(str(path))
                 self.only_writes[path] = self.only_writes.get(path, True) and writes
         self.paths.update(it for it in uses.texts if it.startswith("/") and len(it) < 400)
@@ -275,20 +291,18 @@ class Record:
 
     def changes(self, before: Record) -> list[str]:
         """Names the parts of the fingerprint that differ."""
-        return differences(self.fingerprint, before.fingerprint)
+        # Releases before 0.4.0 recorded no docstrings.
+        return _differences(self.fingerprint, before.fingerprint, (_DOCSTRING,))
 
     def other_changes(self, before: Record) -> list[str]:
         # A script may import a package in one run and not in the next, and calls may make files.
-        both = self.surroundings.keys() & before.surroundings.keys()
-        now, then = (
-            {
-                k: v
-                for k, v in it.surroundings.items()
-                if k in both or not k.startswith((_VERSION, _INPUT))
-            }
-            for it in (self, before)
-        )
-        return differences(now, then)
+        return _differences(self.surroundings, before.surroundings, (_VERSION, _INPUT, _LISTING))
+
+
+def _differences(now: dict[str, str], then: dict[str, str], optional: tuple[str, ...]) -> list[str]:
+    """Works like `differences`. A key with one of the `optional` prefixes may be on one side only."""
+    found = differences(now, then)
+    return [it for it in found if (it in now and it in then) or not it.startswith(optional)]
 
 
 def differences(now: dict[str, str], then: dict[str, str]) -> list[str]:
@@ -369,9 +383,13 @@ class Fingerprint:
         # Code counts by its content.
         script = _modules.attributes(sys.modules.get(_scope.MAIN)).get("__file__")
         own = {os.path.abspath(it) for it in (script, *code.files.values()) if isinstance(it, str)}
-        for path in sorted(
-            it for it in walk.paths if not walk.only_writes.get(os.path.abspath(it))
-        ):
+        paths = sorted(it for it in walk.paths if not walk.only_writes.get(os.path.abspath(it)))
+        for folder, files in _essence.listings(paths, [os.getcwd(), *own], _FOLDER_FILES).items():
+            paths += files
+            # Otherwise a new file is more likely an output.
+            if not walk.words.isdisjoint(_LISTS_FOLDERS):
+                around[_LISTING + folder] = walk.digest(files)
+        for path in paths:
             if (stamp := _essence.stamp(path)) and os.path.abspath(path) not in own:
                 around[_INPUT + path] = stamp
         return Record(parts, around)

@@ -6,6 +6,7 @@ from ._records import Listed, Outcome, Summary
 from ._submission import CallsJob
 
 __all__ = [
+    "LOOKED_AHEAD",
     "VERSION",
     "Claim",
     "Connection",
@@ -26,6 +27,7 @@ _Stream = tuple[str, int, str]
 _Entry = bytes | list[tuple[str, str, bytes | _Pointer, bool]]
 _Receipt = tuple[str, list[tuple[str, str]]]
 
+LOOKED_AHEAD: int
 VERSION: str
 
 def holds_keys(path: str) -> bool: ...

@@ -18,6 +18,7 @@ from . import _fingerprint, _released_digests
 from ._connection import Connection
 from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
+from ._native import LOOKED_AHEAD
 from ._options import Options
 from ._parts import Part, joined, whole
 from ._stored import Stored, read_whole, store_bytes
@@ -33,9 +34,6 @@ Mark = dict[str, Any]
 _NAMESPACE = uuid.UUID("7c0f0b5e-52f4-4d0b-9a53-1f6f0d7c2e91")
 
 _FINAL = ("done", "failed", "cancelled")
-
-# A search for the jobs of a map passes this many unknown UUIDs.
-_LOOKED_AHEAD = 256
 
 # A message names this many changes.
 _NAMED = 6
@@ -70,7 +68,7 @@ def _history(connection: Connection, key: str, last: int | None = None, known: i
         except JobNotFound as error:
             if error.code != "forgotten" and last is None:
                 # The masters remember a forgotten job only for a week.
-                later = [*range(counter + 1, counter + _LOOKED_AHEAD), max(known, counter + 1)]
+                later = [*range(counter + 1, counter + LOOKED_AHEAD), max(known, counter + 1)]
                 at = connection.jobs.first_listed([_job_id(key, it) for it in later])
                 if at is None:
                     break

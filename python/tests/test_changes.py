@@ -70,6 +70,11 @@ EDITS = {
         "import enum\nclass E(enum.Enum):\n    A = K\ndef f(x): return x * E.A.value",
         ": E.",
     ),
+    "docstring of a class": (
+        "",
+        "class C:\n    'K'\ndef f(x): return x * int(C.__doc__)",
+        "docstring of C",
+    ),
     "pydantic default": (
         "",
         "import pydantic\nclass C(pydantic.BaseModel):\n    k: int = K\ndef f(x): return x * C().k",
@@ -122,6 +127,26 @@ def test_the_coarse_check_names_data_the_script_options_and_packages(scripts):
     assert (
         "the file kit/table.txt, the script, the option cpus, the version of tool" in scripts.stderr
     )
+
+
+def test_a_change_in_a_named_folder_is_named_but_no_output(scripts):
+    text = """
+        DATA, OUT = os.path.abspath("data"), os.path.abspath("out")
+        def f(n):
+            open(os.path.join(OUT, "result"), "w").close()
+            return {}
+        print(*client.map(f, [1], name=HERE + "{}", resume=True))
+    """
+    reads = text.format('open(DATA + "/a").read()', "reads")
+    lists = text.format("len(os.listdir(DATA))", "lists")
+    scripts.write({"data/a": "1", "out/result": ""})
+    (scripts.folder / "out/result").unlink()
+    for script in (reads, reads, lists):
+        assert scripts.run(script) == "1" and "Warning" not in scripts.stderr
+    scripts.write({"data/a": "22", "data/b": ""})
+    for script, named in ((reads, "the input {}/data/a"), (lists, "the files in {}/data")):
+        scripts.run(script)
+        assert named.format(scripts.folder) in scripts.stderr
 
 
 def test_results_are_stored_under_the_code_that_ran(scripts):

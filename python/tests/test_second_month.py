@@ -9,6 +9,7 @@ import subprocess
 
 import pytest
 from conftest import Scripts
+from outside import require
 
 from remuda._connection import find_program
 
@@ -65,8 +66,8 @@ def shell(scripts):
         yield run
 
 
-@pytest.mark.skipif(not shutil.which("faketime"), reason="needs faketime")
 def test_reuse_and_resume_are_right_a_week_after_a_job_was_forgotten(scripts, shell):
+    require("faketime", shutil.which("faketime"))
     reuse = "remuda submit --reuse --name command -- true; remuda wait command >&2"
     shell(f"{reuse}; remuda forget command")
     scripts.run(COSTLY + '\nclient.job("costly").forget()')
