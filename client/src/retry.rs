@@ -7,7 +7,7 @@ use node::logic::numbering::Numbering;
 use node::logic::ranges::joined;
 use proto::description::{
     After, FullDescription, JobDescription, Labels, Options, PROGRAM_VARIABLE, Retry, Runtime,
-    Start,
+    SCRIPTS_VARIABLE, Start,
 };
 use proto::ids::JobId;
 use proto::limits;
@@ -20,7 +20,7 @@ use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
-use crate::whole::program_in_place;
+use crate::whole::{named_scripts, program_in_place};
 
 /// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
 /// file.
@@ -58,9 +58,14 @@ pub struct RetryDraft {
 }
 
 impl RetryDraft {
-    /// Reads the program of `--in-place` on this machine. Without that, the retry expects the
-    /// program of the newest part, and workers give a notice if they find another.
+    /// Reads the program of `--in-place`, and the scripts that `--reuse` has counted, on this machine.
+    /// Without that, the retry expects the program of the newest part, and workers give a notice if they
+    /// find another.
     pub fn look_in_place(&mut self) {
+        let JobDescription { environment, runtime, .. } = &mut self.description;
+        if environment.extract_if(.., |it| it.0 == SCRIPTS_VARIABLE).count() > 0 {
+            environment.extend(named_scripts(runtime));
+        }
         self.labels.program_in_place =
             program_in_place(&self.description.runtime, &self.options.start);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use client::logic::answers::JobSummary;
 use client::{CheckedDraft, ClientError, NoteKind, Notes};
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
@@ -55,6 +56,7 @@ impl Cluster {
                 Ok((job, equal)) => {
                     client.label(job, draft.labels());
                     let is_open = equal.as_ref().is_some_and(|it| !it.state.is_final());
+                    of_reuse.extend(equal.as_ref().and_then(|it| self.newer_secrets(it, &draft)));
                     of_reuse.extend(equal.map(|it| {
                         let (age, state) = (span(it.age), JobStatus::of(&it).label());
                         format!(
@@ -87,6 +89,20 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Names the secrets that may have had other values in an equal job.
+    fn newer_secrets(&self, equal: &JobSummary, draft: &CheckedDraft) -> Option<String> {
+        let used = Some(&draft.options().secrets).filter(|it| !it.is_empty())?;
+        let all = self.client().secrets().ok()?.into_iter();
+        let newer = all.filter(|(name, age)| used.contains(name) && *age < equal.age);
+        let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "the secret {names} was set again since that job began, and --reuse compares no values; \
+                 if the results depend on it, submit without --reuse"
+            )
+        })
     }
 
     /// Names the options in which an unfinished equal job differs from the wanted one.

@@ -109,6 +109,9 @@ impl Command {
                         other file of this folder; --workdir . compares all";
             notes.add(NoteKind::Reuse, [text.to_owned()]);
         }
+        if self.identity == Identity::OfContent && self.front_end != FrontEnd::Http {
+            draft.count_named_scripts();
+        }
         self.add_notes(&draft, &mut notes)?;
         let (identity, front_end, _stdin_file) =
             (self.identity, self.front_end, self.stdin_file.clone());

@@ -84,6 +84,11 @@ pub struct JobStatus {
     #[serde(rename = "run_seconds", serialize_with = "seconds")]
     #[schemars(with = "f64")]
     pub run_time: Duration,
+    /// A warning if a name has led to a retry whose first job is forgotten, so that the counts are
+    /// those of the retry alone. Only `status` gives this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub note: Option<String>,
     /// True if it has ended, and stays until it is removed. Only `status` sets this.
     #[serde(skip)]
     pub is_kept_until_removed: bool,
@@ -158,6 +163,7 @@ impl JobStatus {
             segments: job.segment_count,
             after: None,
             kept: None,
+            note: None,
             is_kept_until_removed: false,
             is_waiting: false,
         }
@@ -256,6 +262,7 @@ impl Job {
         let mut status = self.cluster.statuses(std::slice::from_ref(whole))?.remove(0);
         if let Some(name) = &self.name {
             status.name = name.to_string();
+            status.note = status.retry_of.map(|_| self.part_note()).transpose()?.flatten();
         }
         match self.client().kept(&whole.summary())? {
             Some(JobRetention::For(span)) => status.kept = Some(span.to_std()),

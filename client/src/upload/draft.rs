@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use proto::description::{
     Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
-    Options, PROGRAM_VARIABLE, Program, Runtime, WORKDIR_INPUT,
+    Options, PROGRAM_VARIABLE, Program, Runtime, Start, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -18,7 +18,7 @@ use super::program::{check_program, check_script};
 use super::{list, old_outputs, placeholders, table};
 use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
-use crate::whole::program_in_place;
+use crate::whole::{named_scripts, program_in_place};
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.
@@ -210,6 +210,15 @@ impl CheckedDraft {
             .settings
             .environment
             .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
+    }
+
+    /// Makes the content of local scripts that the command names by absolute paths a part of the job.
+    pub fn count_named_scripts(&mut self) {
+        let variable = named_scripts(&self.draft.trial().runtime);
+        let is_in_place = matches!(self.extras.options.start, Start::InPlace(_));
+        // An image has files of its own at those paths.
+        let are_seen = is_in_place || !self.extras.options.has_image;
+        self.draft.settings.environment.extend(variable.filter(|_| are_seen));
     }
 
     /// Removes a variable from the environment. Returns true if it was set.

@@ -231,9 +231,11 @@ async fn wait(call: Call, WaitQuery { timeout }: WaitQuery, _: Request) -> Resul
     if !status.state.is_final() {
         let job = remuda::Cluster::from(shared.cluster.clone()).job_with_id(status.job);
         let open = Code::NotEnded.because(format!("job {} has not ended yet", status.job));
+        let note = status.note;
         status = tokio::time::timeout(timeout, job.wait())
             .await
             .map_err(|_| open.hint("ask again, as curl --retry does"))??;
+        status.note = note;
     }
     if !shared.is_valid(&holder) {
         return Err(Code::NoLogin.because("the token has ended meanwhile"));

@@ -52,6 +52,10 @@ pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 /// The variable that carries the UUID which a program of `--in-place` had as a file at the submission.
 pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 
+/// The variable that carries the UUIDs which the scripts of a job's absolute paths had as files, so
+/// that `--reuse` compares them.
+pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
+
 /// The request that marks a transfer as a question, which runs without a slot. It is not a setting,
 /// so that nodes of 0.3.0 run such a job too.
 pub const QUESTION_CPU_MILLI: u32 = 1;

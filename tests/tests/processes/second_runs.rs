@@ -1,6 +1,7 @@
 //! Tests what people do after a first run: retry, repair, cancel some tasks, and submit again.
 
 use crate::cluster::{Cluster, Frozen};
+use crate::http::Dashboard;
 
 /// Submits `fit`, in which the samples b and d fail, and `merge`, which waits for it.
 const FLOW: &str = r#"
@@ -307,10 +308,38 @@ fn a_reused_job_that_is_unfinished_says_which_limits_it_keeps() {
 
 #[test]
 fn a_retry_without_its_first_job_is_no_input() {
-    Cluster::small().says(
+    let cluster = Cluster::small();
+    cluster.says(
         "first=$(remuda submit --name fit -- false); remuda wait fit || remuda retry fit --failed --wait -- true
          remuda forget $first; remuda submit --input job:fit -- true",
         1,
         "first job was forgotten",
+    );
+    let dashboard = Dashboard::of(&cluster, &[]);
+    for route in ["/api/v1/jobs/fit", "/api/v1/jobs/fit/wait"] {
+        assert!(
+            dashboard
+                .ask(&format!("GET {route}"), "")
+                .body
+                .contains("the other tasks were forgotten"),
+            "{route}"
+        );
+    }
+}
+
+#[test]
+fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        r#"for it in A B A; do
+             printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; chmod +x one
+             run --reuse -- $PWD/one; run --reuse -- sh $PWD/two.sh
+           done 2>said | xargs; grep -c 'nothing new runs' said"#,
+        "A A B B A A\n2\n",
+    );
+    cluster.prints(
+        "again() { submit --reuse --secret S -- true 2>&1 | grep -c 'S was set again' || true; }
+         echo 1 | remuda secret set S >&2; again; again; echo 2 | remuda secret set S >&2; again",
+        "0\n0\n1\n",
     );
 }
