@@ -148,8 +148,7 @@ class Agent:
         """
         with self._lock:
             reply = self._ask(
-                b"R",
-                bytes.fromhex(job.replace("-", "")) + struct.pack("<QQ", start, end),
+                b"R", bytes.fromhex(job.replace("-", "")) + struct.pack("<QQ", start, end)
             )
         tasks, at = [], 0
         while at < len(reply):
@@ -301,10 +300,7 @@ class Agent:
 
     def _reset_peak(self) -> None:
         """Keeps the memory that earlier calls have freed out of the next call's peak."""
-        with (
-            contextlib.suppress(OSError),
-            open("/proc/self/clear_refs", "wb", 0) as file,
-        ):
+        with contextlib.suppress(OSError), open("/proc/self/clear_refs", "wb", 0) as file:
             file.write(b"5")
         self._peak = self._least_peak = peak_bytes()
 
@@ -377,11 +373,7 @@ class Agent:
         self._restore_streams()
         os.fchdir(self._scratch)
         os.makedirs(self.outputs, exist_ok=True)
-        for folder in (
-            self.outputs,
-            self._scratch_path,
-            os.path.dirname(self.progress),
-        ):
+        for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):
             for entry in os.scandir(folder):
                 if not entry.is_dir(follow_symlinks=False):
                     os.unlink(entry.path)
@@ -393,10 +385,7 @@ class Agent:
 def children() -> set[str]:
     found: set[str] = set()
     for thread in os.listdir("/proc/self/task"):
-        with (
-            contextlib.suppress(OSError),
-            open(f"/proc/self/task/{thread}/children") as file,
-        ):
+        with contextlib.suppress(OSError), open(f"/proc/self/task/{thread}/children") as file:
             found.update(file.read().split())
     return found
 
