@@ -189,6 +189,9 @@ struct part_entry {
     uint64_t shrunk_index;
     uint64_t overtaken_count;
     uint64_t result_us;
+    uint64_t reused_count;
+    uint64_t blocked_count;
+    uint8_t may_reuse;
     uint8_t lacks_tasks;
 };
 
@@ -230,6 +233,15 @@ struct register_run {
 struct resource_amount {
     uint32_t key;
     uint64_t amount;
+};
+
+/* Consecutive tasks that are done from the start. */
+struct reused_run {
+    uint64_t first_task;
+    uint64_t task_count;
+    uint64_t segment_uuid_upper;
+    uint64_t segment_uuid_lower;
+    uint8_t is_noticed;
 };
 
 /* A storage node of the ring. */
@@ -2460,6 +2472,15 @@ struct job_trouble {
     uint64_t text_length;
 };
 
+/* Submits a job in which some tasks are done already. Answered as `job_submit` is. */
+struct reuse_submit {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t submit_length;
+    uint64_t run_count;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -2650,6 +2671,7 @@ enum remuda_message_type {
     REMUDA_RETRY_TASKS = 0xf6,
     REMUDA_TASK_CANCEL = 0xf7,
     REMUDA_JOB_TROUBLE = 0xf8,
+    REMUDA_REUSE_SUBMIT = 0xf9,
 };
 
 enum remuda_role {
@@ -3105,12 +3127,13 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 57, "packed");
+static_assert(sizeof(struct part_entry) == 74, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
 static_assert(sizeof(struct register_run) == 12, "packed");
 static_assert(sizeof(struct resource_amount) == 12, "packed");
+static_assert(sizeof(struct reused_run) == 33, "packed");
 static_assert(sizeof(struct ring_member) == 64, "packed");
 static_assert(sizeof(struct ring_node) == 41, "packed");
 static_assert(sizeof(struct root) == 25, "packed");
@@ -3314,5 +3337,6 @@ static_assert(sizeof(struct job_reuse) == 90, "packed");
 static_assert(sizeof(struct retry_tasks) == 89, "packed");
 static_assert(sizeof(struct task_cancel) == 89, "packed");
 static_assert(sizeof(struct job_trouble) == 89, "packed");
+static_assert(sizeof(struct reuse_submit) == 81, "packed");
 
 #endif

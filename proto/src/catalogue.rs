@@ -39,7 +39,7 @@ use crate::messages::node::{
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::part::{
     DetailQuery, JobDetails, JobLabel, JobReuse, JobTrouble, PartList, PartQuery, RetryTasks,
-    TaskCancel,
+    ReuseSubmit, TaskCancel,
 };
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use crate::messages::recovery::{
@@ -317,6 +317,7 @@ catalogue! {
     0xf6 retry_tasks                RetryTasks               client   -> master: Again => Done;
     0xf7 task_cancel                TaskCancel               client   -> master: Again => Done;
     0xf8 job_trouble                JobTrouble               runner   -> master: Again => Done;
+    0xf9 reuse_submit               ReuseSubmit              client   -> master: Again => JobAccepted;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -10,6 +10,7 @@ mod files;
 mod labels;
 mod noop;
 mod options;
+mod placeholders;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub use self::options::{
     ResultsInput, SCRIPTS_VARIABLE, STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY,
     TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
 };
+pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;
 pub use self::validation::{Invalid, is_resource_name};
 use crate::ids::{FileId, JobId, TaskIndex};

@@ -36,6 +36,9 @@ pub const NOTICE_PREFIX: &str = "remuda: ";
 /// [`PROGRAM_VARIABLE`](crate::description::PROGRAM_VARIABLE). Stored results have this text.
 pub const CHANGED_PROGRAM: &str = "the program has changed since the job was submitted";
 
+/// The attempt of a task whose result comes from an earlier job. Its other figures are those of that run.
+pub const REUSED_ATTEMPT: u64 = 0;
+
 /// The size of an [`AccountingEntry`] in bytes.
 pub const ENTRY_BYTES: usize = size_of::<AccountingEntry>();
 const _: () = assert!(ENTRY_BYTES == 64);

@@ -150,6 +150,13 @@ options! {
     19 fills_outputs: bool,
     /// True if the patterns of outputs match only files that the task has made or changed.
     20 keeps_only_changed: bool,
+    /// The jobs of `after` for which each task waits only for the task with its own number.
+    21 after_each: Vec<JobId>,
+    /// The inputs that the rows name. Each is a tree with a folder for each `{index}`, whose only entry
+    /// is the task's input. A task with an empty folder lacks that input.
+    22 row_inputs: BTreeSet<String>,
+    /// True if `{input:NAME}` in an argument is the path of that input.
+    23 fills_inputs: bool,
 }
 
 impl Options {

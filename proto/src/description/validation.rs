@@ -144,6 +144,10 @@ impl Options {
                 "the folder of --in-place is not an absolute path"
             );
         }
+        demand!(
+            self.after_each.iter().all(|job| self.after.iter().any(|it| it.job == *job)),
+            "the tasks wait for those of a job for which the job itself does not wait"
+        );
         for (name, value) in &self.byte_variables {
             demand!(!value.contains(&0), "the environment variable {name:.80} contains NUL");
         }

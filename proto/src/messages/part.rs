@@ -64,6 +64,12 @@ item! {
         overtaken_count: u64,
         /// Log time in microseconds at which a retry last did a task that was not overtaken, or 0.
         result_us: u64,
+        /// Tasks that were done from the start, with the results of earlier jobs.
+        reused_count: u64,
+        /// Tasks that wait for the tasks with their numbers in other jobs.
+        blocked_count: u64,
+        /// 1 if the job has come by `reuse_submit`.
+        may_reuse: u8,
         /// 1 if the job is a retry whose tasks the masters do not know; see `retry_tasks`.
         lacks_tasks: u8,
     }
@@ -211,4 +217,52 @@ message! {
         /// The reason, at most 1,024 bytes.
         text: [u8; "UTF-8"] by text_length,
     }
+}
+
+item! {
+    /// Consecutive tasks that are done from the start.
+    "reused_run" ReusedRun {
+        /// First task.
+        first_task: u64,
+        /// Number of tasks.
+        task_count: u64,
+        /// The segment of the new job that holds their results, under attempt 0.
+        segment_uuid: WireUuid,
+        /// 1 if their standard error ends with notices of a worker.
+        is_noticed: u8,
+    }
+}
+
+impl ReusedRun {
+    /// The maximum number of runs of one job.
+    pub const PER_JOB: usize = 1 << 16;
+
+    /// Returns the tasks.
+    #[must_use]
+    pub fn tasks(&self) -> Range<u64> {
+        self.first_task..self.first_task.saturating_add(self.task_count)
+    }
+}
+
+message! {
+    /// Submits a job in which some tasks are done already. Answered as `job_submit` is.
+    ReuseSubmit {
+        /// `applied_index` of the session's `hello_reply`.
+        session_index: u64,
+        /// Bytes of `submit`.
+        submit_length: u64,
+        /// Number of `runs`.
+        run_count: u64,
+    }
+    parts {
+        /// One `job_submit`. Its `stored_round` also counts for the segments and their files.
+        submit: [u8; "records"] by submit_length,
+        /// At most 65,536 runs, in ascending order and without overlap.
+        runs: [ReusedRun; "reused_run"] by run_count,
+    }
+}
+
+impl ReuseSubmit {
+    /// The maximum size of the record.
+    pub const BYTES: usize = 3 << 20;
 }

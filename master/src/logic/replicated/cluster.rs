@@ -8,17 +8,20 @@ mod attempt_logs;
 mod cancellations;
 mod collections;
 mod dependencies;
+mod followers;
 mod grants;
 mod merges;
+mod reused;
 mod wholes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
 use proto::ids::{JobId, LogIndex};
+use proto::messages::part::ReusedRun;
 use proto::name;
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
@@ -119,6 +122,9 @@ pub struct Cluster {
     /// The retries of each job; derived from `jobs`.
     #[serde(skip)]
     pub(crate) retries: Retries,
+    /// Pairs of a job's original and a job that waits for it task by task. Derived from `jobs`.
+    #[serde(skip)]
+    pub(crate) followers: OrdSet<(JobId, JobId)>,
     /// The jobs with `--at-most`.
     #[serde(skip)]
     pub(crate) limited: Limited,
@@ -391,7 +397,7 @@ impl Cluster {
     ) -> Output {
         let reply = match change {
             ClientChange::Submit { job, record, stored_round } => {
-                self.submit(job, &record, stored_round, &Entry { index, log_time_us, actor })
+                self.submit(job, &record, stored_round, None, &Entry { index, log_time_us, actor })
             }
             ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
             ClientChange::Change { job, change } => self.change(job, change, index, log_time_us),
@@ -495,7 +501,15 @@ impl Cluster {
         output
     }
 
-    fn submit(&mut self, id: JobId, record: &[u8], stored_round: u64, entry: &Entry) -> Output {
+    /// Adds a job. `reused` are the tasks that are done from the start, if it may have such.
+    pub(super) fn submit(
+        &mut self,
+        id: JobId,
+        record: &[u8],
+        stored_round: u64,
+        reused: Option<&[ReusedRun]>,
+        entry: &Entry,
+    ) -> Output {
         let (index, log_time_us) = (entry.index, entry.log_time_us);
         if let Some(job) = self.jobs.get(&id) {
             return if job.submitted == digest(record) {
@@ -548,7 +562,8 @@ impl Cluster {
         if let Err(refusal) = self.check_secrets(owner, &submission, &options) {
             return refusal;
         }
-        if let Some(refusal) = self.refuse_unknown_jobs(&options) {
+        if let Some(refusal) = self.refuse_unknown_jobs(&options).or(self.refuse_follower(&options))
+        {
             return refusal;
         }
         let resolved = match submission.resolve(&self.keyspace) {
@@ -562,6 +577,9 @@ impl Cluster {
         self.add_dependencies(id, &options);
         self.review_expiry(id);
         self.limited.add(id, &options);
+        if reused.is_some() || !options.after_each.is_empty() {
+            self.grant_from_set(id, &options, reused, entry);
+        }
         self.grant_more(id, index);
         Output::Accepted { job: id, index }
     }
@@ -625,6 +643,8 @@ impl Cluster {
             recorded.again.iter().for_each(|tasks| self.keep_log(run, tasks, true));
             recorded.refused.iter().for_each(|tasks| self.keep_log(run, tasks, false));
             refused.extend(recorded.refused.into_iter().map(answer));
+            self.drop_ended_grants(run.job, &run.tasks);
+            self.pass_on(run.job, &run.tasks, index, log_time_us);
             if is_settled {
                 self.leave_feed(run.job, index);
                 if self.merges.is_task(run.job) {

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use proto::ids::{Epoch, JobId, LogIndex};
 use serde::{Deserialize, Serialize};
 
-use super::jobs::{Grant, Job, Share};
+use super::jobs::{Grant, Job, Share, Ungranted};
 use super::nodes::Nodes;
 
 /// The maximum number of tasks in one grant, large enough to make grants rare.
@@ -21,29 +21,78 @@ use super::nodes::Nodes;
 /// tasks are outstanding.
 pub const GRANT_TASKS: u64 = 1 << 20;
 
+/// The open grants that a job may have if it is granted from a set, unless twice the cluster's slots
+/// are more. An estimate.
+pub const OPEN_GRANTS: usize = 4_096;
+
 impl Job {
     #[must_use]
     pub fn share(&self, group: u64) -> Share {
         self.shares.get(&group).copied().unwrap_or_default()
     }
 
-    /// Returns true if the job has ungranted tasks and is neither finished nor waiting for other
-    /// jobs.
+    /// Returns true if the job is unfinished, and has ungranted tasks that wait for no other job.
     #[must_use]
     pub fn has_ungranted(&self) -> bool {
-        !self.state.is_final() && !self.is_waiting && self.next_grant < self.task_count
+        !self.state.is_final() && self.ungranted_count() > 0
     }
 
-    /// Grants the next `count` tasks to a group. Returns how many of them have no outcome.
-    pub(crate) fn grant(&mut self, group: u64, count: u64, index: LogIndex) -> u64 {
-        let tasks = self.next_grant..self.task_count.min(self.next_grant + count);
-        self.next_grant = tasks.end;
-        let added = self.unfinished_count(tasks.clone());
+    fn ungranted_count(&self) -> u64 {
+        match &self.added.ungranted {
+            Some(ungranted) => ungranted.ready.len(),
+            None if self.is_waiting => 0,
+            None => self.task_count - self.next_grant,
+        }
+    }
+
+    /// Grants the next `count` tasks to a group, in at most `room` grants. Returns each grant with its
+    /// number of tasks that have no outcome.
+    pub(crate) fn grant(
+        &mut self,
+        group: u64,
+        (count, room): (u64, usize),
+        index: LogIndex,
+    ) -> Vec<(Grant, u64)> {
+        let (mut made, mut left) = (Vec::new(), count);
+        while made.len() < room
+            && let Some(tasks) = self.take_ungranted(left)
+        {
+            left -= tasks.end - tasks.start;
+            let added = self.unfinished_count(tasks.clone());
+            let at = self.grants.partition_point(|it| it.tasks.start < tasks.start);
+            let grant = Grant { tasks, group, index, move_number: Epoch(0) };
+            self.grants.insert(at, grant.clone());
+            made.push((grant, added));
+        }
         let share = self.shares.entry(group).or_default();
-        share.outstanding += added;
-        share.last = tasks.end - tasks.start;
-        self.grants.push(Grant { tasks, group, index, move_number: Epoch(0) });
-        added
+        share.outstanding += made.iter().map(|it| it.1).sum::<u64>();
+        share.last = count - left;
+        made
+    }
+
+    fn take_ungranted(&mut self, most: u64) -> Option<Range<u64>> {
+        let Some(Ungranted { ready, .. }) = &mut self.added.ungranted else {
+            let tasks = self.next_grant..self.task_count.min(self.next_grant + most);
+            self.next_grant = tasks.end;
+            return Some(tasks).filter(|it| !it.is_empty());
+        };
+        let first = ready.spread(1).next()?;
+        let tasks = ready.next_run(first, first + most)?;
+        ready.remove(tasks.clone());
+        Some(tasks)
+    }
+
+    /// Removes and returns the grants within `bounds` whose tasks have all ended. A job that is granted
+    /// from a set may get one for each task.
+    pub(crate) fn take_ended_grants(&mut self, bounds: &Range<u64>) -> Vec<Grant> {
+        let from = self.grants.partition_point(|grant| grant.tasks.end <= bounds.start);
+        let end = self.grants.partition_point(|grant| grant.tasks.start < bounds.end).max(from);
+        let (ended, open): (Vec<_>, Vec<_>) = self.grants[from..end]
+            .iter()
+            .cloned()
+            .partition(|it| self.unfinished_count(it.tasks.clone()) == 0);
+        self.grants.splice(from..end, open);
+        ended
     }
 
     /// Subtracts finished tasks from the groups' shares. Returns how many of them each group had.
@@ -106,6 +155,17 @@ impl Job {
             *sums.entry(grant.group).or_default() += self.unfinished_count(grant.tasks.clone());
         }
         assert!(end <= self.next_grant, "what is granted lies below the next grant");
+        if let Some(Ungranted { ready, blocked, .. }) = &self.added.ungranted {
+            let count = sums.values().sum::<u64>() + ready.len() + blocked.len();
+            assert_eq!(
+                count,
+                self.left_count(),
+                "each unfinished task is granted, ready or blocked"
+            );
+            assert!(self.is_waiting || blocked.is_empty(), "tasks wait for nothing");
+            let is_open = |it: &Grant| self.unfinished_count(it.tasks.clone()) > 0;
+            assert!(self.grants.iter().all(is_open), "a grant outlives its tasks");
+        }
         let groups = self.shares.keys().chain(sums.keys());
         for group in groups {
             let counted = sums.get(group).copied().unwrap_or(0);
@@ -209,7 +269,7 @@ impl Grants {
         receivers: &[(u64, u64)],
         is_one_group: bool,
     ) -> Option<(u64, u64)> {
-        let left = job.task_count - job.next_grant;
+        let left = job.ungranted_count();
         if left == 0 {
             return None;
         }

@@ -11,7 +11,7 @@ use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::loss::{LossGiveUp, LossReport};
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
-use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, TaskCancel};
+use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, TaskCancel};
 use proto::messages::recovery::{BackupHold, MemberRemove};
 use proto::messages::secret::SecretSet;
 use proto::record::{Message, Record, RecordError};
@@ -55,6 +55,7 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         RetryTasks::TYPE => (4, part_changes::retry_tasks(record)?),
         TaskCancel::TYPE => (4, part_changes::cancel(record)?),
         JobTrouble::TYPE => (4, part_changes::trouble(record)?),
+        ReuseSubmit::TYPE => (4, part_changes::submit(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

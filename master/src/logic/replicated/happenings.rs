@@ -5,10 +5,11 @@
 use proto::access::PublicKey;
 use proto::ids::{JobId, LogIndex, NodeId};
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToken, ClusterSecure};
+use proto::messages::job::JobSubmit;
 use proto::messages::loss::LossGiveUp;
 use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerSet};
-use proto::messages::part::{TaskCancel, TaskRange};
+use proto::messages::part::{ReuseSubmit, TaskCancel, TaskRange};
 use proto::messages::recovery::MemberRemove;
 use proto::messages::secret::SecretSet;
 use proto::name::{self, Pointer};
@@ -244,6 +245,12 @@ impl Cluster {
             )
         };
         Some(match record.message_type() {
+            ReuseSubmit::TYPE => {
+                let (_, [inner, _]) = record.open::<ReuseSubmit, 2>().ok()?;
+                let id = Record::first(inner).ok()?.open::<JobSubmit, 3>().ok()?.0.job_uuid.into();
+                (!self.jobs.contains_key(&id))
+                    .then(|| self.of_job(EventKind::JobSubmitted, id, ""))?
+            }
             TaskCancel::TYPE => {
                 let (cancel, [ranges]) = record.open::<TaskCancel, 1>().ok()?;
                 let id = JobId::from(cancel.job_uuid);

@@ -141,6 +141,21 @@ pub struct Added {
     pub(crate) labels: Vec<u8>,
     /// The last reason that a worker gave for a lost attempt.
     pub(crate) trouble: String,
+    /// For a job that has come by `reuse_submit`: the number of tasks that were done from the start.
+    pub(crate) reused_count: Option<u64>,
+    /// The ungranted tasks, if the job is granted from a set and not by [`Job::next_grant`].
+    pub ungranted: Option<Ungranted>,
+}
+
+/// The tasks without a grant, of a job that reuses tasks or waits task by task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Ungranted {
+    /// Those that may be granted.
+    pub ready: TaskSet,
+    /// Those that wait for other jobs.
+    pub blocked: TaskSet,
+    /// The jobs that it waits for task by task.
+    pub(crate) followed: Vec<JobId>,
 }
 
 /// The effect of a report on a job.
@@ -243,6 +258,28 @@ impl Job {
         outside(range, &self.outcomes().collect::<Vec<_>>())
     }
 
+    /// Returns the number of tasks in `range` that wait for other jobs one by one.
+    pub(crate) fn blocked_count(&self, range: &Range<u64>) -> u64 {
+        self.added.ungranted.as_ref().map_or(0, |it| it.blocked.count(range))
+    }
+
+    /// Returns the number of unfinished tasks that wait for no other job.
+    pub(crate) fn startable_count(&self) -> u64 {
+        match &self.added.ungranted {
+            _ if self.state.is_final() => 0,
+            Some(ungranted) => self.left_count() - ungranted.blocked.len(),
+            None if self.is_waiting => 0,
+            None => self.left_count(),
+        }
+    }
+
+    pub(super) fn take_from_ungranted(&mut self, tasks: &Range<u64>) {
+        if let Some(Ungranted { ready, blocked, .. }) = &mut self.added.ungranted {
+            ready.remove(tasks.clone());
+            blocked.remove(tasks.clone());
+        }
+    }
+
     /// Cancels runs of unfinished tasks. Returns how many of them each group had.
     pub(crate) fn cancel(&mut self, runs: &[Range<u64>]) -> Vec<(u64, u64)> {
         for run in runs {
@@ -251,6 +288,7 @@ impl Job {
             }
             self.attempts.remove(run.clone());
             self.added.cancelled.insert(run.clone());
+            self.take_from_ungranted(run);
         }
         self.leave_shares(runs)
     }
@@ -290,6 +328,7 @@ impl Job {
             }
         }
         recorded.finished = self.leave_shares(&accepted);
+        accepted.iter().for_each(|tasks| self.take_from_ungranted(tasks));
         if !run.segment.is_nil() && !accepted.is_empty() {
             self.segments.add(run.segment, accepted);
         }
@@ -379,6 +418,7 @@ impl Job {
         for (tasks, attempts) in std::mem::take(&mut self.attempts).iter() {
             remember(&mut self.earlier, tasks, attempts.ended());
         }
+        self.added.ungranted = None;
         self.done.compress();
         self.added.cancelled.compress();
         self.added.noticed.compress();

@@ -7,7 +7,9 @@ use proto::access::OwnerId;
 use proto::description::Labels;
 use proto::ids::JobId;
 use proto::limits::{ERROR_TEXT_BYTES, NAME_BYTES, TASKS_PER_JOB};
-use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, TaskCancel, TaskRange};
+use proto::messages::part::{
+    JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRun, TaskCancel, TaskRange,
+};
 use proto::record::{Record, RecordError};
 use proto::status::ErrorCode;
 use proto::wire::{WireUuid, items_of};
@@ -19,9 +21,36 @@ use super::entry::Entry;
 use super::jobs::Added;
 use super::output::Output;
 use super::reuses::Reuse;
+use super::submissions::{Submission, canonical};
 
 /// The most pairs of a job and a name under which it was reused.
 const REUSES: usize = 200_000;
+
+pub(super) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
+    let (_, [inner, runs]) = record.open::<ReuseSubmit, 2>()?;
+    let (submit, canonical) = canonical(&Record::first(inner)?)?;
+    let runs = items_of::<ReusedRun>(runs).unwrap_or_default().to_vec();
+    let is_valid = runs.len() <= ReusedRun::PER_JOB
+        && runs.iter().all(|it| it.task_count > 0 && it.segment_uuid.value() != 0)
+        && runs.is_sorted_by(|one, next| one.tasks().end <= next.tasks().start)
+        && runs.last().is_none_or(|last| last.tasks().end <= submit.task_count);
+    if !is_valid {
+        return Err(RecordError::Part { message_type: record.message_type(), part: "runs" });
+    }
+    Ok(Box::new(move |cluster, entry| match Submission::check_new(&canonical) {
+        Ok(submission) if submission.retried().is_some() => {
+            Output::refused(ErrorCode::Invalid, "a retry reuses no tasks")
+        }
+        Ok(_) => cluster.submit(
+            submit.job_uuid.into(),
+            &canonical,
+            submit.stored_round,
+            Some(&runs),
+            &entry,
+        ),
+        Err(refusal) => refusal,
+    }))
+}
 
 pub(super) fn label(record: &Record<'_>) -> Result<Change, RecordError> {
     let (label, [labels]) = record.open::<JobLabel, 1>()?;
@@ -42,6 +71,8 @@ pub(super) fn retry_tasks(record: &Record<'_>) -> Result<Change, RecordError> {
                 if !job.state.is_final() {
                     cluster.note_done(id, &done, entry.log_time_us);
                 }
+                cluster.pass_on(id, &(0..TASKS_PER_JOB), entry.index, entry.log_time_us);
+                cluster.unblock(id, 0..TASKS_PER_JOB, entry.index, entry.log_time_us);
                 cluster.recheck(
                     cluster.dependents_of(id).collect(),
                     entry.index,

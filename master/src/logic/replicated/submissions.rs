@@ -11,7 +11,7 @@ use proto::description::{
 use proto::ids::{FileId, JobId};
 use proto::messages::job::JobSubmit;
 use proto::name::Pointer;
-use proto::record::{Records, encode};
+use proto::record::{Record, RecordError, Records, encode};
 use proto::status::ErrorCode;
 use proto::wire::{WireUuid, bytes_of, items_of};
 use proto::{limits, name};
@@ -25,6 +25,15 @@ use super::output::Output;
 #[must_use]
 pub fn digest(record: &[u8]) -> Digest {
     *blake3::hash(record).as_bytes()
+}
+
+/// Returns a `job_submit`, and its record without the fields that vary with the client or the time, so
+/// that equal submissions have equal bytes.
+pub(crate) fn canonical(record: &Record<'_>) -> Result<(JobSubmit, Vec<u8>), RecordError> {
+    let (submit, parts) = record.open::<JobSubmit, 3>()?;
+    let JobSubmit { job_uuid, task_count, program_kind, .. } = submit;
+    let cleared = JobSubmit { job_uuid, task_count, program_kind, ..JobSubmit::default() };
+    Ok((submit, encode(&cleared, &parts)))
 }
 
 /// A validated `job_submit` record.

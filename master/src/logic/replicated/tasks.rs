@@ -80,6 +80,13 @@ impl TaskSet {
         }
     }
 
+    /// Removes all indices in `range`.
+    pub(crate) fn remove(&mut self, range: Range<u64>) {
+        if let Some(bounds) = bounds(&range).filter(|_| self.count(&range) > 0) {
+            Arc::make_mut(&mut self.members).remove_range(bounds);
+        }
+    }
+
     /// Converts the set to its smallest representation. Meant for a set that no longer changes.
     pub fn compress(&mut self) {
         Arc::make_mut(&mut self.members).optimize();

@@ -43,13 +43,20 @@ pub fn explain(
         None => explain_final(job, &asked, &mut reasons),
         Some(_) => explain_unfinished(cluster, job, around, &asked, &mut reasons),
     }
+    let waiting = match job.added.ungranted {
+        Some(_) => counted(Reason::After, &asked, |tasks| job.blocked_count(tasks)),
+        None => unfinished.clone(),
+    };
     for awaited in cluster.awaited_by(id).take(AWAITED) {
         let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
-        let after = unfinished.clone();
+        let after = waiting.clone();
         reasons.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
     }
     let first = unfinished.map_or(asked.start, |it| it.first_task);
-    let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
+    let grant = match job.added.ungranted {
+        Some(_) => job.grants.iter().find(|grant| !overlap(&grant.tasks, &asked).is_empty()),
+        None => job.grants.iter().find(|grant| grant.tasks.contains(&first)),
+    };
     let group = grant.map_or(0, |grant| grant.group);
     explain_reply(cluster.applied, group, &reasons)
 }
@@ -112,6 +119,9 @@ fn explain_unfinished(
     reasons.extend(explain_groups(cluster, job, around, asked));
     reasons.extend(explain_size(cluster, job, asked));
     let later = why(Reason::NotGranted, job, &overlap(asked, &(job.next_grant..job.task_count)));
+    let ready = job.added.ungranted.as_ref().map(|it| &it.ready);
+    let ready = ready.and_then(|set| counted(Reason::NotGranted, asked, |tasks| set.count(tasks)));
+    reasons.extend(ready.map(|it| TaskReason { number: it.first_task, ..it }));
     let later = later.filter(|_| !job.is_waiting);
     reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
     reasons.extend(explain_attempts(job, asked));

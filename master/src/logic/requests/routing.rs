@@ -16,6 +16,7 @@ use proto::messages::node::{
     FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
     SilentWorker, StorageReport, WorkersSilent,
 };
+use proto::messages::part::ReuseSubmit;
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
@@ -41,7 +42,7 @@ use crate::logic::replicated::commands::{
 use crate::logic::replicated::nodes::{Group, Node};
 use crate::logic::replicated::output::Output;
 use crate::logic::replicated::registration::Registration;
-use crate::logic::replicated::submissions::Submission;
+use crate::logic::replicated::submissions::{Submission, canonical};
 use crate::logic::replicated::{commands, handlers};
 
 impl Master {
@@ -216,8 +217,10 @@ impl Master {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        if record.length() > limits::PACKED_FRAME_BYTES {
-            self.refuse(sender, record, &too_large(record, limits::PACKED_FRAME_BYTES), effects);
+        let is_large = record.message_type() == ReuseSubmit::TYPE;
+        let limit = if is_large { ReuseSubmit::BYTES } else { limits::PACKED_FRAME_BYTES };
+        if record.length() > limit {
+            self.refuse(sender, record, &too_large(record, limit), effects);
             return Ok(());
         }
         let (format, _) = handlers::read(record)?;
@@ -272,17 +275,8 @@ impl Master {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        let (submit, parts) = record.open::<JobSubmit, 3>()?;
+        let (submit, bytes) = canonical(record)?;
         let job = submit.job_uuid.into();
-        // Clear the fields that vary with the client or the time, so that equal submissions have
-        // equal bytes.
-        let canonical = JobSubmit {
-            job_uuid: submit.job_uuid,
-            task_count: submit.task_count,
-            program_kind: submit.program_kind,
-            ..JobSubmit::default()
-        };
-        let bytes = encode(&canonical, &parts);
         let refusal = match Submission::check_new(&bytes).map(|it| it.format()) {
             Ok(format) if format > self.cluster().format => Some(needs_format("the job", format)),
             checked => checked.err(),

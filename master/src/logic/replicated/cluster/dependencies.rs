@@ -52,8 +52,11 @@ impl Cluster {
 
     /// Records the first time at which a job neither waits nor is held.
     pub(crate) fn note_if_ready(&mut self, id: JobId, log_time_us: u64) {
-        let is_new =
-            |it: &&mut Arc<Job>| it.added.ready_us == NOT_READY && !it.is_held && !it.is_waiting;
+        let is_new = |it: &&mut Arc<Job>| {
+            it.added.ready_us == NOT_READY
+                && !it.is_held
+                && (!it.is_waiting || it.startable_count() > 0)
+        };
         if let Some(job) = self.jobs.get_mut(&id).filter(is_new) {
             Arc::make_mut(job).added.ready_us = log_time_us;
         }
@@ -65,6 +68,7 @@ impl Cluster {
             self.set_waiting(id, false);
             for original in own.originals {
                 self.dependencies.by_original.remove(&(original, id));
+                self.followers.remove(&(original, id));
             }
         }
         let ended_us = self.jobs.get(&id).map_or(0, |job| job.finished_us);
@@ -106,10 +110,12 @@ impl Cluster {
         let Some(dependent) = self.dependencies.dependents.get_mut(&id) else { return };
         dependent.awaited = awaited;
         if dependent.awaited.is_empty() {
+            dependent.originals.iter().for_each(|it| _ = self.followers.remove(&(*it, id)));
             self.set_waiting(id, false);
             self.note_if_ready(id, log_time_us);
             self.grant_more(id, index);
         }
+        self.unblock(id, 0..u64::MAX, index, log_time_us);
     }
 
     /// Returns the unfinished jobs that wait for job `id` or read its results. A job with
@@ -130,16 +136,20 @@ impl Cluster {
         })
     }
 
-    /// Builds the reply to an `awaited_query`.
-    pub(crate) fn awaited_list(&self, mut jobs: Vec<JobId>, is_deep: bool) -> Vec<u8> {
+    /// Builds the reply to an `awaited_query`. A job that has ended counts as running while a follower
+    /// on the way to it has tasks that may run, because a client gives up its wait at such a job.
+    pub(crate) fn awaited_list(&self, jobs: Vec<JobId>, is_deep: bool) -> Vec<u8> {
         let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
-        while let Some(id) = jobs.pop().filter(|_| items.len() < LISTED) {
+        let mut jobs: Vec<_> = jobs.into_iter().map(|id| (id, false)).collect();
+        while let Some((id, is_busy)) = jobs.pop().filter(|_| items.len() < LISTED) {
+            let is_busy = is_busy || self.jobs.get(&id).is_some_and(|it| it.startable_count() > 0);
             for awaited in self.awaited_by(id) {
                 let state = self.jobs.get(&awaited).map_or(JobState::Cancelled, |job| job.state);
+                let state = if is_busy && state.is_final() { JobState::Running } else { state };
                 let (job_uuid, awaited_uuid) = (id.to_wire(), awaited.to_wire());
                 items.push(AwaitedJob { job_uuid, awaited_uuid, state: state.to_wire() });
                 if is_deep && seen.insert(awaited) {
-                    jobs.push(awaited);
+                    jobs.push((awaited, is_busy));
                 }
             }
         }
@@ -165,6 +175,7 @@ impl Cluster {
         }
         for (id, dependent) in &self.dependencies.dependents.clone() {
             self.set_waiting(*id, !dependent.awaited.is_empty());
+            self.add_follower(*id);
         }
     }
 
@@ -175,7 +186,12 @@ impl Cluster {
             assert!(dependent.is_none() || !job.state.is_final(), "a finished job needs others");
             let awaited = dependent.map(|it| it.awaited.as_slice()).unwrap_or_default();
             assert_eq!(job.is_waiting, !awaited.is_empty(), "job {id} waits");
-            assert!(!job.is_waiting || job.grants.is_empty(), "a waiting job is granted");
+            let is_follower =
+                job.added.ungranted.as_ref().is_some_and(|it| !it.followed.is_empty());
+            assert!(
+                !job.is_waiting || is_follower || job.grants.is_empty(),
+                "a waiting job is granted"
+            );
             for after in awaited {
                 assert!(self.jobs.contains_key(&after.job), "an awaited job was forgotten");
                 // An upgrade or a forgotten job may meet a condition before an open part reports.

@@ -1,13 +1,14 @@
 //! Grants tasks to balancer groups, and builds the groups' feeds.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use proto::ids::{Epoch, JobId, LogIndex};
 
 use super::Cluster;
-use crate::logic::replicated::grants::{FIRST_GROUP, FeedEntry, GrantKey, receivers};
+use crate::logic::replicated::grants::{FIRST_GROUP, FeedEntry, GrantKey, OPEN_GRANTS, receivers};
 
 /// The number of ended jobs that the feed keeps. A balancer that is further behind must fetch the
 /// complete feed.
@@ -27,14 +28,29 @@ impl Cluster {
         }
         let is_one_group = self.nodes.groups.len() <= 1
             || matches!(*receivers, [(group, _)] if !self.nodes.workers().any(|it| it.group != group));
+        let slots: u64 = self.nodes.groups.values().map(|it| it.slot_count).sum();
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        while let Some((group, count)) = self.grants.next_part(job, &receivers, is_one_group) {
+        let is_of_set = job.added.ungranted.is_some();
+        let most = if is_of_set { OPEN_GRANTS.max(2 * slots as usize) } else { usize::MAX };
+        while let room @ 1.. = most.saturating_sub(job.grants.len())
+            && let Some((group, count)) = self.grants.next_part(job, &receivers, is_one_group)
+        {
             let job = Arc::make_mut(job);
-            let added = job.grant(group, count, index);
-            if let Some(grant) = job.grants.last() {
-                self.grants.add(id, grant, added, job.is_held);
+            for (grant, added) in job.grant(group, (count, room), index) {
+                self.grants.add(id, &grant, added, job.is_held);
             }
             self.feed_index = index;
+        }
+        self.grants.note_ungranted(id, job);
+    }
+
+    /// Drops the grants within `bounds` whose tasks have all ended, if the job is granted from a set.
+    pub(crate) fn drop_ended_grants(&mut self, id: JobId, bounds: &Range<u64>) {
+        let Some(job) = self.jobs.get_mut(&id).filter(|it| it.added.ungranted.is_some()) else {
+            return;
+        };
+        for grant in Arc::make_mut(job).take_ended_grants(bounds) {
+            self.grants.active.remove(&(grant.group, grant.index, id, grant.tasks.start));
         }
         self.grants.note_ungranted(id, job);
     }

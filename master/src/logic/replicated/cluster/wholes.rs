@@ -58,7 +58,7 @@ impl Cluster {
         }
         let mut done = TaskSet::default();
         for (_, part) in self.parts(first) {
-            let numbers = part.numbers().unwrap_or_default();
+            let Some(numbers) = part.numbers() else { continue };
             let runs = part.done.runs(0..part.task_count).flat_map(|run| numbers.at(run));
             runs.for_each(|run| done.insert(run));
         }
@@ -179,12 +179,38 @@ impl Job {
     }
 
     /// Returns the numbers that the job's tasks have in all parts of its whole.
-    fn numbers(&self) -> Option<TaskSet> {
-        match self.description().and_then(|it| it.description.retry) {
+    pub(super) fn numbers(&self) -> Option<Numbers> {
+        match self.retry_of.and_then(|_| self.description()?.description.retry) {
             Some(_) if self.lacks_tasks() => None,
-            Some(_) if self.is_stored() => Some(self.added.retried.clone()),
-            Some(retry) => Some(retry.tasks.into_iter().collect()),
-            None => Some(std::iter::once(0..self.task_count).collect()),
+            Some(_) if self.is_stored() => Some(Numbers::Chosen(self.added.retried.clone())),
+            Some(retry) => Some(Numbers::Chosen(retry.tasks.into_iter().collect())),
+            None => Some(Numbers::All(self.task_count)),
+        }
+    }
+}
+
+/// The numbers of a job's tasks, in the order of their positions.
+pub(super) enum Numbers {
+    /// So many, from 0.
+    All(u64),
+    Chosen(TaskSet),
+}
+
+impl Numbers {
+    /// Iterates over the runs of the numbers at these positions.
+    pub(super) fn at(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let (same, chosen) = match self {
+            Numbers::All(_) => (Some(self.positions(positions)).filter(|it| !it.is_empty()), None),
+            Numbers::Chosen(set) => (None, Some(set.at(positions))),
+        };
+        same.into_iter().chain(chosen.into_iter().flatten())
+    }
+
+    /// Returns the positions of the numbers in a range.
+    pub(super) fn positions(&self, numbers: Range<u64>) -> Range<u64> {
+        match self {
+            Numbers::All(count) => numbers.start.min(*count)..numbers.end.min(*count),
+            Numbers::Chosen(set) => set.positions(numbers),
         }
     }
 }

@@ -19,8 +19,9 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
     let mut used: BTreeMap<String, u64> = BTreeMap::new();
     for (_, id) in open.by_ref().take(JOBS) {
         let job = &cluster.jobs[id];
-        let Some(full) = job.description().filter(|_| !job.is_waiting) else { continue };
-        let (options, unfinished) = (full.options(), job.left_count());
+        let unfinished = job.startable_count();
+        let Some(full) = job.description().filter(|_| unfinished > 0) else { continue };
+        let options = full.options();
         let running = (around.running)(*id).min(unfinished);
         for (name, _) in &options.at_most {
             *used.entry(name.clone()).or_default() += running;

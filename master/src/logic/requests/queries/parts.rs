@@ -35,6 +35,9 @@ pub(super) fn list(
             shrunk_index: job.added.shrunk_index,
             overtaken_count: job.added.overtaken.len(),
             result_us: job.added.result_us,
+            reused_count: job.added.reused_count.unwrap_or(0),
+            blocked_count: job.blocked_count(&(0..job.task_count)),
+            may_reuse: job.added.reused_count.is_some().into(),
             lacks_tasks: job.lacks_tasks().into(),
         });
         let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);

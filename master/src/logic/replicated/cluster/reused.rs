@@ -1,0 +1,56 @@
+//! Begins the jobs that are granted from a set, with the tasks that they reuse.
+
+use std::ops::Range;
+
+use proto::description::Options;
+use proto::ids::{FileId, JobId};
+use proto::messages::part::ReusedRun;
+use proto::status::JobState;
+
+use super::Cluster;
+use crate::logic::replicated::entry::Entry;
+use crate::logic::replicated::jobs::{Job, Ungranted};
+
+impl Cluster {
+    /// Makes a new job one that is granted from a set. It ends at once if it reuses all its tasks.
+    pub(super) fn grant_from_set(
+        &mut self,
+        id: JobId,
+        options: &Options,
+        reused: Option<&[ReusedRun]>,
+        entry: &Entry,
+    ) {
+        let is_done = self.with_segments(id, |job| {
+            let blocked = std::iter::once(0..job.task_count).collect();
+            let followed = options.after_each.clone();
+            job.added.ungranted = Some(Ungranted { blocked, followed, ..Ungranted::default() });
+            job.next_grant = job.task_count;
+            reused.inspect(|runs| job.reuse(runs));
+            job.settle(entry.log_time_us)
+        });
+        self.begin_merges(&[id], entry.index, entry.log_time_us);
+        if is_done {
+            return self.leave_feed(id, entry.index);
+        }
+        self.add_follower(id);
+        self.unblock(id, 0..u64::MAX, entry.index, entry.log_time_us);
+    }
+}
+
+impl Job {
+    fn reuse(&mut self, runs: &[ReusedRun]) {
+        for of_segment in runs.chunk_by(|one, next| one.segment_uuid == next.segment_uuid) {
+            let tasks: Vec<Range<u64>> = of_segment.iter().map(ReusedRun::tasks).collect();
+            self.segments.add(FileId::from(of_segment[0].segment_uuid), tasks);
+        }
+        for run in runs {
+            self.done.insert(run.tasks());
+            self.take_from_ungranted(&run.tasks());
+            if run.is_noticed == 1 {
+                self.added.noticed.insert(run.tasks());
+            }
+            self.state = JobState::Running;
+        }
+        self.added.reused_count = Some(self.done.len());
+    }
+}
