@@ -2,7 +2,8 @@
 //!
 //! `builder.rs` collects the settings, and `input.rs` those of one input. `check.rs` turns them into a
 //! draft of the client, with the warnings of `notes.rs`. `flow.rs` finds the jobs that commands name,
-//! carries out their `imports.rs`, and submits them.
+//! carries out their `imports.rs`, and submits them. `rows.rs` makes or takes over a table, and
+//! `row_files.rs` stores the files that its rows name.
 
 mod builder;
 mod check;
@@ -10,9 +11,12 @@ mod flow;
 mod imports;
 mod input;
 mod notes;
+mod row_files;
+mod rows;
 
 pub use self::builder::Command;
 pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};
 pub use self::check::CheckedCommand;
 pub use self::flow::Flow;
 pub use self::input::Input;
+pub(crate) use self::row_files::with_home;

@@ -3,7 +3,7 @@
 //! - `submit.rs` declares the flags that are not plain options.
 //! - `layers.rs` turns flags from several places into one command.
 //! - `file.rs` reads job files, and `directives.rs` the lines of a script.
-//! - `array.rs` and `inputs.rs` parse single values, and `reading.rs` reads scripts and pipes.
+//! - `array.rs`, `inputs.rs` and `parameters.rs` parse single values, and `reading.rs` reads scripts and pipes.
 
 mod array;
 mod common;
@@ -11,6 +11,7 @@ mod directives;
 mod file;
 mod inputs;
 mod layers;
+mod parameters;
 mod reading;
 mod submit;
 

@@ -18,10 +18,12 @@ pub enum FrontEnd {
 }
 
 /// The options that are not declared, and that messages name: the flag, the key and the method.
-const OTHERS: [[&str; 3]; 16] = [
+const OTHERS: [[&str; 3]; 19] = [
+    ["after-each", "after_each", "after_each"],
     ["array", "array", "array"],
     ["conda", "conda", "import_conda"],
     ["directives", "directives", "directives"],
+    ["each-file", "each_file", "each_file"],
     ["each-line", "each_line", "each_line"],
     ["env", "env", "env"],
     ["image", "image", "import_image"],
@@ -29,6 +31,7 @@ const OTHERS: [[&str; 3]; 16] = [
     ["input", "inputs", "input"],
     ["keep-links", "keep_links", "keep_links"],
     ["overwrite", "overwrite", "overwrites"],
+    ["param", "params", "param"],
     ["reuse", "reuse", "reuse"],
     ["script", "script", "script"],
     ["stdin", "stdin", "stdin"],

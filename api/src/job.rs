@@ -10,12 +10,14 @@ use crate::background::unblock;
 use crate::blocking::{self, Look};
 use crate::error::Result;
 use crate::feed::Feed;
+use crate::layout::Layout;
 use crate::results::{Log, TaskResult};
 use crate::retry::Retry;
 use crate::source::Source;
 use crate::view::{
-    Accounting, Description, Explanation, FailureGroup, JobStatus, OutputSize, RunningTasks,
-    Stream, Tail, Task, TaskMap, TaskRun, TaskState, TaskUsage, UsageSummary,
+    Accounting, Description, Explanation, FailureGroup, FlowJob, FoundTask, JobStatus, OutputSize,
+    RunningTasks, Stream, TableFormat, Tail, Task, TaskMap, TaskRun, TaskState, TaskUsage,
+    UsageSummary,
 };
 
 /// A job in a cluster. Clones are cheap. Dropping a handle leaves the job alone.
@@ -266,6 +268,40 @@ impl Job {
     /// [`Job::accounting_with`].
     pub async fn accounting(&self) -> Result<Accounting> {
         self.call(blocking::Job::accounting).await
+    }
+
+    /// Writes a table with each task's row, state, time, memory and standard output, in the order of the
+    /// tasks and on another thread. Returns remarks for people.
+    pub async fn write_table(
+        &self,
+        format: TableFormat,
+        to: impl std::io::Write + Send + 'static,
+    ) -> Result<Vec<String>> {
+        self.call(move |it| it.write_table(format, to)).await
+    }
+
+    /// Fetches outputs of the done tasks to paths such as `results/{sample}.bam`, as far as those lack
+    /// them; see [`blocking::Job::lay_out`]. Returns remarks for people.
+    pub async fn lay_out(&self, layouts: &[Layout], overwrites: bool) -> Result<Vec<String>> {
+        let layouts = layouts.to_vec();
+        self.call(move |it| it.lay_out(&layouts, overwrites)).await
+    }
+
+    /// Lists up to `limit` tasks from `first_task` on whose rows contain all words of `text`. Returns the
+    /// task at which the search continues.
+    pub async fn find_tasks(
+        &self,
+        text: &str,
+        first_task: u64,
+        limit: usize,
+    ) -> Result<(Vec<FoundTask>, Option<u64>)> {
+        let text = text.to_owned();
+        self.call(move |it| it.find_tasks(&text, first_task, limit)).await
+    }
+
+    /// Returns this job, those that it needs and those that need it, the oldest first.
+    pub async fn flow(&self) -> Result<Vec<FlowJob>> {
+        self.call(blocking::Job::flow).await
     }
 
     /// Returns the number and size of the outputs of each task that has any.

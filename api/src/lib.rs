@@ -64,6 +64,7 @@
 pub mod admin;
 mod background;
 pub mod blocking;
+mod cache;
 mod cluster;
 mod command;
 mod content;
@@ -74,6 +75,7 @@ mod feed;
 pub mod flags;
 mod front_end;
 mod job;
+mod layout;
 mod lock;
 #[doc(hidden)]
 pub mod options;
@@ -95,6 +97,7 @@ pub use crate::content::Content;
 pub use crate::error::{Error, ErrorKind, Result};
 pub use crate::feed::Feed;
 pub use crate::job::Job;
+pub use crate::layout::Layout;
 pub use crate::lock::{Lock, LockMode};
 pub use crate::options::{Limits, Settings};
 pub use crate::results::{Log, TaskResult};

@@ -8,6 +8,7 @@
 
 mod conda;
 pub mod credentials;
+mod earlier;
 pub mod error;
 pub mod export;
 pub mod hashing;

@@ -100,6 +100,8 @@ pub(crate) enum Command {
     Put(Put),
     /// Fetch a file or folder
     Get(Get),
+    /// Print a table of each task's row, state, time, memory and result, as CSV or JSON lines
+    Results(Results),
     /// Print a file
     Cat(Cat),
     /// List named files and folders, or the contents of a stored folder
@@ -273,9 +275,32 @@ pub(crate) struct Get {
     pub(crate) source: OsString,
     /// Destination: a new file or folder, an existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
     pub(crate) to: Option<PathBuf>,
-    /// Write to S3 although objects exist there; those with other keys stay
+    /// Fetch an output of each done task to a path such as results/{sample}.bam, if that lacks it.
+    /// OUTPUT is a file or folder of the task, or stdout [default: its file with a like name; all its
+    /// files if PATH ends with /] [repeatable]
+    #[arg(long = "as", value_name = "[OUTPUT=]PATH", conflicts_with = "to")]
+    pub(crate) layouts: Vec<OsString>,
+    /// Write to S3 although objects exist there; those with other keys stay. With --as, also replace
+    /// files that an earlier fetch has not written
     #[arg(long)]
     pub(crate) overwrite: bool,
+    #[command(flatten)]
+    pub(crate) cluster_args: ClusterArgs,
+}
+
+/// `remuda results`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The columns are those of the job's table, and task, state, exit_code, reused, \
+                        seconds, cpu_seconds, peak_memory_bytes and result, which is the standard output."
+)]
+pub(crate) struct Results {
+    /// Job: UUID or unique UUID prefix, name, or `last`
+    #[arg(default_value = "last")]
+    pub(crate) job: String,
+    /// Print one JSON object a line, with exact values [default: CSV]
+    #[arg(long)]
+    pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }

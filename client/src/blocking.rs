@@ -29,6 +29,7 @@ use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
 use crate::logic::whole::Lineage;
 use crate::modes::Modes;
+use crate::rehearsal::Rehearsal;
 use crate::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
 
@@ -63,6 +64,8 @@ pub struct Client {
     pub(crate) modes: Modes,
     /// The jobs with retries that were read last. The outcomes of their ended parts never change.
     pub(crate) wholes: Arc<Mutex<Vec<Lineage>>>,
+    /// Set in a client that only acts as if it stored and submitted.
+    pub(crate) rehearsal: Option<Rehearsal>,
 }
 
 impl Client {
@@ -122,6 +125,7 @@ impl Client {
             terms: PutTerms::default(),
             modes: Modes::Exact,
             wholes: Arc::default(),
+            rehearsal: None,
         })
     }
 
@@ -167,6 +171,7 @@ impl Client {
             contact: Arc::clone(&self.contact),
             credentials: self.credentials.clone(),
             wholes: Arc::clone(&self.wholes),
+            rehearsal: self.rehearsal.clone(),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self
         }
@@ -417,8 +422,10 @@ impl Client {
         source: Box<dyn Source>,
     ) -> PendingResult<PutReport> {
         let (reply, pending) = completion();
-        let terms = self.terms;
-        let _ = self.service.tell(Command::Put { plan, source, terms, reply });
+        match self.rehearsal {
+            Some(_) => reply.complete(Ok(PutReport::default())),
+            None => _ = self.service.tell(Command::Put { plan, source, terms: self.terms, reply }),
+        }
         pending
     }
 
@@ -446,6 +453,9 @@ impl Client {
         let content = content.into();
         let plan = FilePlanner::plan(&content)?;
         let file = plan.file;
+        if content.starts_with(&proto::tree::MAGIC) {
+            self.rehearsal.iter().for_each(|it| it.remember(file, &content));
+        }
         Ok((file, self.begin_put(plan, Box::new(Memory(content)))))
     }
 
@@ -464,8 +474,10 @@ impl Client {
 
     /// Stores bytes as a file. Returns when all replicas are durable.
     pub fn put_bytes(&self, content: impl Into<Arc<[u8]>>) -> Result<FileId, ClientError> {
-        let (file, begun) = self.begin_put_bytes(content)?;
+        let content = content.into();
+        let (file, begun) = self.begin_put_bytes(Arc::clone(&content))?;
         begun.wait()??;
+        self.rehearsal.iter().for_each(|it| it.remember(file, &content));
         Ok(file)
     }
 
@@ -495,6 +507,10 @@ impl Client {
     /// have at most `limit` bytes.
     pub fn begin_get(&self, file: FileId, range: Range<u64>, limit: u64) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
+        if let Some(bytes) = self.rehearsal.as_ref().and_then(|it| it.read(file, &range)) {
+            reply.complete(Ok(bytes));
+            return pending;
+        }
         let sink = Sink::Memory { range: range.clone(), limit, content: Vec::new(), reply };
         let _ = self.service.tell(Command::GetFile { file, range, length: None, sink });
         pending

@@ -188,8 +188,14 @@ impl ClientError {
     }
 
     /// Returns true if the masters do not list the job of the request.
-    pub(crate) fn is_of_missing_job(&self) -> bool {
+    #[must_use]
+    pub fn is_of_missing_job(&self) -> bool {
         matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::Forgotten))
+    }
+
+    /// Returns true if a job or a block no longer exists, as opposed to being out of reach.
+    pub(crate) fn is_of_gone_data(&self) -> bool {
+        self.is_of_missing_job() || self.missing_block().is_some()
     }
 
     /// Returns the error code of the masters if they refused a request.

@@ -75,6 +75,7 @@ mod owner_usage;
 mod partial;
 mod referred;
 mod registers;
+mod rehearsal;
 mod reply;
 mod results;
 mod retry;
@@ -114,8 +115,8 @@ pub use crate::logic::whole::{Lineage, Part, Portion};
 pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::notes::{NoteKind, Notes};
-pub use crate::output_paths::{OutputAt, output_path, owned_output};
-pub use crate::outputs::{CutStreams, Outputs, ResultReader, output_length};
+pub use crate::output_paths::{OutputAt, at as output_at, output_path, owned_output};
+pub use crate::outputs::{CutStreams, Outputs, ResultReader, content_id, output_length};
 pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::referred::ReferencedBlocks;
@@ -124,11 +125,13 @@ pub use crate::results::{Arrival, Results};
 pub use crate::retry::{Retried, RetryDraft};
 pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
+pub use crate::source::local_id;
 pub use crate::splice::StoredFile;
-pub use crate::tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
+pub use crate::tree::{FolderOptions, Links, Resolved, RowFile, Times, TreeEdit, TreeProgress};
 pub use crate::upload::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,
-    LinesFrom, Repair, Survey, Tasks, Work, check_program, check_script, new_job_id,
+    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, EarlierCalls, EarlierJobs, Extent,
+    Extras, InputFrom, JobTasks, LinesFrom, Repair, ReuseBy, ReusedCalls, Survey, TaskList, Tasks,
+    Work, check_program, check_script, new_job_id,
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 #[doc(hidden)]

@@ -22,7 +22,9 @@ pub enum OutputAt {
     Folder(Vec<Output>),
 }
 
-pub(crate) fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
+/// Returns what a task with these outputs has at a path.
+#[must_use]
+pub fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
     if path.is_empty() {
         return Some(OutputAt::Folder(outputs));
     }

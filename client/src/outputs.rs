@@ -12,7 +12,7 @@ mod tree;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use proto::ids::{JobId, TaskIndex};
+use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, TaskOutputs};
 use proto::status::TaskState;
 
@@ -20,6 +20,7 @@ pub use self::cut::CutStreams;
 pub use self::reader::ResultReader;
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::files::FilePlanner;
 use crate::logic::jobs::JobSelector;
 use crate::logic::whole::Lineage;
 use crate::output_paths::{OutputAt, at};
@@ -101,6 +102,14 @@ pub fn output_length(output: &Output) -> u64 {
     match &output.content {
         OutputContent::Packed(bytes) => bytes.len() as u64,
         OutputContent::File { length, .. } => *length,
+    }
+}
+
+/// Returns the UUID that the content of an output has, or would have, as a stored file.
+pub fn content_id(output: &Output) -> Result<FileId, ClientError> {
+    match &output.content {
+        OutputContent::Packed(bytes) => Ok(FilePlanner::plan(bytes)?.file),
+        OutputContent::File { file, .. } => Ok(*file),
     }
 }
 

@@ -27,9 +27,17 @@ impl Client {
     /// # Errors
     /// [`ClientError`], for example if some of the data is gone.
     pub fn keep(&self, root: &NamedFile) -> Result<(), ClientError> {
+        self.keep_all(std::slice::from_ref(root))
+    }
+
+    pub(crate) fn keep_all(&self, roots: &[NamedFile]) -> Result<(), ClientError> {
+        if self.rehearsal.is_some() {
+            return Ok(());
+        }
         let mut blocks = Vec::new();
         let mut visit = |block| blocks.push(block);
-        ReferencedBlocks::new(self, &mut visit).walk(root)?;
+        let mut walker = ReferencedBlocks::new(self, &mut visit);
+        roots.iter().try_for_each(|root| walker.walk(root))?;
         blocks.sort_unstable();
         blocks.dedup();
         for blocks in blocks.chunks(FOUND_AT_ONCE) {

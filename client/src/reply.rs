@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use proto::catalogue::Question;
+use proto::messages::job::AwaitedQuery;
 use proto::record::{Message, RecordError, Records, encode};
 use proto::status::ErrorCode;
 use proto::time::Duration;
@@ -69,6 +70,15 @@ impl Client {
         parts: &[&[u8]],
     ) -> PendingResult<Reply<Q::Reply>> {
         self.begin_exchange(encode(question, parts), None)
+    }
+
+    /// Makes later answers at least as new as the leader's state is now. Otherwise they may come from a
+    /// master that lags.
+    pub(crate) fn catch_up(&self) -> Result<(), ClientError> {
+        let (reply, pending) = completion();
+        let exchange = Exchange::new(encode(&AwaitedQuery::default(), &[&[]]), None)?;
+        self.call(exchange.fresh(), Caller::Records(Box::new(|result| reply.complete(result))));
+        pending.wait()?.map(drop)
     }
 
     /// See [`Exchange::new`].

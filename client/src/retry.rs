@@ -189,8 +189,11 @@ impl Client {
     /// Returns the conditions for the retry of a job that has started. It may have been released
     /// early, so it needs no success of other jobs, but it does not overtake them.
     fn still_running(&self, options: &Options) -> Result<Vec<After>, ClientError> {
-        let mut running = Vec::new();
-        for job in options.needed_jobs() {
+        // Each task of a follower still needs its own.
+        let is_followed = |job: &JobId| options.after_each.contains(job);
+        let mut running = options.after.clone();
+        running.retain(|it| is_followed(&it.job));
+        for job in options.needed_jobs().filter(|it| !is_followed(it)) {
             match self.whole(job) {
                 Ok(whole) if whole.summary().state.is_final() => {}
                 Ok(_) => running.push(After { job, is_any_end: true }),

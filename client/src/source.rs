@@ -60,6 +60,11 @@ impl Source for LocalFile {
     }
 }
 
+/// Returns the UUID that a local file would have in storage.
+pub fn local_id(path: &Path) -> Result<proto::ids::FileId, ClientError> {
+    Ok(plan_file(path)?.file)
+}
+
 /// Computes the plan of a local file by reading all of it, except blocks that are holes.
 pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
     let failed =

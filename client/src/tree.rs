@@ -6,6 +6,7 @@
 mod edit;
 pub(crate) mod get;
 mod put;
+mod rows;
 pub(crate) mod walk;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use proto::name::Pointer;
 use proto::tree::{Folder, MAGIC, Node, TreeError};
 
 pub use edit::TreeEdit;
+pub use rows::RowFile;
 pub use walk::{FolderOptions, Links};
 
 use crate::blocking::{Client, PendingResult};

@@ -16,13 +16,15 @@ mod repair;
 mod reuse;
 mod survey;
 mod table;
+mod task_list;
+mod task_reuse;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use proto::description::{
     Array, FullDescription, Input, InputSource, JobDescription, Lines, NamedFile, Options, Program,
-    Runtime,
+    Runtime, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId, LogIndex};
 use proto::limits;
@@ -40,11 +42,13 @@ use self::lines::LineIndex;
 pub use self::program::{check_program, check_script};
 pub use self::repair::Repair;
 pub use self::survey::{Extent, Survey};
+pub use self::task_list::{JobTasks, TaskList};
+pub use self::task_reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::{FileProgress, Stored};
 use crate::logic::jobs::{NotSendable, Submission};
-use crate::tree::{FolderOptions, Resolved, TreeProgress};
+use crate::tree::{FolderOptions, Resolved, TreeEdit, TreeProgress};
 
 /// Generates a UUID for a new job.
 ///
@@ -97,7 +101,15 @@ impl Client {
         for input in inputs {
             let options = extras.folder_options(&input);
             let DraftInput { name, from, entry } = input;
-            let source = self.input(from, options, &mut so_far, progress)?;
+            let mut source = self.input(from, options, &mut so_far, progress)?;
+            if let (InputSource::Tree { tree: file, length }, Some(path)) =
+                (&source, &extras.left_out)
+                && name == WORKDIR_INPUT
+            {
+                let tree = Pointer { is_tree: true, file: *file, length: *length };
+                source =
+                    of_pointer(self.edit_tree(Some(tree), &[(path.clone(), TreeEdit::Remove)])?);
+            }
             sources.push(Input { name, source, entry });
         }
         let inputs = sources;
@@ -141,6 +153,10 @@ impl Client {
     fn lines(&self, from: LinesFrom, index: LineIndex) -> Result<Lines, ClientError> {
         let text = match from {
             LinesFrom::Memory(text) => self.put_bytes(text)?,
+            LinesFrom::Local(path) if self.rehearsal.is_some() => {
+                let text = std::fs::read(&path).map_err(|it| ClientError::file("read", &path, it));
+                self.put_bytes(text?)?
+            }
             LinesFrom::Local(path) => {
                 let (text, length, begun) = self.begin_put_file(&path)?;
                 begun.wait()??;

@@ -23,10 +23,12 @@ const OTHER_MODULES: &[(&str, &str)] = &files![
     "actions.js",
     "cluster.js",
     "events.js",
+    "flow.js",
     "job.js",
     "jobs.js",
     "main.js",
     "overview.js",
+    "rows.js",
     "server.js",
     "storage.js",
     "task.js"

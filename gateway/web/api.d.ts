@@ -116,6 +116,20 @@ export type Fault = {
   node: string;
   text: string;
 };
+export type FlowJob = {
+  follows: Array<string>;
+  needs: Array<string>;
+  status: JobStatus;
+};
+export type FoundTask = {
+  peak_memory_bytes: number | null;
+  result: string;
+  reused: boolean;
+  row: string | null;
+  state: TaskState;
+  task: number;
+  wall_us: number | null;
+};
 export type Health = {
   state: HealthState;
   tiers: Array<TierHealth>;
@@ -137,10 +151,12 @@ export type JobStatus = {
   kept_seconds?: number;
   lost_attempts: number;
   name: string;
+  note?: string;
   owner: string;
   priority: number;
   retries: Array<string>;
   retry_of: string | null;
+  reused: number;
   run_seconds: number;
   running: number;
   seconds: number | null;
@@ -171,13 +187,16 @@ export type NameKind = "file" | "tree";
 export type Node = {
   address: string;
   answers: boolean;
+  busy_cpu_milli: number | null;
   busy_slots: number | null;
+  cpus: number | null;
   drained: string | null;
   group: number;
   incarnation: number;
   inputs: InputWay | null;
   leads: boolean;
   machine: string | null;
+  memory_bytes: number | null;
   name: string;
   node: string;
   resources: Record<string, unknown> | null;
@@ -185,6 +204,7 @@ export type Node = {
   slots: number;
   telemetry: string;
   tier: Tier;
+  used_memory_bytes: number | null;
   zone: string;
 };
 export type Owner = {
@@ -203,6 +223,7 @@ export type Plan = {
   access: boolean;
   after: Array<string>;
   after_any: Array<string>;
+  after_each: Array<string>;
   arguments: Array<string>;
   at_most: Record<string, unknown>;
   columns: Array<string> | null;
@@ -369,6 +390,7 @@ export type Settings = {
   duplicate_after?: number | null;
   grace?: number | string | null;
   hold?: boolean;
+  input_paths?: boolean;
   keep_scratch?: boolean;
   max_crashes?: number | null;
   max_fails?: number | null;
@@ -426,6 +448,7 @@ export type Task = {
   line: string | null;
   output_count: number;
   outputs: Array<Entry>;
+  reused: boolean;
   row: string | null;
   state: TaskState;
   task: number;

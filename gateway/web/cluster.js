@@ -3,7 +3,7 @@
 /** @import { Health, Node, Pool, TierHealth } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
 import { element, h } from "./dom.js";
-import { count, sentence } from "./format.js";
+import { bytes, count, rough, sentence } from "./format.js";
 import { badge, bar, empty, head, link, named, section, table } from "./parts.js";
 import { use } from "./server.js";
 
@@ -98,6 +98,7 @@ function tierSection(tier, nodes) {
         link(`#/cluster/${node.node}`, named(node.name || node.node.slice(0, 8))),
         state(node),
         role(node),
+        ...(tier.tier === "worker" ? machineUse(node) : []),
         h("code.muted", node.address),
     ]);
     return section(
@@ -109,7 +110,7 @@ function tierSection(tier, nodes) {
             ? h(
                 "div.card.flush.nodes",
                 table(
-                    ["Name.name", "State", tier.tier === "worker" ? "Slots" : "Role", "Address.wide"],
+                    ["Name.name", "State", ...(tier.tier === "worker" ? ["Slots", "CPUs.machine", "Memory.machine"] : ["Role"]), "Address.wide"],
                     rows,
                 ),
             )
@@ -131,4 +132,14 @@ function role(node) {
         return node.group ? `${node.leads ? "primary" : "auxiliary"} of group ${node.group}` : "spare";
     }
     return [node.ring, node.zone && [" in zone ", named(node.zone)]];
+}
+
+/** The CPUs and the memory that all processes of a worker's machine use. @param {Node} node */
+function machineUse({ cpus, busy_cpu_milli, memory_bytes, used_memory_bytes }) {
+    if (cpus === null || memory_bytes === null) return [null, null];
+    const [busy, used] = [(busy_cpu_milli ?? 0) / 1e3, used_memory_bytes ?? 0];
+    return [
+        h("div.meter", bar([["running", busy]], cpus), h("span", `${rough(Math.round(10 * busy) / 10)} / ${cpus}`)),
+        h("div.meter", bar([["running", used]], memory_bytes), h("span", bytes(used), h("span.wide", ` / ${bytes(memory_bytes)}`))),
+    ];
 }

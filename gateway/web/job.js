@@ -6,6 +6,7 @@
 import { controls, retry } from "./actions.js";
 import { taskMap } from "./charts.js";
 import { element, h } from "./dom.js";
+import { flowSection } from "./flow.js";
 import { ago, count, counted, span } from "./format.js";
 import {
     badge,
@@ -21,6 +22,7 @@ import {
     titleOf,
 } from "./parts.js";
 import { advice, failures, notices, usage } from "./report.js";
+import { rowsSection } from "./rows.js";
 import { use } from "./server.js";
 import { output, reasons } from "./task.js";
 
@@ -40,7 +42,7 @@ export function jobPage(id, query) {
     if (shown?.status.job !== job.job) shown = undefined;
     const isCurrent = shown?.status.state === job.state && shown.status.retries.length === job.retries.length;
     const isSettled = isOver && isCurrent && shown?.usage.is_complete &&
-        shown.usage.tasks === job.done + job.failed;
+        shown.usage.tasks === job.done - job.reused + job.failed;
     /** @type {Polled<Report>} */
     const { value: report = shown } = use(`${path}/report${readsAll ? "?all=true" : ""}`, isSettled ? 30 : 1);
     shown = report;
@@ -76,7 +78,9 @@ export function jobPage(id, query) {
         report
             ? advice(report)
             : job.failed > 0 && section("Failures", null, h("div.card.muted", "Reading their output…")),
+        flowSection(job),
         mapSection(job, query, running, address),
+        job.tasks > 1 && rowsSection(job, query, new Set(running.map((it) => it.task))),
         h(
             "div",
             report &&

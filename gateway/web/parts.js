@@ -91,7 +91,7 @@ export const hasEnded = (job) => job.state !== "queued" && job.state !== "runnin
 export function stateOf(job) {
     if (hasEnded(job)) return job.state;
     if (job.held) return "held";
-    if (job.after?.length) return "waiting";
+    if (job.after?.length && job.running === 0) return "waiting";
     return job.running > 0 || (recentRate(job) ?? 0) > 0 ? "running" : "queued";
 }
 
@@ -118,8 +118,8 @@ function recentRate(job) {
 /** Estimates the tasks a second and the seconds left of a running job. @param {JobStatus} job */
 export function pace(job) {
     const ended = job.done + job.failed;
-    if (stateOf(job) !== "running" || ended === 0) return undefined;
-    const rate = recentRate(job) ?? ended / job.run_seconds;
+    if (stateOf(job) !== "running" || ended === job.reused) return undefined;
+    const rate = recentRate(job) ?? (ended - job.reused) / job.run_seconds;
     return { rate, left: Number(((job.tasks - ended - job.cancelled) / rate).toPrecision(2)) };
 }
 
@@ -127,6 +127,10 @@ export function pace(job) {
 function verdict(job) {
     const [took, estimate] = [time(job.run_seconds), pace(job)];
     const ofAll = `of ${counted(job.tasks, "task")}`;
+    if (job.state === "done" && job.reused > 0) {
+        const ran = job.tasks - job.reused;
+        return ran ? `All tasks are done. ${count(ran)} ${ofAll} had to run, which took ${took}.` : "All tasks are reused.";
+    }
     if (job.state === "done") {
         return `${job.tasks > 1 ? `All ${count(job.tasks)} tasks` : "Its task"} succeeded in ${took}.`;
     }
@@ -148,7 +152,7 @@ function verdict(job) {
         } ${unit}.`;
     }
     if (job.held) return "On hold. No further task starts until the job is released.";
-    if (job.after?.length) return `Waiting for ${counted(job.after.length, "other job")}.`;
+    if (stateOf(job) === "waiting") return `Waiting for ${counted(job.after.length, "other job")}.`;
     return job.running
         ? `Running for ${span(job.run_seconds)}. No task has ended yet.`
         : "No task is running.";
@@ -177,6 +181,7 @@ export function standing(job, more = null, running = []) {
         h(
             "p.legend",
             counts.map(([state, it]) => it > 0 && badge(state, [h("b", count(it)), ` ${state}`])),
+            job.reused > 0 && h("span.muted", `${count(job.reused)} of the done reused`),
             repeated > 0 && h("span.muted", `${counted(repeated, "attempt")} lost with a worker`),
         ),
         more,

@@ -60,7 +60,7 @@ export function advice({ advice }) {
 
 /** @param {Report} report @param {RunningTask[]} running @param {Address} address @param {Child} readAll */
 export function usage({ status, description, usage, rows }, running, address, readAll) {
-    const ended = status.done + status.failed;
+    const ended = status.done - status.reused + status.failed;
     const isPartial = !usage.is_complete && usage.tasks < ended;
     const coverage = isPartial
         ? `from ${percent(usage.tasks, ended)} of the finished tasks`

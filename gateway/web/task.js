@@ -46,6 +46,7 @@ export function taskPage(id, number, query) {
             `Task ${task.task}`,
             badge(explanation?.state ?? task.state),
         ], [
+            task.reused && "reused from an earlier job",
             task.line === null ? `index ${task.index}` : h("code", named(task.row ?? task.line)),
             (job.retries.length > 0 || task.version > 1) && `version ${task.version}`,
             task.failure && h("span.bad", task.failure.replace("_", " ")),

@@ -89,6 +89,17 @@ pub struct WorkerStatus<R> {
     pub memory_limits: String,
     pub drained: bool,
     pub explanation: String,
+    pub machine: Option<MachineUse>,
+}
+
+/// The CPUs and the memory of a worker's machine, and their use by all its processes.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MachineUse {
+    pub cpu_count: u64,
+    pub busy_cpu_milli: u64,
+    pub memory_bytes: u64,
+    pub used_memory_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

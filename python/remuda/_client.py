@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _notebook, _remote, _resume, _task
+from . import _commands, _notebook, _remote, _resume, _reuse, _task
 from ._call import Call
 from ._commands import CommandArguments, FileArguments, Input, JobName, PlanArguments, Request
 from ._connection import Connection, Connector, HasConnector, find_program
@@ -161,6 +161,9 @@ class Client:
         fresh: a new interpreter for each call. max_calls: a new one after this many calls.
         initializer, initargs: a call that each interpreter makes first. Its globals stay.
         echo: False keeps what calls print out of this process's standard error.
+        reuse: "tasks" runs only the calls that no earlier map of the same name has done with the same
+            function and item at the same position; with "rows", items may move.
+        after_each: a call of a map over a job starts as soon as its own argument is there.
         """
         client = object.__new__(Client)
         client._connector, client._options = self._connector, self._options.changed(options)
@@ -267,29 +270,44 @@ class Client:
             raise ValueError(f'resume must be True, False, "auto" or "anyway", not {resume!r}')
         if resume and (not name or buffersize is not None):
             raise ValueError("resume needs a name and all items at once, without buffersize")
+        if self._options.reuse and (not name or resume or self._options.reuse == "job"):
+            raise ValueError(
+                'a map reuses calls with reuse="tasks" or "rows", a name, and no resume'
+            )
         if buffersize is not None:
             if operator.index(buffersize) < 1:
                 raise ValueError("buffersize must be None or above 0")
             return Stream(self, fn, arguments, name, buffersize)._own()
         connection = self._connection()
         _warn_of_single_result(arguments)
-        named = _resume.NamedMap(connection, name, resume) if name else None
+        named = (
+            _resume.NamedMap(connection, name, resume) if name and not self._options.reuse else None
+        )
         sources = {} if named and named.needs_values else _sources(connection, arguments, resume)
         arguments = Arguments(
             arguments.form,
             [it for at, it in enumerate(arguments.iterables) if at not in sources],
             [Source(at, pieces_of(it._current_parts())) for at, it in sources.items()],
+            _followed(sources.values())
+            if self._options.after_each and arguments.form != "reduce"
+            else (),
         )
-        if named:
+        ended: Sequence[str] = ()
+        if name and not named:
+            reusing = _reuse.ReusingMap(connection, name, nested(self._options))
+            parts = reusing.submit(fn, arguments, [it._parts[0].job for it in sources.values()])
+            job, ended = Job[T](self, parts, name, has_calls=True), reusing.ended
+            job.id = uuid.UUID(parts[0].job) if parts else job.id
+        elif named:
             upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources.values()]
             parts, key = named.submit(nested(self._options), fn, arguments, upstream)
             job = Job[T](self, parts, name, has_calls=True)
-            job._key = key if resume else None
+            job._key, ended = key if resume else None, named.ended
             job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
             job = self._map(fn, arguments, None, self._options)
         job._sources = list(sources.values())
-        return job._own(name_of(fn), named.ended if named else ())
+        return job._own(name_of(fn), ended)
 
     def _map(
         self, fn: Callable[..., T], arguments: Arguments, name: str | None, options: Options
@@ -321,13 +339,15 @@ class Client:
         """Runs a program, as `remuda submit` does. The options of `options` are keywords too.
 
         There is one task for each of `count`, `array`, `lines`, the lines of the file `each_line`, or
-        the rows of `table`. "{index}", "{line}" and "{COLUMN}" in the arguments are replaced.
+        the rows of `table`; or for each file of the pattern `each_file`, and each combination of `params`.
+        "{index}", "{line}" and "{COLUMN}" in the arguments are replaced.
         "./program" is uploaded; `script` is the text of one. With `directives`, its #REMUDA lines count.
 
         Tasks find `inputs` in $REMUDA_INPUTS. Each, like `stdin`, is a path, a URL, a `File`, a `Job`,
         "name:NAME/path" or "job:JOB/{task}/path". `outputs` are patterns of files to keep in addition
-        to $REMUDA_OUTPUTS. `after` and `after_any` are jobs to wait for. With `reuse`, an equal job is
-        returned instead of a new one.
+        to $REMUDA_OUTPUTS. `after` and `after_any` are jobs to wait for; `after_each` takes the tasks of
+        a job, and starts each when its own is done. With `reuse=True`, an equal job is returned instead
+        of a new one; "tasks" and "rows" run only the tasks that no earlier job of this name has done.
         """
         given = dict(keywords, count=count, lines=lines, inputs=inputs, outputs=outputs, name=name)
         return self._submit(self._request(given, PlanArguments).with_program(args))[0]
@@ -535,6 +555,17 @@ def _sources(connection: Connection, arguments: Arguments, resume: object) -> di
         and (it._key or not resume)
     }
     return found if sum(len(it._parts) for it in found.values()) <= _AWAITED_JOBS else {}
+
+
+def _followed(sources: Iterable[Job[Any]]) -> list[str]:
+    """Returns the jobs whose tasks have the positions of their results."""
+    followed = set()
+    for it in sources:
+        if len(it._parts) == 1 and it._connection.jobs.describe(it._parts[0].job)[1] is None:
+            followed.add(it._parts[0].job)
+        elif not it.status().has_ended:
+            say(f"{it!r} has been retried or resumed, so the next stage waits for all of it")
+    return sorted(followed)
 
 
 def _write_whole(path: str, pieces: Iterable[bytes]) -> None:

@@ -10,13 +10,13 @@ import os
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol, TypedDict, Union
+from typing import Any, Literal, Protocol, TypedDict, Union
 
 from . import _remote
 from ._connection import Connection
 from ._declared import FORMS, JobArguments, LimitArguments, ProgramArguments
 from ._errors import warn
-from ._options import Options, StrPath
+from ._options import Options, StrPath, reused_unit
 from ._stored import File
 
 
@@ -39,7 +39,7 @@ class _Options(JobArguments, ProgramArguments, total=False):
     conda: StrPath | None
     in_place: bool
     workdir: StrPath | None
-    reuse: bool
+    reuse: bool | Literal["tasks", "rows"]
     umask: int
 
 
@@ -57,6 +57,8 @@ class CommandArguments(_Options, total=False):
     array: str | range | None
     each_line: StrPath | None
     table: StrPath | Iterable[Mapping[str, object]] | None
+    each_file: StrPath | Iterable[StrPath]
+    params: Mapping[str, Iterable[object]]
     stdin: Input | bytes | None
     keep_links: bool
     script: StrPath | bytes | None
@@ -64,6 +66,7 @@ class CommandArguments(_Options, total=False):
     directives: bool
     after: JobName | Iterable[JobName]
     after_any: JobName | Iterable[JobName]
+    after_each: JobName | Iterable[JobName]
     id: uuid.UUID | str | None
 
 
@@ -107,19 +110,23 @@ class Request:
     lines: list[str] | None = None
     each_line: str | None = None
     table: str | bytes | None = None
+    each_file: Sequence[str] = ()
+    params: Sequence[tuple[str, list[str]]] = ()
     inputs: Sequence[tuple[str, str, bool]] = ()
     stdin: str | bytes | None = None
     keep_links: bool = False
     after: Sequence[str] = ()
     after_any: Sequence[str] = ()
+    after_each: Sequence[str] = ()
     name: str | None = None
     id: str | None = None
-    reuse: bool = False
+    reuse: str | None = None
     umask: int = 0o022
 
     @staticmethod
     def of(options: Options, arguments: Mapping[str, Any], keywords: type) -> Request:
         own, rest = _split(arguments, keywords)
+        own.setdefault("reuse", options.reuse)
         if len(given := [it for it in ("count", "lines", "each_line", "table") if it in own]) > 1:
             raise ValueError(f"give {given[0]} or {given[1]}, not both")
         for first, second in (("count", "array"), ("id", "reuse")):
@@ -253,6 +260,12 @@ def _table(value: Any) -> str | bytes:
     return os.fsencode(text.getvalue())
 
 
+def _params(value: Any) -> list[tuple[str, list[str]]]:
+    if any(isinstance(it, (str, bytes)) or not isinstance(it, Iterable) for it in value.values()):
+        raise TypeError('params must have a list for each name, such as {"lr": [0.1, 0.01]}')
+    return [(name, list(map(str, values))) for name, values in value.items()]
+
+
 def _is_literal(value: Input) -> bool:
     """True for what is there under this very name. Release 0.3.0 knew no placeholders or "job:"."""
     is_path = isinstance(value, (str, os.PathLike)) and os.path.lexists(value)
@@ -284,10 +297,15 @@ def _jobs(value: Any) -> list[str]:
 
 
 _READERS: dict[str, Any] = {
-    **dict.fromkeys(["upload", "directives", "keep_links", "reuse", "cancelled"], bool),
+    **dict.fromkeys(["upload", "directives", "keep_links", "cancelled"], bool),
+    "reuse": reused_unit,
+    "each_file": lambda it: list(
+        map(os.fspath, [it] if isinstance(it, (str, os.PathLike)) else it)
+    ),
+    "params": _params,
     "exit_code": operator.index,
     "umask": _umask,
-    **dict.fromkeys(["after", "after_any"], _jobs),
+    **dict.fromkeys(["after", "after_any", "after_each"], _jobs),
     **dict.fromkeys(["id", "cause"], str),
     "name": lambda value: value or None,
     "args": _args,

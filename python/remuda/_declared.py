@@ -61,6 +61,9 @@ class ProgramArguments(TypedDict, total=False):
 
     # Of the files that match such a pattern, keep only those that the task has made or changed
     only_changed: bool
+    # Replace {input:NAME} in arguments by the path of that input
+    # a job with files of rows, or with the options for single tasks, does that anyway
+    input_paths: bool
     # Let each task change its inputs
     # the changes are private and end with the task
     writable_inputs: bool
@@ -76,6 +79,7 @@ FORMS = {
     "access": "switch",
     "outputs": "texts",
     "only_changed": "switch",
+    "input_paths": "switch",
     "writable_inputs": "switch",
     "keep_scratch": "switch",
     "registers": "wholes",

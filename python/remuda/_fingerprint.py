@@ -50,6 +50,8 @@ _VERSION = "the version of "
 _INPUT = "the input "
 _LISTING = "the files in "
 _DOCSTRING = "the docstring of "
+_SCRIPT = "the script"
+_RESOURCES = ("the option cpus", "the option resources")
 
 _LISTS_FOLDERS = ("listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 
@@ -298,6 +300,16 @@ class Record:
         # A script may import a package in one run and not in the next, and calls may make files.
         return _differences(self.surroundings, before.surroundings, (_VERSION, _INPUT, _LISTING))
 
+    def changes_for_reuse(self, before: Record) -> tuple[list[str], list[str]]:
+        """Returns the changes after which calls run again, and the edits of code that no call reaches."""
+        others = [it for it in self.other_changes(before) if it not in _RESOURCES]
+        edits = [
+            it
+            for it in others
+            if it == _SCRIPT or (it.startswith("the file ") and it.endswith(".py"))
+        ]
+        return self.changes(before) + [it for it in others if it not in edits], edits
+
 
 def _differences(now: dict[str, str], then: dict[str, str], optional: tuple[str, ...]) -> list[str]:
     """Works like `differences`. A key with one of the `optional` prefixes may be on one side only."""
@@ -336,6 +348,19 @@ class Fingerprint:
         self._is_range = False
         self._items.update(encoded(self._walk.form_of_part("an item", item)))
 
+    def of_item(self, item: Any) -> bytes:
+        """Returns the form of one call's arguments, with the state of the files that they name."""
+        walk = self._walk
+        # The order of a dict may decide a result, and in doubt a call runs.
+        walk.is_ordered = True
+        form, paths = walk.form_of_part("an item", item), sorted(walk.paths)
+        walk.paths.clear()
+        for files in (
+            _essence.listings(paths, [os.getcwd()], _FOLDER_FILES).values() if paths else ()
+        ):
+            paths += files
+        return encoded((form, [(it, stamp) for it in paths if (stamp := _essence.stamp(it))]))
+
     def _extend_range(self, item: Any) -> bool:
         if type(item) is range:
             self._numbers = item
@@ -371,7 +396,7 @@ class Fingerprint:
             walk.parts[f"the file {name}"] = _file_digest(path)
         around = {f"the file {name}": _file_digest(path) for name, path in code.files.items()}
         if not _source.is_notebook():
-            around["the script"] = walk.digest(_source.script_text())
+            around[_SCRIPT] = walk.digest(_source.script_text())
         state = options.__getstate__()
         for name in ("cpu_milli", "resources", "python", "packages", "in_place"):
             around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(state[name])

@@ -22,7 +22,7 @@ from ._commands import RetryArguments, RetryRequest
 from ._connection import Connection, Connector
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, tell, warn
-from ._options import Options
+from ._options import Options, StrPath
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
 from ._parts import Part, joined, whole
 from ._status import Status
@@ -474,6 +474,28 @@ class Job(Generic[T]):
         Of a very large job it reads a sample, unless `full`.
         """
         return dict(json.loads(self._connection.library.report(self._whole_id(), full)))
+
+    def table(self) -> list[dict[str, Any]]:
+        """Returns each task's row, state, time, memory and printed result, as `remuda results --json`.
+
+        `pandas.DataFrame(job.table())` takes it. It does not wait for tasks.
+        """
+        lines, notes = self._connection.library.table(self._whole_id())
+        for note in notes:
+            warn(note)
+        return list(map(json.loads, lines.splitlines()))
+
+    def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
+        """Fetches outputs of the done tasks to paths such as "out/{sample}.bam", as `remuda get --as`.
+
+        It does not wait for tasks, and leaves the files that are there already.
+        """
+        if not paths:
+            raise TypeError('lay_out() needs a path, such as "results/{sample}.bam"')
+        texts = list(map(os.fspath, paths))
+        _, *notes = self._connection.library.lay_out(self._whole_id(), texts, overwrite)
+        for note in notes:
+            warn(note)
 
     def description(self) -> dict[str, Any]:
         """Returns the program, the inputs, and under "options" those that differ from the defaults."""

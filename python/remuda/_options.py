@@ -11,7 +11,7 @@ import os
 import types
 import uuid
 from collections.abc import Iterable, Mapping
-from typing import Any, Callable, Union
+from typing import Any, Callable, Literal, Union
 
 from . import _native, _released_options
 from ._declared import FORMS, JobArguments
@@ -37,6 +37,8 @@ class OptionArguments(JobArguments, total=False):
     workdir: StrPath | None
     exclude: Iterable[str]
     echo: bool
+    reuse: bool | Literal["tasks", "rows"] | None
+    after_each: bool
 
 
 @dataclasses.dataclass(frozen=True, eq=False)
@@ -71,9 +73,16 @@ class Options:
     workdir: str | None = None
     exclude: tuple[str, ...] = ()
     echo: bool = True
+    # "job", "tasks" or "rows".
+    reuse: str | None = None
+    after_each: bool = False
 
     def __getstate__(self) -> dict[str, Any]:
         fields = {it.name: getattr(self, it.name) for it in dataclasses.fields(self)}
+        # A captured client of an earlier run stays equal.
+        for name in ("reuse", "after_each"):
+            if not fields[name]:
+                del fields[name]
         return _released_options.state_of(fields)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -105,6 +114,8 @@ class Options:
         """These options for calls that go out in several jobs, which the user does not see."""
         if self.plain.get("hold"):
             raise ValueError("hold needs a job to release: use map, without buffersize")
+        if self.reuse:
+            raise ValueError("reuse needs a job with a name: use map, without buffersize")
         caps = dict(self.plain.get("at_most", {}))
         if "" not in caps:
             return self
@@ -251,7 +262,21 @@ def _modules(value: Any) -> tuple[str, ...]:
     return tuple(it if isinstance(it, str) else it.__name__ for it in modules)
 
 
+def reused_unit(value: Any) -> str | None:
+    if isinstance(value, str) and value not in ("job", "tasks", "rows"):
+        raise ValueError(f'reuse is True, "tasks" or "rows", not {value!r}')
+    return value if isinstance(value, str) else "job" if value else None
+
+
+def _after_each(value: Any) -> bool:
+    if value not in (True, False):
+        raise TypeError("give True; a command names its jobs in submit_command(after_each=...)")
+    return bool(value)
+
+
 _READERS: dict[str, Any] = {
+    "reuse": reused_unit,
+    "after_each": _after_each,
     "env": _env,
     "image": _software,
     "conda": _software,

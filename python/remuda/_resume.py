@@ -151,7 +151,7 @@ class NamedMap:
         record = fingerprint.record(function, options, calls.code)
         if self._resume in (True, "auto") and (doubts := fingerprint.doubts()):
             warn(
-                f"the next run will not recognise {_listed(doubts, '')}, whose pickle differs each time, "
+                f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each time, "
                 f"so it cannot resume {self._name!r}. Make that value inside the function; unless it is an "
                 'item, resume="anyway" also keeps the results'
             )
@@ -261,7 +261,7 @@ class NamedMap:
     def _changes(self, history: History, mark: Mark, record: Record, function: str) -> str:
         last = history.marks[-1]
         if "record" in last:
-            return _listed(record.changes(self._record(last)), function)
+            return listed(record.changes(self._record(last)), function)
         is_same = last.get("function") == mark.get("function")
         return "" if is_same else f"the function {function}, or a value that it uses"
 
@@ -286,11 +286,11 @@ class NamedMap:
         if changes:
             warn(
                 f"the map {self._name!r} keeps results from before a change of: "
-                f"{_listed(changes, function)}. If that matters to them, start anew with resume=False"
+                f"{listed(changes, function)}. If that matters to them, start anew with resume=False"
             )
 
 
-def _listed(changes: list[str], function: str) -> str:
+def listed(changes: list[str], function: str) -> str:
     names = [
         f"{it} {function}" if it == _fingerprint.FUNCTION else it for it in dict.fromkeys(changes)
     ]

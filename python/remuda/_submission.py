@@ -67,6 +67,8 @@ class CallsJob:
     retry: tuple[str, list[tuple[int, int]]] | None
     is_repair: bool
     after: Sequence[str]
+    after_each: Sequence[str]
+    reused: _native.Reused | None
     round: int
     interpreter: str
     fresh: bool
@@ -123,6 +125,7 @@ class Calls:
     # The jobs whose results are arguments: a list of `_upstream.Source`, and all their parts.
     sources: bytes = b""
     after: Sequence[str] = ()
+    after_each: Sequence[str] = ()
     form: Form = "map"
 
     def __len__(self) -> int:
@@ -136,6 +139,7 @@ class Calls:
         resume: dict[str, Any] | None = None,
         retry: tuple[str, list[tuple[int, int]]] | None = None,
         is_repair: bool = False,
+        reuse: tuple[dict[str, Any], _native.Reused] | None = None,
     ) -> None:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
@@ -162,6 +166,7 @@ class Calls:
             "priority": options.priority,
             "resources": options.resources,
             "resume": resume,
+            "reuse": reuse and reuse[0],
         }
         items = self.items.files
         stored = [*trees, *self.code.software.values(), *self.files, *(items or ())]
@@ -182,6 +187,8 @@ class Calls:
                 retry=retry,
                 is_repair=is_repair,
                 after=self.after,
+                after_each=self.after_each,
+                reused=reuse and reuse[1],
                 round=min((it.round for it in stored if it.round is not None), default=0),
                 interpreter=options.python,
                 fresh=options.fresh,
@@ -189,7 +196,8 @@ class Calls:
             try:
                 return connection.jobs.submit_calls(submission)
             except ClusterError as error:
-                if error.code != "lapsed":
+                # After the files, the reused results have to be stored again too.
+                if error.code != "lapsed" or (reuse and stale is stored):
                     raise
             stale = stored
 
@@ -271,6 +279,8 @@ class Arguments:
     # The iterables that this process reads.
     iterables: Sequence[Iterable[Any]]
     sources: Sequence[Source] = ()
+    # The jobs of the sources for which each call waits by itself.
+    followed: Sequence[str] = ()
 
     def rows(self) -> Iterable[tuple[Any, ...]] | range:
         """Returns each call's arguments, or a range if that says all."""
@@ -329,6 +339,7 @@ def prepare_map(
         rows if isinstance(rows, range) else None,
         sources or b"",
         sorted({piece[2] for it in arguments.sources for piece in it.pieces}),
+        arguments.followed,
         arguments.form,
     )
 

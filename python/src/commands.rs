@@ -61,15 +61,18 @@ pub(crate) struct Request {
     lines: Option<Vec<OsString>>,
     each_line: Option<PathBuf>,
     table: Option<Content>,
+    each_file: Vec<String>,
+    params: Vec<(String, Vec<OsString>)>,
     /// Each with true if it names one path, whatever its braces.
     inputs: Vec<(String, OsString, bool)>,
     stdin: Option<Content>,
     keep_links: bool,
     after: Vec<String>,
     after_any: Vec<String>,
+    after_each: Vec<String>,
     name: Option<String>,
     id: Option<String>,
-    reuse: bool,
+    reuse: Option<String>,
     umask: u32,
 }
 
@@ -82,10 +85,11 @@ impl Request {
         self.options.set(&mut command).map_err(|error| exception(py, error))?;
         self.after.iter().fold(&mut command, Command::after_job);
         self.after_any.iter().fold(&mut command, Command::after_any_job);
+        self.after_each.iter().fold(&mut command, Command::after_each);
         self.directives.map(|it| command.directives(it));
         self.name.map(|it| command.name(it));
         self.id.as_deref().map(id).transpose()?.map(|it| command.id(it));
-        self.reuse.then(|| command.reuse());
+        self.reuse.map(|it| command.reuse_by(&it));
         match self.file {
             Some(path) => command.over_file(&path, None).map_err(|error| exception(py, error)),
             None => Ok(vec![command]),
@@ -97,6 +101,8 @@ impl Request {
         self.lines.as_ref().map(|lines| command.lines(lines));
         self.each_line.as_ref().map(|path| command.each_line(path));
         self.array.as_ref().map(|text| command.numbers(text));
+        self.each_file.iter().fold(&mut *command, Command::each_file);
+        self.params.iter().fold(&mut *command, |it, (name, values)| it.param(name, values));
         match &self.table {
             Some(Content::Named(path)) => command.table(path),
             Some(Content::Bytes(text)) => command.rows_in(&text[..]),

@@ -20,6 +20,7 @@ use crate::files::{PointerTuple, pointer};
 use crate::link::{Connection, Link, id, seconds};
 use crate::live::{self, Stream};
 use crate::records::{Outcome, Summary};
+use crate::reuse::Reused;
 
 /// Runs of tasks as `(start, end)` pairs.
 type Runs = Vec<(u64, u64)>;
@@ -55,6 +56,9 @@ struct CallsJob {
     is_repair: bool,
     /// The jobs whose results the calls read.
     after: Vec<String>,
+    /// Those of them that the job follows task by task.
+    after_each: Vec<String>,
+    reused: Option<Reused>,
     round: u64,
 }
 
@@ -105,6 +109,7 @@ impl Jobs {
             // A call whose argument is missing fails by itself, so the other calls need not wait.
             options.after.push(After { job: id(other)?, is_any_end: true });
         }
+        options.after_each = job.after_each.iter().map(|it| id(it)).collect::<PyResult<_>>()?;
         for (name, (tree, length, _)) in job.software {
             description
                 .inputs
@@ -124,7 +129,10 @@ impl Jobs {
         self.0.run(py, move |client| {
             let submission =
                 client.submission_with(job_id, job.count, (description, &options), job.program)?;
-            client.submit(submission.with_files_of(job.round))?;
+            match (submission.with_files_of(job.round), job.reused) {
+                (submission, Some(reused)) => client.submit_with_calls(submission, &reused.0)?,
+                (submission, None) => _ = client.submit(submission)?,
+            }
             if job.is_repair { client.label_as_repair(job_id) } else { Ok(()) }
         })
     }

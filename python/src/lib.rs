@@ -7,7 +7,7 @@
 //! - `library.rs` has the methods of crate `remuda`, and `commands.rs` translates their arguments.
 //! - `exit.rs` handles threads that return while the interpreter shuts down.
 //! - `live.rs` reads the output of running tasks.
-//! - `jobs.rs`, `files.rs`, `lock.rs` and `results.rs` use the client itself, for calls.
+//! - `jobs.rs`, `files.rs`, `lock.rs`, `results.rs` and `reuse.rs` use the client itself, for calls.
 
 mod commands;
 mod errors;
@@ -20,6 +20,7 @@ mod live;
 mod lock;
 mod records;
 mod results;
+mod reuse;
 
 use pyo3::prelude::*;
 
@@ -35,6 +36,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<library::Library>()?;
     module.add_class::<lock::Claim>()?;
     module.add_class::<results::Results>()?;
+    module.add_class::<reuse::Reuse>()?;
+    module.add_class::<reuse::Reused>()?;
     module.add_function(wrap_pyfunction!(files::holds_keys, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::owner, module)?)?;
     module.add_function(wrap_pyfunction!(commands::check_option, module)?)?;

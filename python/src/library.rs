@@ -9,8 +9,8 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use remuda::blocking::{Cluster, Job};
 use remuda::remote::Watcher;
-use remuda::view::EventFilter;
-use remuda::{Flow, NoteKind, Source, Transaction, Upload};
+use remuda::view::{EventFilter, TableFormat};
+use remuda::{Flow, Layout, NoteKind, Source, Transaction, Upload};
 use serde::Serialize;
 
 use crate::commands::{Request, RetryRequest};
@@ -102,6 +102,31 @@ impl Library {
 
     fn report(&self, py: Python<'_>, job: &str, is_full: bool) -> PyResult<String> {
         json(&self.of_job(py, job, if is_full { Job::full_report } else { Job::report })?)
+    }
+
+    /// Returns JSON lines, and remarks.
+    fn table(&self, py: Python<'_>, job: &str) -> PyResult<(Vec<u8>, Vec<String>)> {
+        self.of_job(py, job, |job| {
+            let mut lines = Vec::new();
+            job.write_table(TableFormat::Jsonl, &mut lines).map(|notes| (lines, notes))
+        })
+    }
+
+    /// Returns remarks.
+    fn lay_out(
+        &self,
+        py: Python<'_>,
+        job: &str,
+        paths: Vec<OsString>,
+        overwrite: bool,
+    ) -> PyResult<Vec<String>> {
+        let job = id(job)?;
+        self.transfer(py, move |cluster, watcher| {
+            let layouts = paths.iter().map(Layout::parse).collect::<remuda::Result<Vec<_>>>()?;
+            cluster
+                .job_with_id(job)
+                .lay_out_with(&layouts, overwrite, &mut |_| stop_if_left(watcher))
+        })
     }
 
     fn description(&self, py: Python<'_>, job: &str) -> PyResult<String> {
@@ -215,19 +240,21 @@ impl Library {
     fn download(&self, py: Python<'_>, source: OsString, to: PathBuf) -> PyResult<()> {
         self.transfer(py, move |cluster, watcher| {
             let watcher = RefCell::new(watcher);
-            // A download cannot be told to stop. Unwinding ends it, and removes its partial files.
-            let stop_if_left = |_| {
-                if watcher.borrow().has_left() {
-                    std::panic::resume_unwind(Box::new(()));
-                }
-            };
-            cluster.fetch(&Source::parse(source)?, Some(&to), stop_if_left, &mut |kind, text| {
+            let progress = |_| stop_if_left(*watcher.borrow());
+            cluster.fetch(&Source::parse(source)?, Some(&to), progress, &mut |kind, text| {
                 // A script may well want only what the tasks have printed.
                 if kind != NoteKind::Files {
                     watcher.borrow_mut().note(text);
                 }
             })
         })
+    }
+}
+
+/// A download cannot be told to stop. Unwinding ends it, and removes its partial files.
+fn stop_if_left(watcher: &dyn Watcher) {
+    if watcher.has_left() {
+        std::panic::resume_unwind(Box::new(()));
     }
 }
 

@@ -98,6 +98,13 @@ impl Failure {
         Failure { text: format!("{place}: {}", self.text), ..self }
     }
 
+    /// Prints all failures but the last, which is the command's own.
+    pub fn last_of(mut failures: Vec<Failure>) -> Result<(), Failure> {
+        let last = failures.pop();
+        failures.iter().for_each(|it| _ = it.report());
+        last.map_or(Ok(()), Err)
+    }
+
     /// Prints the failure on standard error and returns its exit code.
     pub fn report(&self) -> ExitCode {
         if self.exit != Exit::ReaderGone && !self.text.is_empty() {

@@ -12,8 +12,8 @@ use remuda::remote::export::gather;
 use remuda::remote::image::manifest;
 use remuda::remote::location::{Location, S3Location};
 use remuda::remote::order::{
-    ANSWER, CHANGED, EXIT_NOT_REFUSED, EXIT_REFUSED, EXIT_STALE, INPUT, Identity, NOTE, OBJECTS,
-    ORDER, Order, Part, Piece, Upload,
+    ANSWER, CHANGED, EXIT_NOT_REFUSED, EXIT_REFUSED, EXIT_STALE, INPUT, Identity, Listing, NOTE,
+    OBJECTS, ORDER, Order, Part, Piece, Upload,
 };
 use serde::Serialize;
 
@@ -62,6 +62,7 @@ impl Task {
         match order {
             Order::List(Location::S3(at)) => self.answer(&self.bucket(&at)?.list(&at, OBJECTS)?),
             Order::List(Location::Web { url, .. }) => self.answer(&self.resource(&url)?.list()?),
+            Order::ListEach(all) => self.answer(&self.list_each(&all)?),
             Order::Fetch(from, pieces) => self.answer(&self.fetch(&from, &pieces)?),
             Order::Begin { to, overwrites, uploads } => {
                 self.answer(&self.begin(&to, overwrites, &uploads)?)
@@ -118,6 +119,22 @@ impl Task {
 
     fn registry(&self, reference: &str) -> Result<Registry> {
         Registry::open(reference, self.authorization()?)
+    }
+
+    /// Lists objects of one bucket, or files of one server.
+    fn list_each(&self, all: &[Location]) -> Result<Vec<Listing>> {
+        let bucket = match all.first() {
+            Some(Location::S3(first)) => Some(self.bucket(first)?),
+            _ => None,
+        };
+        in_parallel(all, |_, location| {
+            let listing = match (location, &bucket) {
+                (Location::S3(at), Some(bucket)) => bucket.list(at, OBJECTS),
+                (Location::S3(_), None) => fail!("the order mixes S3 and the web"),
+                (Location::Web { url, .. }, _) => self.resource(url)?.list(),
+            };
+            listing.map_err(|error| error.at(location))
+        })
     }
 
     fn fetch(&self, from: &Location, pieces: &[Piece]) -> Result<Vec<()>> {

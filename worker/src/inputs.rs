@@ -41,7 +41,7 @@ use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::time::{Duration, Instant};
 
-pub(crate) use self::error::{InputError, missing};
+pub(crate) use self::error::{InputError, is_link, missing};
 use self::fetch::{Fetch, PASSABLE};
 pub(crate) use self::lines::LineReader;
 use self::lines::POLL_INTERVAL;

@@ -24,6 +24,7 @@ mod disk_space;
 pub mod inputs;
 mod live;
 pub mod logic;
+mod machine;
 pub mod progress;
 mod resources;
 pub mod running;

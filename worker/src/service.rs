@@ -37,6 +37,7 @@ use crate::inputs::locality::Locator;
 use crate::inputs::sharing::Sharer;
 use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
+use crate::machine::Meter;
 use crate::running::Running;
 use crate::runtime::{RuntimeContext, task_of};
 use crate::slots::Slots;
@@ -181,6 +182,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         crash_reports: Some(crash_reports),
         slot_count,
         status_due,
+        meter: Meter::default(),
         is_short_of_space: false,
         leaves_at,
         idle_timeout: node::units::duration(&worker.idle_timeout).ok(),
@@ -244,7 +246,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
             cpu_milli => cpu_milli,
         },
         memory_bytes: match worker.memory_bytes {
-            0 => machine_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
+            0 => crate::machine::total_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
             bytes => bytes,
         },
         offer: crate::resources::find(&worker.resources, allocation.tenure),
@@ -259,15 +261,6 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
         address: String::new(),
         telemetry_address: String::new(),
     })
-}
-
-/// Returns the machine's total memory in bytes.
-fn machine_memory() -> io::Result<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
-    let kib = kib.ok_or_else(|| io::Error::other("/proc/meminfo has no MemTotal"))?;
-    Ok(kib.saturating_mul(1024))
 }
 
 struct Service {
@@ -287,6 +280,7 @@ struct Service {
     slot_count: u32,
     /// The time of the next status publication and disk check.
     status_due: Instant,
+    meter: Meter,
     /// True if the disk was too full at the last check.
     is_short_of_space: bool,
     /// The time at which the worker stops by itself.
@@ -445,6 +439,7 @@ impl Service {
             memory_limits: self.memory_limits.to_owned(),
             drained: self.logic.is_drained(),
             explanation: self.logic.explain(),
+            machine: self.meter.read(self.daemon.clock.now()),
         };
         self.daemon.publish(status, faults, serde_json::to_string)
     }

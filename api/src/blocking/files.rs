@@ -190,7 +190,7 @@ impl Cluster {
         Ok(self.client().remove_name(name)?)
     }
 
-    pub(super) fn resolve(&self, source: &Source) -> Result<Resolved> {
+    pub(crate) fn resolve(&self, source: &Source) -> Result<Resolved> {
         let (client, path) = (self.client(), source.rooted_path());
         Ok(match &source.root {
             Root::File(file) => client.resolve_file(*file, &path).map_err(|error| match error {
@@ -206,7 +206,7 @@ impl Cluster {
     }
 
     /// Returns a client whose downloads obey the umask, as those of `tar` do.
-    pub(super) fn with_umask(&self) -> Client {
+    pub(crate) fn with_umask(&self) -> Client {
         let mut client = self.client().with_replicas(0);
         client.obey_umask();
         client

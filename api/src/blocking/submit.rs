@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::logic::answers::JobSummary;
-use client::{CheckedDraft, ClientError, NoteKind, Notes};
+use client::{CheckedDraft, Client, ClientError, EarlierJobs, NoteKind, Notes};
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
 use proto::ids::JobId;
@@ -30,48 +30,68 @@ impl Cluster {
         let mut notes = Notes::default();
         command.import(self, &mut notes, &mut Default::default())?;
         command.notes.append(&notes);
-        self.submit_imported(command, progress)
+        self.submit_imported(command, &mut EarlierJobs::default(), progress)
     }
 
     pub(crate) fn submit_imported(
         &self,
-        command: CheckedCommand,
+        mut command: CheckedCommand,
+        earlier: &mut EarlierJobs,
         mut progress: impl FnMut(Transferred),
     ) -> Result<Job> {
-        let CheckedCommand { mut draft, identity, notes: earlier, mut implied, front_end, .. } =
-            command;
-        let client = self.client().with_replicas(draft.settings().replica_count);
-        let job = if let Identity::Given(job) = identity { job } else { client::new_job_id()? };
+        let mut notes = Notes::default();
+        let job = self.accept(self.client(), &mut command, earlier, &mut progress, &mut notes)?;
+        self.client().label(job, command.draft.labels());
+        self.add_notes_of_cluster(job, &command.draft, &mut notes);
+        notes.reword(|text| command.front_end.spell(text));
+        let mut job = self.noted_job(job, command.notes);
+        job.add_notes(&notes);
+        Ok(job)
+    }
+
+    /// Uploads a job, and has the masters accept it or finds an equal one. `client` may be one that
+    /// rehearses.
+    pub(crate) fn accept(
+        &self,
+        client: &Client,
+        command: &mut CheckedCommand,
+        earlier: &mut EarlierJobs,
+        progress: &mut dyn FnMut(Transferred),
+        notes: &mut Notes,
+    ) -> Result<JobId> {
+        let CheckedCommand { draft, identity, implied, .. } = command;
+        let client = client.with_replicas(draft.settings().replica_count);
+        let job = if let Identity::Given(job) = identity { *job } else { client::new_job_id()? };
         let differs = |error: &ClientError| error.code() == Some(ErrorCode::JobDiffers);
         let mut of_reuse = Vec::new();
         loop {
             let mut report = |so_far| progress(Transferred::of_folder(so_far));
             let (submission, remarks) =
                 client.upload_with_notes(draft.clone(), job, &mut report)?;
-            let accepted = match identity {
+            let accepted = match *identity {
                 Identity::OfContent => client.submit_once_with(&submission, &mut of_reuse),
-                _ => client.submit(submission).map(|_| (job, None)),
+                Identity::OfTasks(by) => {
+                    let is_open = client.credentials().is_none();
+                    let owner =
+                        if is_open { draft.settings().owner.clone() } else { self.own_name()? };
+                    client.submit_reusing(&submission, (by, &owner), earlier, &mut of_reuse)
+                }
+                Identity::Random | Identity::Given(_) => {
+                    client.submit(submission).map(|_| (job, None))
+                }
             };
             match accepted {
                 Ok((job, equal)) => {
-                    client.label(job, draft.labels());
-                    let is_open = equal.as_ref().is_some_and(|it| !it.state.is_final());
-                    of_reuse.extend(equal.as_ref().and_then(|it| self.newer_secrets(it, &draft)));
-                    of_reuse.extend(equal.map(|it| {
-                        let (age, state) = (span(it.age), JobStatus::of(&it).label());
-                        format!(
-                            "job {job} of {age} ago is the same, nothing new runs; it is {state}"
-                        )
-                    }));
-                    of_reuse.extend(is_open.then(|| self.kept_options(job, &draft)).flatten());
-                    let mut notes = Notes::default();
+                    match equal {
+                        Some(equal) => of_reuse.extend(self.notes_of_equal(&equal, draft)),
+                        None => earlier.add_new(job),
+                    }
                     notes.add(NoteKind::Files, remarks);
                     notes.add(NoteKind::Reuse, of_reuse);
-                    self.add_notes_of_cluster(job, &draft, &mut notes);
-                    notes.reword(|text| front_end.spell(text));
-                    let mut job = self.noted_job(job, earlier);
-                    job.add_notes(&notes);
                     return Ok(job);
+                }
+                Err(error) if error.code() == Some(ErrorCode::UnknownType) => {
+                    return Err(Error::from(error).with_hint("upgrade all masters to 0.4.0"));
                 }
                 // The upload took so long that some of it may have been deleted.
                 Err(error) if error.is_lapsed() => {}
@@ -89,6 +109,13 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    fn notes_of_equal(&self, equal: &JobSummary, draft: &CheckedDraft) -> Vec<String> {
+        let (job, age, state) = (equal.job, span(equal.age), JobStatus::of(equal).label());
+        let same = format!("job {job} of {age} ago is the same, nothing new runs; it is {state}");
+        let kept = (!equal.state.is_final()).then(|| self.kept_options(job, draft)).flatten();
+        [self.newer_secrets(equal, draft), Some(same), kept].into_iter().flatten().collect()
     }
 
     /// Names the secrets that may have had other values in an equal job.
@@ -126,7 +153,9 @@ impl Cluster {
             return;
         }
         notes.add(NoteKind::Dependency, self.part_notes(options));
-        notes.add(NoteKind::Dependency, client.pairing_notes(job, &options.results));
+        let mut unfollowed = options.results.clone();
+        unfollowed.retain(|it| !options.after_each.contains(&it.job));
+        notes.add(NoteKind::Dependency, client.pairing_notes(job, &unfollowed));
         if !options.after.is_empty()
             && let Err(stuck) = self.job_with_id(job.to_uuid()).check_dependencies()
             && stuck.kind() == ErrorKind::Unsuccessful

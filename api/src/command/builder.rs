@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{LinesFrom, Notes};
+use client::{LinesFrom, Notes, ReuseBy, TaskList};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
 use proto::ids::JobId;
 use serde_json::json;
@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::input::Input;
 use crate::error::Error;
 use crate::front_end::FrontEnd;
+use crate::layout::Layout;
 use crate::options::{Limits, Settings};
 use crate::source::Source;
 
@@ -57,6 +58,9 @@ pub struct Command {
     pub(crate) is_transfer: bool,
     pub(crate) tasks: Tasks,
     pub(crate) has_exact_rows: bool,
+    /// The patterns of files, and the parameters with their values, from which a table is made.
+    pub(crate) file_patterns: Vec<String>,
+    pub(crate) parameters: Vec<(String, Vec<OsString>)>,
     /// The value of `--array`. It chooses among the lines, if there are any.
     pub(crate) numbers: Option<String>,
     pub(crate) step: Option<u64>,
@@ -71,12 +75,19 @@ pub struct Command {
     pub(crate) after: Vec<After>,
     /// The texts of further jobs to wait for, each with true if any end will do.
     pub(crate) named_after: Vec<(String, bool)>,
+    /// The texts of the jobs whose tasks it takes and waits for, and then their UUIDs.
+    pub(crate) named_after_each: Vec<String>,
+    pub(crate) after_each: Vec<JobId>,
+    /// The local file from which such a job has its tasks, if that is known.
+    pub(crate) followed_list: Option<PathBuf>,
     /// The jobs whose outputs may be read although not all their tasks are done.
     pub(crate) partly_read: Vec<JobId>,
     pub(crate) settings: Settings,
     pub(crate) name: Option<String>,
     pub(crate) identity: Identity,
     pub(crate) keeps_links: bool,
+    /// The places to which the command line fetches the outputs.
+    pub(crate) layouts: Vec<Layout>,
     pub(crate) directives: Directives,
     pub(crate) front_end: FrontEnd,
     pub(crate) umask: Option<u32>,
@@ -115,6 +126,8 @@ pub(crate) enum Tasks {
     },
     Lines(LinesFrom),
     Table(LinesFrom),
+    /// Lines or rows that need no reading.
+    List(Arc<TaskList>),
 }
 
 /// The folder in which tasks start.
@@ -134,6 +147,8 @@ pub(crate) enum Identity {
     Random,
     Given(JobId),
     OfContent,
+    /// From its content and its name. It takes the results of equal tasks.
+    OfTasks(ReuseBy),
 }
 
 /// # The program
@@ -347,6 +362,25 @@ impl Command {
         self.table_in(text)
     }
 
+    /// Runs one task for each local file that matches a pattern, such as `photos/**/*.png`. The tasks are
+    /// rows with `{name}`, `{stem}` and `{path}`, and each has its file as the input `file`, at `{file}`.
+    pub fn each_file(&mut self, pattern: impl Into<String>) -> &mut Command {
+        self.file_patterns.push(pattern.into());
+        self
+    }
+
+    /// Runs one task for each combination of the values of all parameters, also with the files of
+    /// [`Command::each_file`]. The tasks are rows with a column for each, and the last changes fastest.
+    pub fn param(
+        &mut self,
+        name: impl Into<String>,
+        values: impl IntoIterator<Item: AsRef<OsStr>>,
+    ) -> &mut Command {
+        let values = values.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        self.parameters.push((name.into(), values));
+        self
+    }
+
     /// Runs only some numbers, lines or rows, given by their positions from 0, in ascending order.
     pub fn only(&mut self, positions: impl IntoIterator<Item = Range<u64>>) -> &mut Command {
         let runs: Vec<_> = positions.into_iter().filter(|it| !it.is_empty()).collect();
@@ -364,7 +398,8 @@ impl Command {
     /// [`Source`](crate::Source). The outputs of a job make this one wait until that job is done.
     ///
     /// With a placeholder in the path, each task sees another entry. In the outputs of a job,
-    /// `{task}` stands for the task at the same position.
+    /// `{task}` stands for the task at the same position. If a path begins with a placeholder, as
+    /// `{fastq}` does, each row names a local file or a URL of its own, and only those are stored.
     pub fn input(&mut self, name: impl Into<String>, from: impl Into<Input>) -> &mut Command {
         self.inputs.push((name.into(), from.into()));
         self
@@ -485,6 +520,13 @@ impl Command {
         self
     }
 
+    /// Takes the tasks of another job, with their rows, and starts each when its own task there is done.
+    /// `job` is a text as [`Command::after_job`] takes it.
+    pub fn after_each(&mut self, job: impl Into<String>) -> &mut Command {
+        self.named_after_each.push(job.into());
+        self
+    }
+
     /// Keeps an input from waiting for the job whose outputs it is.
     #[doc(hidden)]
     pub fn read_partly(&mut self, job: Uuid) -> &mut Command {
@@ -509,6 +551,38 @@ impl Command {
     pub fn reuse(&mut self) -> &mut Command {
         self.identity = Identity::OfContent;
         self
+    }
+
+    /// Runs only the tasks that no earlier job of the same name has done with the same program, number,
+    /// line and inputs. The others are done at once, and [`Job::notes`](crate::Job::notes) counts them.
+    pub fn reuse_tasks(&mut self) -> &mut Command {
+        self.identity = Identity::OfTasks(ReuseBy::Tasks);
+        self
+    }
+
+    /// Works like [`Command::reuse_tasks`], but lines and rows may move. With this you state that the
+    /// program ignores `$REMUDA_INDEX`.
+    pub fn reuse_rows(&mut self) -> &mut Command {
+        self.identity = Identity::OfTasks(ReuseBy::Rows);
+        self
+    }
+
+    /// Calls the method for `job`, `tasks` or `rows`.
+    #[doc(hidden)]
+    pub fn reuse_by(&mut self, unit: &str) -> &mut Command {
+        match unit {
+            "job" => self.reuse(),
+            "tasks" => self.reuse_tasks(),
+            "rows" => self.reuse_rows(),
+            _ => self.refuse(&format!("--reuse takes job, tasks or rows, not {unit:?}")),
+        }
+    }
+
+    /// Returns the places to which `--get` fetches the outputs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn layouts(&self) -> &[Layout] {
+        &self.layouts
     }
 
     fn refuse(&mut self, text: &str) -> &mut Command {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use client::{
     CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, NoteKind, Notes,
-    Work,
+    ReuseBy, Work,
 };
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
-    IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
-    WORKDIR_INPUT,
+    IN_START_FOLDER, JobDescription, Options, ResultsInput, Retry, STDIN_INPUT, THREADS_VARIABLE,
+    UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
 };
 use proto::ids::JobId;
 
@@ -36,6 +36,8 @@ pub struct CheckedCommand {
     pub(crate) _stdin_file: Option<Arc<File>>,
     /// The variables that were added without the caller's wish.
     pub(crate) implied: Vec<&'static str>,
+    /// The local file of its lines.
+    pub(crate) list: Option<PathBuf>,
 }
 
 impl CheckedCommand {
@@ -68,8 +70,12 @@ impl Command {
 
     /// Checks a command that has taken the flags of its script.
     pub(super) fn check_complete(mut self) -> Result<CheckedCommand> {
-        let mut checked =
-            self.apply_numbers().and_then(|()| self.drafted()).map_err(|it| self.own_error(it))?;
+        self.refuse_local().map_err(|it| self.own_error(it))?;
+        let mut checked = self
+            .make_rows()
+            .and_then(|()| self.apply_numbers())
+            .and_then(|()| self.drafted())
+            .map_err(|it| self.own_error(it))?;
         checked.notes.reword(|text| match self.origin.as_str() {
             "" => self.front_end.spell(text),
             origin => format!("{origin}: {text}"),
@@ -88,7 +94,7 @@ impl Command {
     fn drafted(&self) -> Result<CheckedCommand> {
         self.mistake.clone().map_or_else(|| self.settings.check(), Err)?;
         self.refuse_local()?;
-        if !self.named_after.is_empty() {
+        if !self.named_after.is_empty() || !self.named_after_each.is_empty() {
             return Err(Error::invalid("the job waits for one that it names without a UUID")
                 .with_hint("Cluster::submit finds such a job"));
         }
@@ -101,7 +107,17 @@ impl Command {
         let implied = self.set_variables(&mut draft.settings, &mut extras.options);
         draft.tasks = self.draft_tasks()?;
         self.set_inputs(&mut draft, &mut extras.options, &mut imports)?;
+        self.set_for_single_tasks(&draft, &mut extras, &imports, &mut notes)?;
         let mut draft = draft.check_with(extras)?;
+        imports.of_rows.iter_mut().try_for_each(|it| it.read_cells(self, &draft))?;
+        if matches!(self.identity, Identity::OfTasks(_)) && draft.task_count() > ReuseBy::TASKS {
+            let text =
+                format!("--reuse compares single tasks in a job of at most {}", ReuseBy::TASKS);
+            return Err(Error::invalid(text).with_hint("make several jobs of it"));
+        }
+        if !self.layouts.is_empty() {
+            crate::layout::check(&self.layouts, &draft.tasks()?)?;
+        }
         notes.append(draft.notes_with_kinds());
         if matches!((&self.start, self.identity), (Start::InPlace(_), Identity::OfContent)) {
             draft.watch_program();
@@ -109,29 +125,144 @@ impl Command {
                         other file of this folder; --workdir . compares all";
             notes.add(NoteKind::Reuse, [text.to_owned()]);
         }
-        if self.identity == Identity::OfContent && self.front_end != FrontEnd::Http {
+        if matches!(self.identity, Identity::OfContent | Identity::OfTasks(_))
+            && self.front_end != FrontEnd::Http
+        {
             draft.count_named_scripts();
         }
         self.add_notes(&draft, &mut notes)?;
         let (identity, front_end, _stdin_file) =
             (self.identity, self.front_end, self.stdin_file.clone());
-        Ok(CheckedCommand { draft, identity, notes, imports, front_end, _stdin_file, implied })
+        let list = self.local_list().map(Path::to_owned);
+        Ok(CheckedCommand {
+            draft,
+            identity,
+            notes,
+            imports,
+            front_end,
+            _stdin_file,
+            implied,
+            list,
+        })
+    }
+
+    /// Sets what files of rows, followers and the reuse of tasks need.
+    fn set_for_single_tasks(
+        &self,
+        draft: &Draft,
+        extras: &mut Extras,
+        imports: &Imports,
+        notes: &mut Notes,
+    ) -> Result<()> {
+        let reuses_tasks = matches!(self.identity, Identity::OfTasks(_));
+        if reuses_tasks {
+            self.check_reuse_of_tasks(extras, notes)?;
+        }
+        let options = &mut extras.options;
+        extras.list = if let Tasks::List(list) = &self.tasks { Some(list.clone()) } else { None };
+        extras.templates = imports.of_rows.iter().map(|it| it.template.clone()).collect();
+        options.row_inputs = imports.of_rows.iter().map(|it| it.name.clone()).collect();
+        options.after_each.clone_from(&self.after_each);
+        let is_mixed = |it: &&ResultsInput| {
+            self.after_each.contains(&it.job) && it.path.split('/').next() != Some("{task}")
+        };
+        if let Some(input) = options.results.iter().find(is_mixed) {
+            let text = format!(
+                "the input {:?} reads other tasks than its own of a job of --after-each",
+                input.name
+            );
+            return Err(
+                Error::invalid(text).with_hint("write job:JOB/{task}/PATH, or wait with --after")
+            );
+        }
+        let names =
+            draft.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
+        let known = Vec::from_iter(names.map(|it| input_placeholder(it)));
+        let words = Vec::from_iter(self.arguments.iter().map(|it| it.to_string_lossy()));
+        let used = words.iter().flat_map(|it| it.match_indices("{input:").map(|(at, _)| &it[at..]));
+        let used = Vec::from_iter(used.filter_map(|it| it.get(..=it.find('}')?)));
+        let may_fill = options.fills_inputs
+            || reuses_tasks
+            || self.makes_rows()
+            || !self.after_each.is_empty()
+            || !options.row_inputs.is_empty();
+        match used.iter().find(|it| known.iter().any(|known| known == *it) != may_fill) {
+            Some(unknown) if may_fill => {
+                return Err(
+                    Error::invalid(format!("{unknown} names no input of the job")).about("inputs")
+                );
+            }
+            Some(text) => {
+                notes.add(
+                    NoteKind::Program,
+                    [format!("{text} stays as it is: --input-paths replaces it")],
+                );
+            }
+            None => {}
+        }
+        options.fills_inputs |= may_fill && !used.is_empty();
+        Ok(())
+    }
+
+    fn check_reuse_of_tasks(&self, extras: &mut Extras, notes: &mut Notes) -> Result<()> {
+        let refuse = |why: &str, hint: &str| {
+            Err(Error::invalid(format!("--reuse of single tasks {why}")).with_hint(hint))
+        };
+        if self.name.as_deref().unwrap_or_default().is_empty() {
+            return refuse(
+                "compares with the earlier jobs of the same name",
+                "give the job a --name",
+            );
+        } else if matches!(self.start, Start::InPlace(_)) {
+            return refuse("cannot compare the files of --in-place", "use --workdir or --input");
+        } else if extras.options.has_access {
+            return refuse(
+                "cannot compare what tasks read with --access",
+                "pass that with --input",
+            );
+        }
+        // The list changes with each new row, which would make all tasks differ.
+        if let (Start::CopyOf(folder), Some(list)) = (&self.start, self.local_list())
+            && let (Ok(folder), Ok(real)) = (folder.canonicalize(), list.canonicalize())
+            && let Ok(inside) = real.strip_prefix(folder)
+        {
+            extras.left_out = Some(inside.as_os_str().as_bytes().to_vec());
+            let text = format!(
+                "the copy of --workdir lacks {}, so that tasks can be reused",
+                list.display()
+            );
+            notes.add(NoteKind::Reuse, [text]);
+        }
+        Ok(())
+    }
+
+    pub(super) fn local_list(&self) -> Option<&Path> {
+        match &self.tasks {
+            Tasks::Lines(LinesFrom::Local(path)) | Tasks::Table(LinesFrom::Local(path)) => {
+                Some(path)
+            }
+            _ => self.followed_list.as_deref(),
+        }
     }
 
     /// Fails if a command that has come over HTTP needs a file of this machine.
     pub(crate) fn refuse_local(&self) -> Result<()> {
-        let is_local = |it: &Input| matches!(it, Input::Local(_));
+        // The cells of an input that the rows name are checked when they are read.
+        let is_local = |name: &str, it: &Input| {
+            matches!(it, Input::Local(_)) && !it.is_named_by_rows(self.braces_in(name))
+        };
         let is_in_registry =
             |it: &Input| matches!(it, Input::Url(url) if url.starts_with("docker://"));
         let is_stored = |it: &Input| matches!(it, Input::Stored(_));
         let all = [
             ("command", self.uploads_program || self.local_program().is_some()),
-            ("inputs", self.inputs.iter().any(|it| is_local(&it.1))),
-            ("stdin", self.stdin.iter().any(is_local)),
+            ("inputs", self.inputs.iter().any(|it| is_local(&it.0, &it.1))),
+            ("stdin", self.stdin.iter().any(|it| is_local(STDIN_INPUT, it))),
             ("image", !self.image.iter().all(|it| is_stored(it) || is_in_registry(it))),
             ("conda", !self.conda.iter().all(is_stored)),
             ("each_line", matches!(self.tasks, Tasks::Lines(LinesFrom::Local(_)))),
             ("table", matches!(self.tasks, Tasks::Table(LinesFrom::Local(_)))),
+            ("each_file", !self.file_patterns.is_empty()),
             ("workdir", matches!(self.start, Start::CopyOf(_))),
             ("in_place", matches!(self.start, Start::InPlace(_))),
         ];
@@ -140,7 +271,12 @@ impl Command {
     }
 
     pub(crate) fn has_table(&self) -> bool {
-        matches!(self.tasks, Tasks::Table(_))
+        match &self.tasks {
+            Tasks::Table(_) => true,
+            Tasks::List(list) => list.header.is_some(),
+            // The job that it follows may have one.
+            _ => self.makes_rows() || !self.named_after_each.is_empty(),
+        }
     }
 
     /// Returns the meaning of braces in the path of an input.
@@ -169,7 +305,7 @@ impl Command {
             None => {}
         }
         let first = numbers.lowest();
-        if matches!(self.tasks, Tasks::Lines(_) | Tasks::Table(_)) {
+        if matches!(self.tasks, Tasks::Lines(_) | Tasks::Table(_) | Tasks::List(_)) {
             self.only(numbers.runs(0)?);
         } else if let Some((array, count)) = numbers.as_array() {
             self.array(first..=first + (count - 1) * array.step).step(array.step);
@@ -283,6 +419,9 @@ impl Command {
             (Tasks::One, None) => (0, 0, 1),
             (Tasks::Lines(from) | Tasks::Table(from), None) => {
                 return Ok(client::Tasks::EachLine(from.clone()));
+            }
+            (Tasks::List(_), None) => {
+                return Ok(client::Tasks::EachLine(LinesFrom::Memory(Vec::new())));
             }
         };
         let count = ((last - first) / step).saturating_add(1);
@@ -430,6 +569,7 @@ mod tests {
         for flags in [
             "--input /etc/hostname",
             "--input /absent/..",
+            "--each-file /etc/*",
             "--stdin /etc/hostname",
             "--stdin -",
             "--each-line /etc/hostname",

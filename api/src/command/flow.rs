@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use client::{InputFrom, Notes};
+use client::{Client, EarlierJobs, InputFrom, JobTasks, NoteKind, Notes};
 use proto::ids::JobId;
 use uuid::Uuid;
 
@@ -10,6 +10,7 @@ use super::builder::{Command, Identity};
 use super::check::CheckedCommand;
 use super::imports::Imported;
 use super::input::Input;
+use super::rows::check_same_tasks;
 use crate::blocking::{Cluster, Job};
 use crate::error::{Error, ErrorKind, Result};
 use crate::remote::Watcher;
@@ -25,6 +26,7 @@ pub struct Flow {
     waiting: VecDeque<CheckedCommand>,
     names: Vec<String>,
     submitted: Vec<JobId>,
+    earlier: EarlierJobs,
 }
 
 /// A job that a text selects.
@@ -36,6 +38,16 @@ struct Needed {
     newest_retry: Option<Uuid>,
     /// True if a name has led to a retry whose first job is forgotten.
     is_orphan: bool,
+}
+
+impl Needed {
+    fn refuse_orphan(&self, text: &str) -> Result<()> {
+        let text = format!(
+            "job {text} is a retry whose first job was forgotten, so its other results are gone"
+        );
+        let error = Error::new(ErrorKind::NotFound, text).with_hint("submit that job again");
+        if self.is_orphan { Err(error) } else { Ok(()) }
+    }
 }
 
 /// Returns what stands for an earlier job until that has a UUID, which with `reuse` follows from its
@@ -50,12 +62,55 @@ impl Flow {
         let complete = |it: &Command| it.with_directives().map_err(|error| it.own_error(error));
         let commands = commands.iter().map(complete).collect::<Result<Vec<_>>>()?;
         let names = commands.iter().map(|it| it.name.clone().unwrap_or_default()).collect();
-        let mut flow = Flow { waiting: VecDeque::new(), names, submitted: Vec::new() };
+        let (submitted, earlier) = Default::default();
+        let mut flow = Flow { waiting: VecDeque::new(), names, submitted, earlier };
         for mut command in commands {
-            flow.find_jobs(&mut command, connect).map_err(|error| command.own_error(error))?;
-            flow.waiting.push_back(command.check_complete()?);
+            let found = flow.find_jobs(&mut command, connect);
+            let followed = found.and_then(|()| flow.follow(&mut command, connect));
+            let followed = followed.map_err(|error| command.own_error(error))?;
+            let (origin, front_end) = (command.origin.clone(), command.front_end);
+            let checked = command.check_complete()?;
+            for (name, tasks) in followed {
+                let same = check_same_tasks(&checked.draft.tasks()?, &tasks, &name);
+                same.map_err(|error| error.spelled(front_end).within(&origin))?;
+            }
+            flow.waiting.push_back(checked);
         }
         Ok(flow)
+    }
+
+    /// Gives a command the tasks of the first job that it follows, unless it has some. Returns the names
+    /// and the tasks of the jobs with which those are yet to be compared.
+    fn follow(
+        &self,
+        command: &mut Command,
+        connect: Connect<'_>,
+    ) -> Result<Vec<(String, JobTasks)>> {
+        let mut others = Vec::new();
+        for text in std::mem::take(&mut command.named_after_each) {
+            let needed = self.find(&text, connect)?;
+            needed.refuse_orphan(&text)?;
+            let job = JobId(needed.original.as_u128());
+            let mut waiting = self.waiting.iter().enumerate();
+            let tasks = match waiting.find(|it| stand_in(it.0) == job) {
+                Some((_, earlier)) => {
+                    command.followed_list.clone_from(&earlier.list);
+                    earlier.draft.tasks()?
+                }
+                None => {
+                    let cluster = connect()?;
+                    cluster.client().tasks_of(&cluster.client().whole(job)?)?
+                }
+            };
+            command.after(needed.original).after_each.push(job);
+            match command.has_own_tasks() {
+                true => others.push((text, tasks)),
+                false => command.take_tasks(&tasks),
+            }
+        }
+        command.after_each.sort();
+        command.after_each.dedup();
+        Ok(others)
     }
 
     /// Replaces the texts by which a command names jobs by their UUIDs.
@@ -81,14 +136,7 @@ impl Flow {
                 _ => continue,
             };
             let needed = self.find(text, connect)?;
-            if needed.is_orphan {
-                let text = format!(
-                    "job {text} is a retry whose first job was forgotten, so its other results are gone"
-                );
-                return Err(
-                    Error::new(ErrorKind::NotFound, text).with_hint("submit that job again")
-                );
-            }
+            needed.refuse_orphan(text)?;
             let job = Source::job(needed.original);
             *input = Source { path: path.to_vec(), ..job }.into();
         }
@@ -138,15 +186,53 @@ impl Flow {
         self.waiting.iter().map(|it| it.identity == Identity::Random).collect()
     }
 
-    /// Describes each job, and finds the errors that would otherwise appear only during an upload.
+    /// Describes each job, and says which tasks it would reuse.
     pub fn plans(&self, connect: Connect<'_>) -> Result<Vec<Plan>> {
+        let mut plans = self.descriptions(connect)?;
+        if self.waiting.iter().any(|it| matches!(it.identity, Identity::OfTasks(_))) {
+            let cluster = connect()?;
+            let (submitted, earlier) = Default::default();
+            let mut flow =
+                Flow { waiting: self.waiting.clone(), names: Vec::new(), submitted, earlier };
+            let client = cluster.client().rehearsing();
+            for plan in &mut plans {
+                plan.notes.extend(flow.rehearse_next(&cluster, &client)?);
+            }
+        }
+        Ok(plans)
+    }
+
+    /// Acts as if it submitted the next job. Returns the notes on its reuse.
+    fn rehearse_next(&mut self, cluster: &Cluster, client: &Client) -> Result<Vec<String>> {
+        let Some(mut command) = self.next_command() else { return Ok(Vec::new()) };
+        let (mut job, mut notes) = (stand_in(self.submitted.len()), Notes::default());
+        if command.needs_workers() {
+            let text = "a dry run imports nothing, so it cannot tell which tasks would be reused";
+            let is_compared = matches!(command.identity, Identity::OfTasks(_));
+            notes.add(NoteKind::Reuse, is_compared.then(|| text.to_owned()));
+            self.earlier.add_new(job);
+        } else if let Identity::Random | Identity::Given(_) = command.identity {
+            self.earlier.add_new(job);
+        } else {
+            command.store_rows(cluster, client, &mut Notes::default())?;
+            job =
+                cluster.accept(client, &mut command, &mut self.earlier, &mut |_| {}, &mut notes)?;
+        }
+        self.submitted.push(job);
+        let of_reuse = notes.iter().filter(|it| it.0 == NoteKind::Reuse);
+        Ok(of_reuse.map(|it| command.front_end.spell(it.1)).collect())
+    }
+
+    /// Describes each job, and finds the errors that would otherwise appear only during an upload.
+    fn descriptions(&self, connect: Connect<'_>) -> Result<Vec<Plan>> {
         let name_of = |job: JobId| {
             let mut names = self.names.iter().enumerate();
             names.find(|it| stand_in(it.0) == job).map_or(job.to_string(), |it| it.1.clone())
         };
         let plan = |command: &CheckedCommand| {
             let (plan, mut draft) = (command.plan_with(&name_of)?, command.draft.clone());
-            draft.rename_files(|file| command.import_of(file).is_none().then_some(file));
+            let is_to_come = |it| command.import_of(it).is_some() || command.rows_of(it).is_some();
+            draft.rename_files(|file| (!is_to_come(file)).then_some(file));
             if draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {
                 connect()?.client().look_up_inputs(&draft)?;
             }
@@ -159,7 +245,7 @@ impl Flow {
     /// and imports URLs and software.
     pub fn prepare(&mut self, cluster: &Cluster, watcher: &mut dyn Watcher) -> Result<()> {
         if self.waiting.len() > 1 {
-            self.plans(&|| Ok(cluster.clone()))?;
+            self.descriptions(&|| Ok(cluster.clone()))?;
         }
         let mut imported = Imported::default();
         self.waiting.iter_mut().try_for_each(|it| it.import(cluster, watcher, &mut imported))
@@ -171,14 +257,21 @@ impl Flow {
         cluster: &Cluster,
         watcher: &mut dyn Watcher,
     ) -> Result<Option<Job>> {
-        let Some(mut command) = self.waiting.pop_front() else { return Ok(None) };
+        let Some(command) = self.next_command() else { return Ok(None) };
+        let job =
+            cluster.submit_imported(command, &mut self.earlier, |so_far| watcher.stored(so_far))?;
+        self.submitted.push(job.id);
+        Ok(Some(job))
+    }
+
+    /// Takes the next command, with the UUIDs of the earlier jobs that it needs.
+    fn next_command(&mut self) -> Option<CheckedCommand> {
+        let mut command = self.waiting.pop_front()?;
         command.draft.rename_jobs(|job| {
             let mut earlier = self.submitted.iter().enumerate();
             earlier.find(|it| stand_in(it.0) == job).map_or(job, |it| *it.1)
         });
-        let job = cluster.submit_imported(command, |so_far| watcher.stored(so_far))?;
-        self.submitted.push(job.id);
-        Ok(Some(job))
+        Some(command)
     }
 
     /// Submits all jobs. An error names those that were submitted before it.

@@ -1,8 +1,10 @@
-//! Carries out the imports of a command: its URLs, its image and its conda file.
+//! Carries out the imports of a command: its URLs, its image, its conda file and the files of its rows.
 
+use client::Client;
 use proto::ids::FileId;
 
 use super::check::CheckedCommand;
+use super::row_files::RowInput;
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
 use crate::remote::{Import, Transfers, Watcher};
@@ -14,7 +16,33 @@ pub(crate) struct Imported(Vec<(Import, u8, FileId)>);
 impl CheckedCommand {
     /// Returns the import for which a UUID stands.
     pub(crate) fn import_of(&self, file: FileId) -> Option<&Import> {
-        self.imports.0.iter().find(|it| it.0 == file).map(|it| &it.1)
+        self.imports.wholes.iter().find(|it| it.0 == file).map(|it| &it.1)
+    }
+
+    /// Returns the input of rows for which a UUID stands.
+    pub(crate) fn rows_of(&self, file: FileId) -> Option<&RowInput> {
+        self.imports.of_rows.iter().find(|it| it.stand_in == file)
+    }
+
+    /// Returns true if only workers can tell what some inputs are.
+    pub(crate) fn needs_workers(&self) -> bool {
+        !self.imports.wholes.is_empty() || self.imports.of_rows.iter().any(RowInput::has_urls)
+    }
+
+    /// Stores the files that the rows name. `client` may be one that rehearses.
+    pub(crate) fn store_rows(
+        &mut self,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+    ) -> Result<()> {
+        for input in std::mem::take(&mut self.imports.of_rows) {
+            let stand_in = input.stand_in;
+            let tree = input.store((cluster, client), &self.draft, watcher);
+            let tree = tree.map_err(|it| it.spelled(self.front_end))?;
+            self.draft.rename_files(|it| Some(if it == stand_in { tree } else { it }));
+        }
+        Ok(())
     }
 
     /// Carries out the imports, unless an earlier command has.
@@ -26,7 +54,7 @@ impl CheckedCommand {
     ) -> Result<()> {
         let (replicas, priority) =
             (self.draft.settings().replica_count, self.draft.settings().priority);
-        for (stand_in, import) in std::mem::take(&mut self.imports.0) {
+        for (stand_in, import) in std::mem::take(&mut self.imports.wholes) {
             let file = match done.iter().find(|it| it.0 == import && it.1 == replicas) {
                 Some(known) => known.2,
                 None => {
@@ -39,6 +67,6 @@ impl CheckedCommand {
             done.push((import, replicas, file));
             self.draft.rename_files(|it| Some(if it == stand_in { file } else { it }));
         }
-        Ok(())
+        self.store_rows(cluster, cluster.client(), watcher)
     }
 }

@@ -10,6 +10,7 @@ use proto::description::ResultsInput;
 use proto::ids::FileId;
 use uuid::Uuid;
 
+use super::row_files::RowInput;
 use crate::error::{Error, Result};
 use crate::remote::{ImageSource, Import, Location};
 use crate::source::{Root, Source};
@@ -109,6 +110,16 @@ impl Input {
         }
     }
 
+    /// Returns true if each row names a file of its own: no folder holds them all.
+    pub(super) fn is_named_by_rows(&self, braces: Braces) -> bool {
+        let first = self.path().split(|it| *it == b'/').find(|it| !it.is_empty());
+        match self {
+            Input::Local(_) => first.is_some_and(|it| braces.are_in(it)),
+            Input::Url(url) => !url.starts_with("s3://") && braces.are_in(self.path()),
+            Input::Stored(_) | Input::Job { .. } => false,
+        }
+    }
+
     fn path(&self) -> &[u8] {
         match self {
             Input::Local(path) => path.as_os_str().as_bytes(),
@@ -128,27 +139,20 @@ impl Input {
         let text = |path: Vec<u8>| String::from_utf8(path).map_err(|_| wrong("is not UTF-8"));
         let is_divided = braces.are_in(self.path());
         let (from, entry) = match self {
+            _ if self.is_named_by_rows(braces) => {
+                return Ok(Drafted::Files(imports.add_rows(name, self.path().to_vec())));
+            }
             Input::Local(path) if !is_divided => (InputFrom::Local(path.clone()), Vec::new()),
             Input::Local(_) => {
                 // Upload only the folder that is needed.
                 let mut parts: Vec<&[u8]> = self.path().split(|byte| *byte == b'/').collect();
                 let shared = parts.iter().take_while(|it| !braces.are_in(it)).count();
                 let entry = tidy_path(&parts.split_off(shared).join(&b'/'));
-                let folder = parts.join(&b'/');
-                if folder.is_empty() {
-                    return Err(wrong("names no folder before its placeholder; ./ is this one").with_hint(
-                        "write NAME=FOLDER/{index} or NAME=name:N/{line}: each task sees that entry of the folder",
-                    ));
-                }
-                (InputFrom::Local(OsString::from_vec(folder).into()), entry)
+                (InputFrom::Local(OsString::from_vec(parts.join(&b'/')).into()), entry)
             }
             Input::Url(url) => {
                 let (shared, entry) = braces.split_url(url);
                 let location = Location::parse(shared)?;
-                if !entry.is_empty() && matches!(location, Location::Web { .. }) {
-                    let text = "the URL of a web server is one file, and cannot have a placeholder";
-                    return Err(Error::invalid(text));
-                }
                 let entry = text(tidy_path(entry.as_bytes()))?;
                 return Ok(Drafted::Files(imports.add(name, Import::Data(location), entry)));
             }
@@ -174,14 +178,28 @@ impl Input {
 
 /// The imports of one command. Until one is done, the draft has a random UUID in its place.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Imports(pub(super) Vec<(FileId, Import)>);
+pub(crate) struct Imports {
+    pub(super) wholes: Vec<(FileId, Import)>,
+    pub(crate) of_rows: Vec<RowInput>,
+}
 
 impl Imports {
     /// Returns the input that an import becomes.
     pub(super) fn add(&mut self, name: String, import: Import, entry: String) -> DraftInput {
         let file = FileId(Uuid::new_v4().as_u128());
-        self.0.push((file, import));
+        self.wholes.push((file, import));
         DraftInput { name, from: InputFrom::File { file, path: Vec::new() }, entry }
+    }
+
+    fn add_rows(&mut self, name: String, template: Vec<u8>) -> DraftInput {
+        let (file, cells, extent) =
+            (FileId(Uuid::new_v4().as_u128()), Vec::new(), Default::default());
+        self.of_rows.push(RowInput { stand_in: file, name: name.clone(), template, cells, extent });
+        DraftInput {
+            name,
+            from: InputFrom::File { file, path: Vec::new() },
+            entry: "{index}".into(),
+        }
     }
 }
 
@@ -278,8 +296,8 @@ mod tests {
             ("/b/c/{line}/d/".into(), Some(("/b/c", "{line}/d"))),
             ("./{line}".into(), Some((".", "{line}"))),
             ("b/{column}".into(), Some(("b/{column}", ""))),
-            ("{line}".into(), None),
-            ("/{line}".into(), None),
+            ("{line}".into(), Some(("the rows", "{index}"))),
+            ("/{line}".into(), Some(("the rows", "{index}"))),
             (name("b/{index}/c"), Some(("n", "b/{index}/c"))),
             (name("b"), Some(("n/b", ""))),
             (Source::job(uuid::Uuid::max()).join("out").into(), None),
@@ -295,7 +313,8 @@ mod tests {
                             entry,
                             ..
                         }) => (name + &String::from_utf8_lossy(&path), entry),
-                        _ => panic!("{input:?}"),
+                        Drafted::Files(DraftInput { entry, .. }) => ("the rows".into(), entry),
+                        Drafted::Results(_) => panic!("{input:?}"),
                     }
                 });
             assert_eq!(found.as_ref().map(|it| (&*it.0, &*it.1)), wanted, "{input:?}");

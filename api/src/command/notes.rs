@@ -58,6 +58,11 @@ impl Command {
         if has_lines && code.is_none_or(|(language, _)| language == "sh") {
             notes.add(NoteKind::Program, about_parallel(&words.join(" ")));
         }
+        if self.front_end != FrontEnd::Flags && !self.layouts.is_empty() {
+            let text =
+                "only the command line fetches outputs for `get`: fetch them when the job is done";
+            notes.add(NoteKind::Files, [text.to_owned()]);
+        }
         // The remaining notes look at this machine.
         if self.front_end == FrontEnd::Http || self.is_transfer {
             return Ok(());

@@ -91,7 +91,7 @@ fn parse(content: &str) -> Result<Table, toml::de::Error> {
                 keep_digits(
                     it,
                     content,
-                    is_text || ["command", "env", "name"].contains(&&**key.get_ref()),
+                    is_text || ["command", "env", "name", "param"].contains(&&**key.get_ref()),
                 )
             }),
             _ => {}
@@ -126,7 +126,14 @@ fn words(table: &Table) -> Result<Vec<OsString>, String> {
             }
             Value::Table(values) => {
                 for (name, value) in values {
-                    words.push(format!("--{flag}={name}={}", text(value)?));
+                    let value = match value {
+                        Value::Array(all) if key == "param" => {
+                            let escaped = all.iter().map(|it| Ok(text(it)?.replace(',', "\\,")));
+                            escaped.collect::<Result<Vec<_>, String>>()?.join(",")
+                        }
+                        one => text(one)?,
+                    };
+                    words.push(format!("--{flag}={name}={value}"));
                 }
             }
             value => words.push(format!("--{flag}={}", text(value)?)),

@@ -20,7 +20,10 @@ fn split(text: &OsStr) -> (Option<OsString>, &OsStr) {
 }
 
 pub(super) fn is_local(text: &OsStr) -> bool {
-    matches!(Input::parse(split(text).1), Ok(Input::Local(_)))
+    // A named input that begins with a placeholder is not looked at before the job is checked.
+    let (name, value) = split(text);
+    let is_of_rows = name.is_some() && value.as_bytes().starts_with(b"{");
+    !is_of_rows && matches!(Input::parse(value), Ok(Input::Local(_)))
 }
 
 pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Input)> {

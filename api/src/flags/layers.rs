@@ -11,10 +11,11 @@ use proto::description::Noop;
 use proto::time::Duration;
 
 use super::submit::Submit;
-use super::{inputs, reading};
+use super::{inputs, parameters, reading};
 use crate::command::{Command, Directives, Identity, Input, Program, Start, Tasks};
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
+use crate::layout::Layout;
 
 impl Submit {
     /// Returns the job of the command line, or the jobs of `--file`. The script of a single job may
@@ -24,8 +25,8 @@ impl Submit {
         if let Some(path) = &self.file {
             return command.over_file(path, Some(self));
         }
-        for Submit { wait, dry_run, listing, .. } in command.fill(vec![self.clone()])? {
-            self.wait |= wait;
+        for Submit { wait, dry_run, listing, get, .. } in command.fill(vec![self.clone()])? {
+            self.wait |= wait || !get.is_empty();
             self.dry_run |= dry_run;
             self.listing.json |= listing.json;
             let cluster = &mut self.listing.cluster_args.cluster;
@@ -101,7 +102,16 @@ impl Command {
         {
             self.numbers.clone_from(&flags.array);
         }
+        flags.after_each.iter().fold(&mut *self, Command::after_each);
+        if matches!(self.tasks, Tasks::One) {
+            if self.file_patterns.is_empty() {
+                self.file_patterns.clone_from(&flags.each_file);
+            }
+            let parameters = flags.param.iter().map(|it| parameters::read(it));
+            put_below(&mut self.parameters, parameters.collect::<Result<_>>()?);
+        }
         match (&self.tasks, &flags.table, &flags.each_line) {
+            _ if self.makes_rows() => {}
             (Tasks::One, Some(path), _) => {
                 self.tasks = Tasks::Table(reading::list("--table", path)?)
             }
@@ -144,16 +154,19 @@ impl Command {
         flags.after.iter().fold(&mut *self, Command::after_job);
         flags.after_any.iter().fold(&mut *self, Command::after_any_job);
         self.name = self.name.take().or(flags.name.clone());
-        self.identity = match (self.identity, flags.job) {
-            (Identity::Given(_), _) if flags.reuse && self.front_end != FrontEnd::Flags => {
+        for text in &flags.get {
+            self.layouts.push(Layout::parse(text)?);
+        }
+        match (self.identity, flags.reuse.as_deref(), flags.job) {
+            (Identity::Given(_), Some(_), _) if self.front_end != FrontEnd::Flags => {
                 return Err(Error::invalid("the job has a UUID, which --reuse would replace")
                     .with_hint("leave one of them out")
                     .verbatim());
             }
-            _ if flags.reuse => Identity::OfContent,
-            (Identity::Random, Some(job)) => Identity::Given(job),
-            (identity, _) => identity,
-        };
+            (Identity::Random | Identity::Given(_), Some(unit), _) => _ = self.reuse_by(unit),
+            (Identity::Random, None, Some(job)) => self.identity = Identity::Given(job),
+            _ => {}
+        }
         Ok(())
     }
 }

@@ -16,6 +16,8 @@ const EXAMPLES: &str = "\
 Examples:
   remuda submit --array 1-100 --wait -- ./simulate.sh {index}
   remuda submit --name align --table samples.csv --workdir . --output '{sample}.bam' -- ./align.sh {sample}
+  remuda submit --each-file 'in/*.png' --output '*.jpg' --get 'out/{stem}.jpg' -- convert {file} {stem}.jpg
+  remuda submit --name count --table samples.csv --input reads={fastq} --reuse=rows -- wc -l {input:reads}
   remuda submit --input parts=job:align --wait -- sh -c 'cd \"$REMUDA_INPUTS\"/parts; xargs -I% cat %/stdout <\"$REMUDA_PARTS\"/parts'
   remuda logs align; remuda get job:align results
 
@@ -42,9 +44,15 @@ pub struct Submit {
     /// Check everything and print the job; store and submit nothing
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Submit nothing if an equal job is done, runs or waits; print that job's UUID
-    #[arg(long, conflicts_with = "job")]
-    pub(super) reuse: bool,
+    /// Submit nothing if an equal job is done, runs or waits; print that job's UUID. With =tasks, run
+    /// only the tasks that no earlier job of this name has done; with =rows, rows may also move
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "job")]
+    #[arg(value_parser = ["job", "tasks", "rows"], conflicts_with = "job")]
+    pub(super) reuse: Option<String>,
+    /// Wait, and fetch each task's output to a path such as results/{sample}.bam, as `remuda get --as`
+    /// does [repeatable]
+    #[arg(long, value_name = "[OUTPUT=]PATH", conflicts_with = "file")]
+    pub(super) get: Vec<OsString>,
     /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
     /// and `command`
     #[arg(long, value_name = "FILE", value_parser = local_path(), conflicts_with_all = ["script", "command", "name", "job", "noop"])]
@@ -66,6 +74,14 @@ pub struct Submit {
     /// columns
     #[arg(long, value_name = "FILE", conflicts_with = "each_line", value_parser = local_path(), help_heading = TASKS)]
     pub(super) table: Option<PathBuf>,
+    /// One task for each file that matches this pattern, in quotes. {file} is that file, and {name},
+    /// {stem} and {path} are its names [repeatable]
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
+    pub(super) each_file: Vec<String>,
+    /// One task for each combination of values, such as lr=0.1,0.01 or seed=1..5; {NAME} is the task's
+    /// value [repeatable]
+    #[arg(long, value_name = "NAME=VALUES", conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
+    pub(super) param: Vec<OsString>,
     /// Set a variable for tasks; without =VALUE, to its value here [repeatable]
     #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = TASKS)]
     pub(super) environment: Vec<OsString>,
@@ -84,7 +100,8 @@ pub struct Submit {
     pub(super) in_place: bool,
     /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, an s3:// or
     /// https:// URL, name:N[/PATH], file:UUID[/PATH], or job:JOB[/{task}[/PATH]], which waits for
-    /// that job. NAME defaults to the last part of VALUE [repeatable]
+    /// that job. With {COLUMN}, each row names its own file or URL. NAME defaults to the last part of
+    /// VALUE [repeatable]
     #[arg(long = "input", value_name = "[NAME=]VALUE", help_heading = FILES)]
     pub(super) inputs: Vec<OsString>,
     /// The standard input of tasks: a local file, a URL, name:N, file:UUID, or - for this command's own
@@ -106,6 +123,10 @@ pub struct Submit {
     /// Start only when this job has ended, in any way [repeatable]
     #[arg(long, value_name = "JOB", help_heading = ORDER)]
     pub(super) after_any: Vec<String>,
+    /// Take the tasks and rows of this job, and start each task when its own one there is done
+    /// [repeatable]
+    #[arg(long, value_name = "JOB", help_heading = ORDER)]
+    pub(super) after_each: Vec<String>,
 
     #[command(flatten)]
     pub(super) settings: Settings,

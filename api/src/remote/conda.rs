@@ -64,12 +64,9 @@ pub fn cuda_note() -> Option<String> {
 impl Transfers<'_> {
     pub(crate) fn import_conda(&mut self, file: &Path) -> Result<Pointer> {
         let recipe = Recipe::read(file)?;
-        let cache =
-            std::env::var_os("XDG_CACHE_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
-        let Some(cache) = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))) else {
+        let Some(cache) = crate::cache::folder("conda") else {
             fail!("there is no folder to build it in: set XDG_CACHE_HOME");
         };
-        let cache = std::path::absolute(cache)?.join("remuda/conda");
         let folder = cache.join(recipe.key());
         fs::create_dir_all(&cache)?;
         let lock = File::create(cache.join("lock"))?;

@@ -265,7 +265,7 @@ impl Export<'_> {
         listing.objects.retain(|it| {
             keys.contains(&it.key) && (it.length, self.files[&it.key].1) != (Some(0), 0)
         });
-        let found = transfers.fetch(self.remote, &place, &listing);
+        let found = transfers.fetch(self.remote, &[(&place, &listing.objects, listing.has_ranges)]);
         let found = found.map_err(|it| {
             it.at("cannot compare the existing objects, which --overwrite would replace")
         })?;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::remote::error::{Result, fail};
 
 /// A digest in the form `sha256:DIGITS`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Sha256(String);
 

@@ -64,9 +64,9 @@ pub(crate) struct Transfers<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) client: Client,
     pub(crate) watcher: &'a mut dyn Watcher,
-    replica_count: u8,
+    pub(super) replica_count: u8,
     /// The user, as the masters name the owner of a job. It is known after the first job.
-    owner: Option<String>,
+    pub(super) owner: Option<String>,
     /// The priority of its jobs.
     pub(crate) priority: i32,
     /// True once the server has answered, so that its absence is an outage and not a wrong address.
@@ -81,7 +81,7 @@ pub(crate) type Work = (Order, Vec<StoredFile>);
 /// The far side of a transfer.
 pub(crate) struct Remote {
     /// The address, without a query or a tag.
-    url: String,
+    pub(crate) url: String,
     pub(crate) secret: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Step<'a> {
         Step { remote, verb, key: None, task_count: 1, total_bytes: 0 }
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         let name = format!("{} {}", self.verb, self.remote.url).replace(char::is_control, " ");
         name[..name.floor_char_boundary(120)].to_owned()
     }
@@ -170,6 +170,10 @@ impl<'a> Transfers<'a> {
     /// Chooses the user's secret for an address.
     pub(crate) fn remote(&mut self, url: String) -> Result<Remote> {
         let secret = credentials::choose(self.client.secrets()?.into_iter().map(|it| it.0), &url);
+        self.remote_with(url, secret)
+    }
+
+    pub(crate) fn remote_with(&mut self, url: String, secret: Option<String>) -> Result<Remote> {
         let remote = Remote { url, secret };
         if remote.secret.is_none() && remote.url.starts_with("s3://") && self.watcher.is_local() {
             // Amazon may have a stranger's bucket of that name.
@@ -187,9 +191,19 @@ impl<'a> Transfers<'a> {
 
     /// Runs one order in a job that leaves no trace if it succeeds.
     pub(crate) fn ask<T: DeserializeOwned>(&mut self, remote: &Remote, order: &Order) -> Result<T> {
-        let mut started =
-            self.start(Step::single(remote, "ask"), |_| Ok((order.clone(), Vec::new())))?;
-        let answer = self.finish(&mut started)?[0].answer(&self.client)?;
+        Ok(self.ask_all(remote, std::slice::from_ref(order))?.remove(0))
+    }
+
+    /// Works like [`Transfers::ask`], with a task for each order.
+    pub(crate) fn ask_all<T: DeserializeOwned>(
+        &mut self,
+        remote: &Remote,
+        orders: &[Order],
+    ) -> Result<Vec<T>> {
+        let step = Step { task_count: orders.len(), ..Step::single(remote, "ask") };
+        let mut started = self.start(step, |at| Ok((orders[at].clone(), Vec::new())))?;
+        let outputs = self.finish(&mut started)?;
+        let answer = outputs.iter().map(|it| it.answer(&self.client)).collect::<Result<_>>()?;
         for job in started.jobs {
             self.owner = Some(job.status()?.owner);
             job.forget()?;

@@ -9,14 +9,14 @@ use url::Url;
 use crate::remote::error::{Error, Result};
 use crate::remote::hashing::Sha256;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Location {
     S3(S3Location),
     Web { url: String, sha256: Option<Sha256> },
 }
 
 /// An object, or all objects below a prefix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct S3Location {
     pub bucket: String,
     /// As the user wrote it. A percent sign is not an escape.

@@ -69,6 +69,8 @@ pub enum Order {
     Gather(JobId, Vec<u8>),
     /// Answers with the [`Identity`] of a reference. It does not fail.
     Identify(String),
+    /// Answers with a [`Listing`] for each. An error begins with its location.
+    ListEach(Vec<Location>),
 }
 
 /// The digest of a tag if the registry tells it, and the worker's processor.
@@ -79,7 +81,11 @@ impl Order {
     pub fn is_question(&self) -> bool {
         matches!(
             self,
-            Order::List(_) | Order::NameProcessor | Order::Resolve(_) | Order::Identify(_)
+            Order::List(_)
+                | Order::ListEach(_)
+                | Order::NameProcessor
+                | Order::Resolve(_)
+                | Order::Identify(_)
         )
     }
 

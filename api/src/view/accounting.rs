@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use proto::ids::NodeId;
+use proto::segment::REUSED_ATTEMPT;
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
@@ -20,7 +21,7 @@ use crate::error::{Error, Result};
 pub struct Accounting {
     /// The job's UUID.
     pub job: Uuid,
-    /// The finished tasks that have accounting.
+    /// The finished tasks that have accounting. Reused tasks used nothing in this job, and are left out.
     pub tasks: Vec<TaskUsage>,
     /// Statistics over these tasks.
     pub summary: UsageSummary,
@@ -111,6 +112,8 @@ impl Job {
             if TaskState::of(run.state) == TaskState::Queued {
                 // It has ended after the outcomes were read.
                 continue;
+            } else if entry.attempt == REUSED_ATTEMPT {
+                continue;
             }
             wall.add(entry.wall_us);
             cpu.add(entry.cpu_us);
@@ -135,7 +138,9 @@ impl Job {
         outcomes.try_for_each(|run| run.map(drop))?;
         Ok(UsageSummary {
             tasks: wall.count,
-            without_accounting: outcomes.finished_count.saturating_sub(wall.count),
+            without_accounting: outcomes
+                .finished_count
+                .saturating_sub(wall.count + whole.reused_count()),
             wall_us: wall.statistics(),
             cpu_us: cpu.statistics(),
             peak_memory_bytes: memory.statistics(),

@@ -93,7 +93,8 @@ fn cpus(job: &Description, usage: &Usage) -> Option<Advice> {
 }
 
 fn short_tasks(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
-    let is_short = |typical: &u64| status.done >= 1_000 && (1..SHORT_US).contains(typical);
+    let is_short =
+        |typical: &u64| status.done - status.reused >= 1_000 && (1..SHORT_US).contains(typical);
     let (array, typical) = (job.array?, Some(usage.wall_us.statistics.p50).filter(is_short)?);
     let step = if typical < SHORT_US / 10 { 100 } else { 10 };
     let text = format!(

@@ -102,7 +102,12 @@ impl Job {
         let whole = self.whole()?;
         let found = self.explain_parts(&whole, task)?;
         let roster = self.client().roster()?;
+        let followed = self.client().describe_fully(self.id)?.0.options().after_each;
         let sentences = Sentences {
+            followed: followed
+                .iter()
+                .map(|it| self.cluster.job_with_id(it.to_uuid()).label())
+                .collect(),
             explained: &found,
             roster: &roster,
             is_of_task: task.is_some(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::logic::answers::JobSummary;
-use client::{JobRetention, Lineage};
+use client::{JobRetention, Lineage, Part};
 use proto::ids::{JobId, LogIndex};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -84,6 +84,8 @@ pub struct JobStatus {
     #[serde(rename = "run_seconds", serialize_with = "seconds")]
     #[schemars(with = "f64")]
     pub run_time: Duration,
+    /// The done tasks that have the results of earlier jobs, and did not run in this one.
+    pub reused: u64,
     /// A warning if a name has led to a retry whose first job is forgotten, so that the counts are
     /// those of the retry alone. Only `status` gives this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +112,7 @@ impl JobStatus {
     pub fn label(&self) -> &'static str {
         match self.state {
             _ if self.held => "held",
-            _ if self.is_waiting => "waiting",
+            _ if self.is_waiting && self.running == 0 => "waiting",
             state if state.is_final() => state.name(),
             _ if self.running > 0 => JobState::Running.name(),
             _ => JobState::Queued.name(),
@@ -132,6 +134,7 @@ impl JobStatus {
     pub(crate) fn of_whole(whole: &Lineage) -> JobStatus {
         JobStatus {
             cancelled: whole.cancelled_count(),
+            reused: whole.reused_count(),
             retries: whole.parts()[1..].iter().map(|part| part.id().to_uuid()).collect(),
             run_time: whole.run_time().to_std(),
             ..JobStatus::of(&whole.summary())
@@ -143,6 +146,7 @@ impl JobStatus {
         JobStatus {
             cancelled: if job.state.is_final() { left } else { 0 },
             retries: Vec::new(),
+            reused: 0,
             run_time: job.finished.map_or(job.age, |at| at - job.submitted).to_std(),
             job: job.job.to_uuid(),
             name: job.name.clone(),
@@ -309,9 +313,11 @@ impl Cluster {
     }
 
     /// Returns the status of each job, with the jobs that it still waits for.
-    fn statuses(&self, wholes: &[Lineage]) -> Result<Vec<JobStatus>> {
-        let parts = wholes.iter().flat_map(Lineage::open_parts).map(|part| &part.summary);
-        let queued = parts.filter(|it| JobState::of(it.state) == JobState::Queued).map(|it| it.job);
+    pub(super) fn statuses(&self, wholes: &[Lineage]) -> Result<Vec<JobStatus>> {
+        let may_wait = |it: &&Part| {
+            JobState::of(it.summary.state) == JobState::Queued || it.has_blocked_tasks()
+        };
+        let queued = wholes.iter().flat_map(Lineage::open_parts).filter(may_wait).map(Part::id);
         let mut awaited = BTreeMap::<JobId, Vec<Uuid>>::new();
         for it in self.client().awaited(&Vec::from_iter(queued.collect::<BTreeSet<_>>()))? {
             awaited.entry(it.by).or_default().push(it.job.to_uuid());

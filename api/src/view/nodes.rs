@@ -50,6 +50,14 @@ pub struct Node {
     pub inputs: Option<InputWay>,
     /// The named resources of a worker that responds.
     pub resources: Option<Map<String, Value>>,
+    /// The CPUs of the machine of a worker that responds. It and the next three need release 0.4.0.
+    pub cpus: Option<u64>,
+    /// Those that all its processes have kept busy in the last seconds, in thousandths.
+    pub busy_cpu_milli: Option<u64>,
+    /// The memory of that machine.
+    pub memory_bytes: Option<u64>,
+    /// The part of it that is not available.
+    pub used_memory_bytes: Option<u64>,
 }
 
 /// # Nodes
@@ -62,7 +70,12 @@ impl Cluster {
         let nodes = roster.nodes.iter().zip(statuses).map(|(node, status)| {
             let (profile, answers) = (roster.profile(node.node), status.is_some());
             let worker = Published::read(node.role, status.as_deref()).worker;
+            let machine = worker.as_ref().and_then(|it| it.machine);
             Node {
+                cpus: machine.map(|it| it.cpu_count),
+                busy_cpu_milli: machine.map(|it| it.busy_cpu_milli),
+                memory_bytes: machine.map(|it| it.memory_bytes),
+                used_memory_bytes: machine.map(|it| it.used_memory_bytes),
                 node: node.node.to_uuid(),
                 name: profile.name.clone(),
                 drained: profile.drain.clone(),

@@ -86,6 +86,8 @@ pub struct Plan {
     pub after: Vec<String>,
     /// The jobs that must have ended first.
     pub after_any: Vec<String>,
+    /// The jobs of `after` for which each task waits only for its own.
+    pub after_each: Vec<String>,
     /// The limits of `--at-most` by name; the job's own limit has an empty name.
     pub at_most: BTreeMap<String, u64>,
     /// The time between SIGTERM and SIGKILL.
@@ -144,7 +146,14 @@ impl CheckedCommand {
 
     /// `name_of` shows a job that this one needs.
     pub(crate) fn plan_with(&self, name_of: NameOf<'_>) -> Result<Plan> {
-        let (survey, remarks) = self.draft.survey_with_notes()?;
+        let (mut survey, remarks) = self.draft.survey_with_notes()?;
+        for (input, extent) in self.draft.draft().inputs.iter().zip(&mut survey.inputs) {
+            if let InputFrom::File { file, .. } = input.from
+                && let Some(rows) = self.rows_of(file)
+            {
+                *extent = Some(rows.extent);
+            }
+        }
         let remarks = remarks.iter().map(|it| self.front_end.spell(it));
         Ok(plan(self, &survey, self.notes().iter().cloned().chain(remarks).collect(), name_of))
     }
@@ -226,6 +235,7 @@ fn plan(
             .map(|it| if it.starts_with("/proc/self/fd/") { "-".into() } else { it }),
         after: after(false),
         after_any: after(true),
+        after_each: options.after_each.iter().map(|job| name_of(*job)).collect(),
         at_most: options.at_most.iter().cloned().collect(),
         grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
         duplicate_after: options.duplicate_after,
@@ -300,6 +310,9 @@ fn source(input: &DraftInput, command: &CheckedCommand) -> String {
         InputFrom::Name { name, path } => inside(format!("name:{name}"), path),
         InputFrom::File { file, .. } if let Some(import) = command.import_of(*file) => {
             import.to_string().trim_end_matches('/').to_owned()
+        }
+        InputFrom::File { file, .. } if let Some(rows) = command.rows_of(*file) => {
+            return lossy(&rows.template);
         }
         InputFrom::File { file, path } => inside(format!("file:{file}"), path),
     };

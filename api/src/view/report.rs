@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::{Lineage, Part};
 use node::clock::{Clock, time_of_day};
 use proto::ids::NodeId;
-use proto::segment::AccountingEntry;
+use proto::segment::{AccountingEntry, REUSED_ATTEMPT};
 use proto::status::TaskState;
 use roaring::RoaringBitmap;
 use schemars::JsonSchema;
@@ -182,7 +182,7 @@ impl Scan {
         {
             byte_count += section.byte_count();
             for entry in section.entries()? {
-                if self.counted.insert(entry.task_index as u32) {
+                if self.counted.insert(entry.task_index as u32) && entry.attempt != REUSED_ATTEMPT {
                     self.tally.add(&entry);
                     self.entries.iter_mut().for_each(|all| all.push(entry));
                 }
@@ -238,7 +238,8 @@ impl Scan {
         let (description, mut failures) = (self.description.clone(), self.failures.0.clone());
         for group in &mut failures {
             // A worker that also ran most of the other tasks is not a suspect.
-            let part = group.tasks as f64 / (status.done + status.failed).max(1) as f64;
+            let part =
+                group.tasks as f64 / (status.done - status.reused + status.failed).max(1) as f64;
             group.worker.take_if(|it| self.tally.share(&roster, it) - part >= (1.0 - part) / 2.0);
         }
         let advice =

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use client::Client;
+use client::{Client, ClientError};
 use node::logic::numbering::Numbering;
 use proto::description::{Array, Lines, Runtime};
 use proto::ids::{FileId, TaskIndex};
@@ -11,7 +11,7 @@ use proto::time::Duration;
 
 use super::text::short_line;
 use crate::blocking::Job;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The most characters of a line or row that a view shows.
 const SHOWN: usize = 1_000;
@@ -29,7 +29,9 @@ pub(crate) struct Rows<'a> {
     lines: Option<[Blocks; 2]>,
     /// The names of the columns of a table; empty if they are not known.
     header: Option<Vec<String>>,
-    has_failed: bool,
+    /// The columns that the command uses. A job of a release before 0.4.0 knows no other names.
+    used: Vec<(u32, String)>,
+    failure: Option<Error>,
 }
 
 /// A stored file, and the block of it that was read last. Storage sends whole blocks.
@@ -69,12 +71,13 @@ impl Job {
             array: job.array,
             origins: Numbering::or_same(job.retry.map(|it| it.tasks)),
             lines: lines.map(files),
+            used: options.columns.clone().unwrap_or_default(),
             header: options
                 .columns
                 .map(|_| client.labels(self.id))
                 .transpose()?
                 .map(|it| it.header),
-            has_failed: false,
+            failure: None,
         })
     }
 }
@@ -114,15 +117,50 @@ impl Rows<'_> {
     }
 
     fn text(&mut self, task: u64) -> Option<String> {
+        let line = self.failure.is_none().then(|| self.bytes(task, 4 * SHOWN as u64 + 4))?;
+        let line = line.map_err(|error| self.failure = Some(error)).ok()??;
+        Some(String::from_utf8_lossy(&line).trim_end_matches('\n').to_owned())
+    }
+
+    /// Fails if a row was left out because of an error.
+    pub(super) fn check(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Returns the names of the [fields](Rows::fields).
+    pub(super) fn columns(&mut self) -> Result<Vec<String>> {
+        let Some(header) = self.header.clone() else {
+            return Ok(vec![if self.lines.is_some() { "line" } else { "index" }.to_owned()]);
+        };
+        let width = header.len().max(self.fields(0)?.len());
+        let name = |at: usize| {
+            let used = self.used.iter().find(|it| it.0 as usize == at).map(|it| &it.1);
+            let name = header.get(at).or(used).filter(|it| !it.is_empty());
+            name.cloned().unwrap_or_else(|| format!("column_{}", at + 1))
+        };
+        Ok((0..width).map(name).collect())
+    }
+
+    /// Returns the whole fields of a task's row, or its line, or else its number.
+    pub(super) fn fields(&mut self, task: u64) -> Result<Vec<Vec<u8>>> {
+        let line =
+            self.bytes(task, u64::MAX)?.unwrap_or_else(|| self.index(task).to_string().into());
+        Ok(line
+            .strip_suffix(b"\n")
+            .unwrap_or(&line)
+            .split(|it| *it == 0)
+            .map(<[u8]>::to_vec)
+            .collect())
+    }
+
+    /// Returns up to `most` bytes of a task's line, if it has one.
+    fn bytes(&mut self, task: u64, most: u64) -> Result<Option<Vec<u8>>> {
         let (client, at) = (self.client, self.origin(task).saturating_mul(8));
-        let [offsets, text] = self.lines.as_mut().filter(|_| !self.has_failed)?;
-        let line = offsets.read(client, at..at.saturating_add(16)).and_then(|offsets| {
-            let &[start, end] = offsets.as_chunks().0 else { return None };
-            let (start, end) = (u64::from_le_bytes(start), u64::from_le_bytes(end));
-            text.read(client, start..end.min(start.saturating_add(4 * SHOWN as u64 + 4)))
-        });
-        self.has_failed = line.is_none();
-        Some(String::from_utf8_lossy(&line?).trim_end_matches('\n').to_owned())
+        let Some([offsets, text]) = &mut self.lines else { return Ok(None) };
+        let offsets = offsets.read(client, at..at.saturating_add(16))?;
+        let &[start, end] = offsets.as_chunks().0 else { return Ok(None) };
+        let (start, end) = (u64::from_le_bytes(start), u64::from_le_bytes(end));
+        Ok(Some(text.read(client, start..end.min(start.saturating_add(most)))?))
     }
 }
 
@@ -133,16 +171,17 @@ fn field(name: Option<&String>, value: &str) -> String {
 }
 
 impl Blocks {
-    fn read(&mut self, client: &Client, range: Range<u64>) -> Option<Vec<u8>> {
+    fn read(&mut self, client: &Client, range: Range<u64>) -> Result<Vec<u8>, ClientError> {
         let start = range.start - range.start % BLOCK_BYTES as u64;
         let block = start..start.saturating_add(BLOCK_BYTES as u64);
         if range.end > block.end {
-            return client.get_range(self.file, range).ok();
+            return client.get_range(self.file, range);
         }
-        if self.last.as_ref().is_none_or(|(known, _)| *known != start) {
-            self.last = Some((start, client.get_range(self.file, block).ok()?));
-        }
-        let bytes = self.last.as_ref()?.1.get((range.start - start) as usize..)?;
-        Some(bytes.iter().copied().take(range.count()).collect())
+        let bytes = match &mut self.last {
+            Some((known, bytes)) if *known == start => bytes,
+            last => &mut last.insert((start, client.get_range(self.file, block)?)).1,
+        };
+        let bytes = bytes.get((range.start - start) as usize..).unwrap_or_default();
+        Ok(bytes.iter().copied().take(range.count()).collect())
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use client::{ClientError, JobSection};
 use proto::ids::{JobId, TaskIndex};
 use proto::limits::{OUTPUT_CHUNK_BYTES, STREAM_BYTES};
-use proto::segment::{AccountingEntry, Output};
+use proto::segment::{AccountingEntry, Output, REUSED_ATTEMPT};
 use proto::status::OutputKind;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -50,6 +50,8 @@ pub struct Task {
     pub row: Option<String>,
     /// The version of the program: 1, or higher in a retry that has repaired it.
     pub version: u32,
+    /// True if it has the result of a task of an earlier job. Then `used` is of that task.
+    pub reused: bool,
 }
 
 /// An attempt that did not give its task an outcome.
@@ -132,7 +134,8 @@ impl Job {
                 .then(|| failure_text(run.exit_code, Cause::of(run.cause))),
             earlier_attempts: run.earlier_attempts,
             attempts: attempts.collect(),
-            used: entry.map(used).transpose()?,
+            reused: entry.is_some_and(|it| it.attempt == REUSED_ATTEMPT),
+            used: entry.filter(|it| it.start_unix_us > 0).map(used).transpose()?,
             outputs: outputs.iter().take(FILES).map(Entry::of_output).collect(),
             output_count: outputs.len(),
         })

@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
-use remuda::view::{TaskUsage, UsageSummary};
+use remuda::view::{TaskUsage, UsageSummary, csv_text};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::{self, json};
@@ -47,6 +47,12 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
         false if is_json => format!("{text}],\"summary\":{}}}\n", json::text(&summary)?),
         false => text + &table(&summary),
     })?;
+    if status.reused > 0 && !is_json {
+        output::note(&format!(
+            "{} tasks are reused and used nothing; see `remuda results`",
+            status.reused
+        ));
+    }
     if let count @ 1.. = summary.without_accounting
         && !is_json
     {
@@ -69,18 +75,6 @@ fn csv_row(row: &TaskUsage) -> String {
         row.row.as_deref().map(csv_text).unwrap_or_default(),
         row.version
     )
-}
-
-/// Quotes a cell where needed, and keeps a spreadsheet from taking it for a formula.
-fn csv_text(text: &str) -> String {
-    let is_formula =
-        text.trim_start().starts_with(['=', '+', '-', '@']) && text.parse::<f64>().is_err();
-    let text = format!("{}{text}", if is_formula { "'" } else { "" });
-    if text.contains([',', ';', '"', '\n', '\r']) {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text
-    }
 }
 
 fn table_row(task_width: usize, row: &TaskUsage) -> String {

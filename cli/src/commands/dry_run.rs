@@ -69,7 +69,8 @@ fn text(shown: &Plan) -> String {
     ];
     lines.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))));
     lines.extend(shown.columns.iter().flatten().map(|name| ("column", name.clone())));
-    lines.extend(shown.after.iter().map(|job| ("after", job.clone())));
+    let how = |job| if shown.after_each.contains(job) { ", task by task" } else { "" };
+    lines.extend(shown.after.iter().map(|job| ("after", format!("{job}{}", how(job)))));
     lines.extend(shown.after_any.iter().map(|job| ("after", format!("{job}, however it ends"))));
     lines.extend(shown.at_most.iter().map(|(name, most)| ("at most", format!("{most} {name}"))));
     lines.extend(shown.image.clone().map(|it| ("image", it)));

@@ -1,19 +1,21 @@
-//! `remuda put`, `get` and `cat`: store and fetch files, folders and outputs.
+//! `remuda put`, `get`, `results` and `cat`: store and fetch files, folders and outputs.
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::path::Path;
 
 use node::stop::Stop;
+use remuda::blocking::Job;
 use remuda::remote::S3Location;
-use remuda::{Source, Upload};
+use remuda::view::TableFormat;
+use remuda::{Layout, Source, Upload};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::{Context, Failure};
 use terminal::output;
 use terminal::output::progress::{RemoteBar, TransferBar};
 
 use super::jobs::kept_text;
-use crate::flags::{Cat, Get, Put};
+use crate::flags::{Cat, Get, Put, Results};
 
 /// Returns `text` if it is the URL of data outside the cluster.
 fn url_of(text: &OsStr) -> Result<Option<&str>, Failure> {
@@ -77,12 +79,22 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
 /// Runs `remuda get`.
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
-    if let Some(url) = url_of(flags.to.as_deref().map(Path::as_os_str).unwrap_or_default())? {
+    if !flags.layouts.is_empty() {
+        let layouts: Vec<_> = flags.layouts.iter().map(Layout::parse).collect::<Result<_, _>>()?;
+        let job = job_of(&source).filter(|job| source.to_string() == format!("job:{job}"));
+        let job = job.ok_or_else(|| {
+            Failure::usage("--as takes all tasks of a job").hint("write job:JOB --as OUTPUT=PATH")
+        })?;
+        let job = cluster(&flags.cluster_args)?.job(&job)?;
+        guard_download()?;
+        return lay_out(&job, &layouts, flags.overwrite);
+    } else if let Some(url) = url_of(flags.to.as_deref().map(Path::as_os_str).unwrap_or_default())?
+    {
         S3Location::parse(url)?;
         let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
         return Ok(cluster.export_watched(&source, url, flags.overwrite, &mut bar)?);
     } else if flags.overwrite {
-        return Err(Failure::usage("--overwrite is only for a destination in S3"));
+        return Err(Failure::usage("--overwrite is only for a destination in S3, and for --as"));
     }
     let (cluster, mut bar) = (cluster(&flags.cluster_args)?, TransferBar::default());
     guard_download()?;
@@ -96,8 +108,25 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     Ok(())
 }
 
+pub(super) fn lay_out(job: &Job, layouts: &[Layout], overwrites: bool) -> Result<(), Failure> {
+    let mut bar = TransferBar::default();
+    let notes = job.lay_out_with(layouts, overwrites, &mut move |so_far| bar.show(so_far))?;
+    output::notes(notes);
+    Ok(())
+}
+
+/// Runs `remuda results`.
+pub(crate) fn results(flags: &Results) -> Result<(), Failure> {
+    let (job, mut printer) = (cluster(&flags.cluster_args)?.job(&flags.job)?, Printer(Ok(())));
+    let written = job
+        .write_table(if flags.json { TableFormat::Jsonl } else { TableFormat::Csv }, &mut printer);
+    printer.0?;
+    output::notes(written?);
+    Ok(())
+}
+
 /// Installs a signal handler that cleans up the download.
-fn guard_download() -> Result<(), Failure> {
+pub(super) fn guard_download() -> Result<(), Failure> {
     let failed = || "watch for signals".to_owned();
     node::stop::survive_file_size_limit().context(failed)?;
     let stop = Stop::on_signals().context(failed)?;

@@ -35,13 +35,7 @@ pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
     let cancel = |job: &str| show(&cancel_one(&cluster, job)?, flags.listing.json);
     // Cancel the other jobs even if one is unknown.
-    let mut failures: Vec<Failure> =
-        flags.jobs.iter().filter_map(|job| cancel(job).err()).collect();
-    let last = failures.pop();
-    for failure in &failures {
-        failure.report();
-    }
-    last.map_or(Ok(()), Err)
+    Failure::last_of(flags.jobs.iter().filter_map(|job| cancel(job).err()).collect())
 }
 
 /// Cancels `JOB` or `JOB/TASKS`. A job whose name is the whole text comes first.
@@ -95,6 +89,7 @@ pub(super) fn show(job: &JobStatus, as_json: bool) -> Result<(), Failure> {
         ("crashed", format!("{} attempts", job.crashed_attempts)),
         ("priority", job.priority.to_string()),
     ];
+    lines.extend((job.reused > 0).then(|| ("reused", format!("{} of the done tasks", job.reused))));
     lines.extend((job.cancelled > 0).then(|| ("cancelled", job.cancelled.to_string())));
     lines.extend(job.retries.iter().map(|retry| ("retried", format!("by {retry}"))));
     lines.extend(job.after.iter().flatten().map(|job| ("after", job.to_string())));

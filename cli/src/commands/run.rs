@@ -47,6 +47,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Forget(flags) => change::forget(&flags),
         Command::Put(flags) => files::put(&flags),
         Command::Get(flags) => files::get(&flags),
+        Command::Results(flags) => files::results(&flags),
         Command::Cat(flags) => files::cat(&flags),
         Command::Ls(flags) => names::list(&flags),
         Command::Rm(flags) => names::remove(&flags),

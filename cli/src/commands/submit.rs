@@ -37,5 +37,23 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
         output::notes(notes.map(|it| it.1));
         submitted.push(job);
     }
-    if flags.wait { super::waiting::wait_for(&cluster, &submitted) } else { Ok(()) }
+    let fetches = submitted.iter().zip(&commands).filter(|it| !it.1.layouts().is_empty());
+    if !flags.wait {
+        output::notes(fetches.take(1).map(|_| "`get` fetches outputs only with --wait"));
+        return Ok(());
+    }
+    // The results of the done tasks are wanted although others have failed.
+    let mut failures =
+        Vec::from_iter(super::waiting::wait_for_outcome(&cluster, &submitted)?.err());
+    fetches.clone().next().map(|_| super::files::guard_download()).transpose()?;
+    for (job, command) in fetches {
+        if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {
+            output::note(&format!(
+                "fetch the results again with: remuda get job:{} --as PATH",
+                job.id()
+            ));
+            failures.push(failure);
+        }
+    }
+    Failure::last_of(failures)
 }

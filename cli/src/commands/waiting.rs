@@ -25,15 +25,32 @@ const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between questions whether workers lose attempts.
 const TROUBLE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Waits for each job in turn, with a progress bar on a terminal. Fails at the first job that does
-/// not succeed or that depends on a failed job.
+/// Waits for each job in turn, with a progress bar on a terminal. Fails if one does not succeed or
+/// depends on a failed job.
 pub(crate) fn wait_for(cluster: &Cluster, jobs: &[Job]) -> Result<(), Failure> {
+    wait_for_outcome(cluster, jobs)?
+}
+
+/// Works like [`wait_for`]. The inner failure is that of the first job that has not succeeded. After it,
+/// only jobs that follow others task by task are awaited, as long as they can go on.
+pub(super) fn wait_for_outcome(
+    cluster: &Cluster,
+    jobs: &[Job],
+) -> Result<Result<(), Failure>, Failure> {
     let client = cluster.client();
     let wholes: Vec<Lineage> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
-    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    for (job, mut whole) in jobs.iter().zip(wholes) {
+    let (stop, mut outcome) = (Stop::on_signals().context(|| "watch for signals".into())?, Ok(()));
+    'jobs: for (job, mut whole) in jobs.iter().zip(wholes) {
+        if outcome.is_err()
+            && client.describe_fully(whole.id()).or_fail()?.0.options().after_each.is_empty()
+        {
+            continue;
+        }
         while let Some(part) = awaited_part(&whole) {
-            await_end(client, job, part, &stop)?;
+            if let Some(stuck) = await_end(client, job, part, &stop)? {
+                outcome = outcome.and(Err(stuck));
+                continue 'jobs;
+            }
             whole = job.whole()?;
         }
         let summary = whole.summary();
@@ -48,10 +65,10 @@ pub(crate) fn wait_for(cluster: &Cluster, jobs: &[Job]) -> Result<(), Failure> {
             output::notes(job.part_note()?);
         }
         if summary.state != proto::status::JobState::Done {
-            job.wait_for_success()?;
+            outcome = outcome.and_then(|()| Ok(job.wait_for_success().map(drop)?));
         }
     }
-    Ok(())
+    Ok(outcome)
 }
 
 fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
@@ -59,13 +76,13 @@ fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
     Some(part.summary.clone())
 }
 
-/// Unlike [`Job::wait`], this outlasts an outage of the masters.
+/// Unlike [`Job::wait`], this outlasts an outage of the masters. Returns the reason if the job is stuck.
 fn await_end(
     client: &Client,
     handle: &Job,
     mut shown: JobSummary,
     stop: &Stop,
-) -> Result<(), Failure> {
+) -> Result<Option<Failure>, Failure> {
     let (job, clock) = (handle.id(), Clock::start());
     let mut progress = Progress::tasks(shown.task_count);
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
@@ -86,7 +103,9 @@ fn await_end(
         if check_due.is_some_and(|due| due <= clock.now()) {
             match handle.check_dependencies() {
                 Ok(is_waiting) => check_due = is_waiting.then(|| clock.now() + AWAITED_INTERVAL),
-                Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => return Err(stuck.into()),
+                Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => {
+                    return Ok(Some(stuck.into()));
+                }
                 Err(_) => {}
             }
         }
@@ -105,7 +124,7 @@ fn await_end(
             }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.

@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Monitor jobs",
         &["jobs", "status", "tasks", "logs", "explain", "report", "accounting", "progress"],
     ),
-    ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
+    ("Files and results", &["put", "get", "results", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
     (
         "Monitor the cluster",

@@ -62,6 +62,12 @@ enum Rank {
 }
 
 impl Part {
+    /// Returns true if some of its tasks wait for those of another job.
+    #[must_use]
+    pub fn has_blocked_tasks(&self) -> bool {
+        self.entry.blocked_count > 0
+    }
+
     pub(crate) fn new(summary: JobSummary, entry: PartEntry) -> Part {
         Part {
             summary,
@@ -310,6 +316,24 @@ impl Lineage {
             [only] => only.entry.cancelled_count,
             _ => self.count(TaskState::Cancelled),
         }
+    }
+
+    /// Returns the number of tasks that have the results of earlier jobs.
+    #[must_use]
+    pub fn reused_count(&self) -> u64 {
+        self.parts[0].entry.reused_count
+    }
+
+    /// Returns the place of its submission in the masters' log.
+    #[must_use]
+    pub fn log_index(&self) -> u64 {
+        self.parts[0].entry.index
+    }
+
+    /// Returns true if the job may wait for others or read them. If not, it certainly does neither.
+    #[must_use]
+    pub fn may_need_others(&self) -> bool {
+        self.parts[0].entry.ready_us != 0
     }
 
     /// Returns the state and the counts of the whole.

@@ -77,6 +77,8 @@ impl State {
             return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
         }
         if self.state_of(client, task)? != TaskState::Done {
+            // The task of a follower may start before this client's master knows of its input.
+            client.catch_up()?;
             self.whole = client.whole(self.whole.id())?;
             let state = self.state_of(client, task)?;
             if state != TaskState::Done {

@@ -54,19 +54,9 @@ impl Client {
         options: FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
-        let mut storing = TreeUpload {
-            client: self,
-            progress,
-            so_far: TreeProgress::default(),
-            report: PutReport::default(),
-            window: Window::new(),
-        };
+        let mut storing = TreeUpload::new(self, progress);
         let (root, notes) = walk(path, options, &mut storing)?;
-        let encoded = root.encode().map_err(|it| ClientError::from(it).at(path))?;
-        let (file, length) = storing.tree_files(path, encoded)?;
-        storing.wait(true)?;
-        let report = storing.report;
-        Ok((Stored { pointer: Pointer { is_tree: true, file, length }, report }, notes))
+        Ok((storing.finish(path, &root)?, notes))
     }
 }
 
@@ -76,7 +66,7 @@ struct InFlightFile {
     length: Option<u64>,
 }
 
-struct TreeUpload<'a> {
+pub(super) struct TreeUpload<'a> {
     client: &'a Client,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
@@ -117,7 +107,23 @@ impl Visitor for TreeUpload<'_> {
     }
 }
 
-impl TreeUpload<'_> {
+impl<'a> TreeUpload<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        progress: &'a mut dyn FnMut(TreeProgress),
+    ) -> TreeUpload<'a> {
+        let (so_far, report) = (TreeProgress::default(), PutReport::default());
+        TreeUpload { client, progress, so_far, report, window: Window::new() }
+    }
+
+    /// Stores the root folder, and waits for all files. `path` is for error messages.
+    pub(super) fn finish(mut self, path: &Path, root: &Folder) -> Result<Stored, ClientError> {
+        let encoded = root.encode().map_err(|it| ClientError::from(it).at(path))?;
+        let (file, length) = self.tree_files(path, encoded)?;
+        self.wait(true)?;
+        Ok(Stored { pointer: Pointer { is_tree: true, file, length }, report: self.report })
+    }
+
     fn tree_files(
         &mut self,
         path: &Path,

@@ -4,6 +4,7 @@
 //! `upload.rs` for storing.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use proto::description::{
     Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
@@ -15,6 +16,7 @@ use proto::limits;
 use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
+use super::task_list::{JobTasks, TaskList};
 use super::{list, old_outputs, placeholders, table};
 use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
@@ -124,6 +126,12 @@ pub struct Extras {
     pub keeps_links: bool,
     /// The labels. Checking fills in all but the name of a script.
     pub labels: Labels,
+    /// Lines that need no reading. They take the place of those in [`Tasks::EachLine`].
+    pub list: Option<Arc<TaskList>>,
+    /// Further texts with placeholders, whose columns the job uses.
+    pub templates: Vec<Vec<u8>>,
+    /// A path inside the folder of `--workdir` that its copy leaves out.
+    pub left_out: Option<Vec<u8>>,
 }
 
 impl Extras {
@@ -183,11 +191,32 @@ impl CheckedDraft {
         &self.extras.labels
     }
 
+    /// Returns true if every link in a local folder stays a link.
+    #[must_use]
+    pub fn keeps_links(&self) -> bool {
+        self.extras.keeps_links
+    }
+
+    /// Returns the tasks with their lines.
+    pub fn tasks(&self) -> Result<JobTasks, DraftError> {
+        let mut list = None;
+        if let (Tasks::EachLine(from), Some(index)) = (&self.draft.tasks, &self.lines) {
+            let header = self.options().columns.as_ref().map(|_| self.labels().header.clone());
+            let text = match from {
+                LinesFrom::Memory(text) => text.clone(),
+                LinesFrom::Local(path) => std::fs::read(path).map_err(DraftError::ReadLines)?,
+            };
+            list = Some(TaskList { header, text, offsets: index.offsets.clone() });
+        }
+        Ok(JobTasks::of(&self.draft.trial(), self.task_count, list))
+    }
+
     /// Replaces the UUID of each job that this one waits for or reads.
     pub fn rename_jobs(&mut self, new: impl Fn(JobId) -> JobId) {
         let options = &mut self.extras.options;
         options.after.iter_mut().for_each(|it| it.job = new(it.job));
         options.results.iter_mut().for_each(|it| it.job = new(it.job));
+        options.after_each.iter_mut().for_each(|it| *it = new(*it));
     }
 
     /// Replaces the UUID of each stored input. `None` removes the input.
@@ -360,20 +389,21 @@ impl Draft {
         let Tasks::EachLine(from) = &mut self.tasks else { return Ok(None) };
         let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
         names.push("line".to_owned());
-        let list = if extras.is_table {
-            let table = table::read(
-                given,
-                &placeholders::texts(trial, &extras.options),
-                extras.has_exact_rows,
-            )?;
-            extras.labels.header.clone_from(&table.names);
-            names.extend(table.names.into_iter().filter(|it| !it.is_empty()));
-            names.extend(table.columns.iter().map(|(_, spelling)| spelling.clone()));
-            extras.options.columns = Some(table.columns);
-            table.list
-        } else {
-            list::read(given)?
+        let mut texts = placeholders::texts(trial, &extras.options);
+        texts.extend(extras.templates.iter().map(Vec::as_slice));
+        let (list, columns) = match extras.list.take() {
+            Some(given) => table::take(&given, &texts)?,
+            None if extras.is_table => {
+                let table = table::read(given, &texts, extras.has_exact_rows)?;
+                (table.list, Some((table.names, table.columns)))
+            }
+            None => (list::read(given)?, None),
         };
+        if let Some((header, used)) = columns {
+            names.extend(header.iter().filter(|it| !it.is_empty()).cloned());
+            names.extend(used.iter().map(|(_, spelling)| spelling.clone()));
+            (extras.labels.header, extras.options.columns) = (header, Some(used));
+        }
         *from = list.from;
         notes.add(NoteKind::Tasks, list.notes);
         Ok(Some(list.index))

@@ -52,11 +52,12 @@ impl LineIndex {
     }
 
     /// Joins lines, which may contain line feeds, into a text with its index.
-    pub(super) fn join<'a>(
-        lines: impl Iterator<Item = &'a [u8]>,
+    pub(super) fn join(
+        lines: impl Iterator<Item: AsRef<[u8]>>,
     ) -> Result<(Vec<u8>, LineIndex), DraftError> {
         let (mut text, mut index) = (Vec::new(), LineIndex::default());
         for line in lines {
+            let line = line.as_ref();
             index.begin(text.len() as u64)?;
             if line.len() >= index.longest.1 {
                 index.longest = (index.line_count, line.len());

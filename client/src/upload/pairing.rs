@@ -4,9 +4,10 @@
 
 use std::fmt;
 
-use proto::description::{JobDescription, ResultsInput};
-use proto::ids::{JobId, TaskIndex};
+use proto::description::ResultsInput;
+use proto::ids::JobId;
 
+use super::task_list::JobTasks;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::JobSelector;
@@ -14,14 +15,6 @@ use crate::logic::jobs::JobSelector;
 /// The limits of the comparison, which runs at each submission.
 const COMPARED_TASKS: usize = 10_000_000;
 const COMPARED_BYTES: u64 = 256 << 20;
-
-/// The tasks of one job.
-struct Samples {
-    description: JobDescription,
-    task_count: u64,
-    /// The text and the offsets of the lines. Both are empty if there are none to compare.
-    lines: (Vec<u8>, Vec<u8>),
-}
 
 /// The values that tell one task from the others.
 struct Sample<'a> {
@@ -52,10 +45,10 @@ impl Client {
             Some("{task}") => false,
             _ => return Ok(None),
         };
-        let (readers, writers) = (Samples::of(self, job)?, Samples::of(self, input.job)?);
+        let (readers, writers) = (tasks_to_compare(self, job)?, tasks_to_compare(self, input.job)?);
         // Positions and numbers ascend, so one pass finds all pairs.
-        let mut writers = (0..).zip(writers.iter());
-        let mut pairs = (0..).zip(readers.iter()).map_while(|(position, reader)| {
+        let mut writers = (0..).zip(samples(&writers));
+        let mut pairs = (0..).zip(samples(&readers)).map_while(|(position, reader)| {
             let wanted = if is_by_number { reader.number } else { position };
             Some((reader, writers.find(|(at, _)| *at == wanted)?.1))
         });
@@ -64,38 +57,21 @@ impl Client {
     }
 }
 
-impl Samples {
-    fn of(client: &Client, job: JobId) -> Result<Samples, ClientError> {
-        let status = client.status(JobSelector::Id(job))?;
-        if let Some(original) = status.retry_of {
-            return Samples::of(client, original);
-        }
-        let description =
-            client.whole_description(client.describe(JobSelector::Id(job))?.description)?;
-        let lines = match description.lines.filter(|it| it.text_length <= COMPARED_BYTES) {
-            Some(it) => (client.get_bytes(it.text)?, client.get_bytes(it.offsets)?),
-            None => Default::default(),
-        };
-        Ok(Samples { description, task_count: status.task_count, lines })
+fn tasks_to_compare(client: &Client, job: JobId) -> Result<JobTasks, ClientError> {
+    let status = client.status(JobSelector::Id(job))?;
+    if let Some(original) = status.retry_of {
+        return tasks_to_compare(client, original);
     }
+    let job = client.whole_description(client.describe(JobSelector::Id(job))?.description)?;
+    let lines = job.lines.filter(|it| it.text_length <= COMPARED_BYTES);
+    Ok(JobTasks::of(&job, status.task_count, lines.map(|it| client.task_list(it)).transpose()?))
+}
 
-    fn iter(&self) -> impl Iterator<Item = Sample<'_>> {
-        let JobDescription { retry: chosen, array, .. } = &self.description;
-        let all = chosen.is_none().then_some(0..self.task_count);
-        let runs = chosen.iter().flat_map(|it| it.tasks.iter().cloned()).chain(all);
-        runs.flatten().take(COMPARED_TASKS).map(|origin| Sample {
-            origin,
-            number: array.number(TaskIndex(origin)),
-            line: self.line(origin as usize),
-        })
-    }
-
-    fn line(&self, origin: usize) -> Option<&[u8]> {
-        let (text, offsets) = (&self.lines.0, self.lines.1.as_chunks().0);
-        let offset = |at: usize| Some(u64::from_le_bytes(*offsets.get(at)?) as usize);
-        let line = text.get(offset(origin)?..offset(origin + 1)?)?;
-        Some(line.strip_suffix(b"\n").unwrap_or(line))
-    }
+fn samples(tasks: &JobTasks) -> impl Iterator<Item = Sample<'_>> {
+    tasks.origins.iter().cloned().flatten().take(COMPARED_TASKS).map(|origin| {
+        let (number, line) = tasks.at_origin(origin);
+        Sample { origin, number, line }
+    })
 }
 
 impl Sample<'_> {

@@ -36,11 +36,25 @@ impl Client {
         submission: &Submission,
         notes: &mut Vec<String>,
     ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        self.submit_unless_equal(submission, "", notes, &mut |job| match self.rehearsal {
+            Some(_) => Ok(()),
+            None => self.submit(Submission { job, ..submission.clone() }).map(drop),
+        })
+    }
+
+    /// Calls `submit` with the UUID of a new job, unless an equal one of the same `series` exists.
+    pub(super) fn submit_unless_equal(
+        &self,
+        submission: &Submission,
+        series: &str,
+        notes: &mut Vec<String>,
+        submit: &mut dyn FnMut(JobId) -> Result<(), ClientError>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
         let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
-        let content = self.content_of(submission, full.clone())?;
+        let content = self.content_of(submission.task_count, &submission.program, full.clone())?;
         let (content, mut note) = (Digest::of(BlockKind::Content, &content).file_id(), None);
         let job_of = |counter: u64| {
-            let text = format!("remuda: job {content}, number {counter}");
+            let text = format!("remuda: job {content}, number {counter}{series}");
             JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0)
         };
         let mut counter = 0;
@@ -60,7 +74,7 @@ impl Client {
                         counter += at as u64 + 1;
                         continue;
                     }
-                    match self.submit(Submission { job, ..submission.clone() }) {
+                    match submit(job) {
                         // Another client submitted the job first.
                         Err(it)
                             if matches!(
@@ -84,7 +98,7 @@ impl Client {
     }
 
     /// Lets an equal job take the place of a new one, or says why it cannot.
-    fn reuse(
+    pub(super) fn reuse(
         &self,
         equal: &Lineage,
         new: &FullDescription,
@@ -122,13 +136,15 @@ impl Client {
         if self.has_cut_stdout(equal)? {
             return Ok(Err("the middle of a standard output is missing"));
         }
-        let is_recorded = self.record_reuse(equal.id(), &new.description.name)?;
+        let is_recorded =
+            self.rehearsal.is_some() || self.record_reuse(equal.id(), &new.description.name)?;
         Ok(if is_recorded { Ok(()) } else { Err("the masters cannot give it this name") })
     }
 
-    fn content_of(
+    pub(super) fn content_of(
         &self,
-        submission: &Submission,
+        task_count: u64,
+        script: &[u8],
         full: FullDescription,
     ) -> Result<Vec<u8>, ClientError> {
         let (given, all) = (full.options(), self.whole_description(full.description)?);
@@ -145,7 +161,7 @@ impl Client {
         } = all;
         let program =
             program_in_place(&runtime, &given.start).map(|it| it.0.to_le_bytes().to_vec());
-        let program = program.as_ref().unwrap_or(&submission.program);
+        let program = program.as_deref().unwrap_or(script);
         environment.retain(|(name, _)| name != UMASK_VARIABLE);
         environment.sort();
         inputs.sort_by(|a, b| a.name.cmp(&b.name));
@@ -174,14 +190,25 @@ impl Client {
         (options.has_image, options.has_conda) = (given.has_image, given.has_conda);
         options.fills_outputs = given.fills_outputs;
         options.keeps_only_changed = given.keeps_only_changed;
+        (options.after_each, options.row_inputs, options.fills_inputs) =
+            (given.after_each, given.row_inputs, given.fills_inputs);
         let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
-        Ok([&submission.task_count.to_le_bytes()[..], &encoded, program].concat())
+        Ok([&task_count.to_le_bytes()[..], &encoded, program].concat())
     }
 }
 
 /// Returns true if `reader` has seen less of `input` than a new job would. Its options name that as
 /// `job`.
-fn has_missed_results(reader: &Lineage, input: &Lineage, job: JobId, options: &Options) -> bool {
+pub(super) fn has_missed_results(
+    reader: &Lineage,
+    input: &Lineage,
+    job: JobId,
+    options: &Options,
+) -> bool {
+    if options.after_each.contains(&job) {
+        // Only a release lets a task overtake the one that it follows.
+        return reader.summary().done_count > input.summary().done_count;
+    }
     let paths: Vec<_> =
         options.results.iter().filter(|it| it.job == job).map(|it| &it.path).collect();
     // A task that lacks its own input fails, so only the last retry must have had all inputs.

@@ -35,6 +35,13 @@ pub struct Survey {
     pub inputs: Vec<Option<Extent>>,
 }
 
+impl Extent {
+    /// Measures a local file or folder.
+    pub fn of_path(path: &Path) -> Result<Extent, ClientError> {
+        extent(path, FolderOptions::default(), &mut Vec::new())
+    }
+}
+
 impl Survey {
     /// Returns the sum of all parts.
     #[must_use]

@@ -18,6 +18,7 @@ use self::placeholders::{Placeholders, RESERVED};
 use self::rows::Row;
 use super::error::{DraftError, LinesFrom};
 use super::list::{List, not_text};
+use super::task_list::TaskList;
 
 /// A table as lines whose fields are separated by NUL bytes.
 #[derive(Debug)]
@@ -94,6 +95,29 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]], is_exact: bool) -> Result<T
     })
 }
 
+/// The names of all columns, and the position and the placeholder of those that a job uses.
+pub(super) type Columns = (Vec<String>, Vec<(u32, String)>);
+
+/// Takes lines that a program or another job has made. Their user has not seen them, so a word in braces
+/// that is not a column is an error.
+pub(super) fn take(
+    given: &TaskList,
+    texts: &[&[u8]],
+) -> Result<(List, Option<Columns>), DraftError> {
+    let (placeholders, mut notes, mut columns) = (Placeholders::of(texts), Vec::new(), None);
+    if let Some(header) = &given.header {
+        check_names(header, "the table")?;
+        let used = placeholders.columns(header, &mut notes)?;
+        if let Some(word) = placeholders.words().find(|word| used.iter().all(|it| it.1 != **word)) {
+            let text = format!("{{{word}}} is not a column of the tasks, which have {header:?}");
+            let hint = "correct it; if the braces belong to program text, pass that with --script";
+            return Err(Invalid::new(text, hint).into());
+        }
+        columns = Some((header.clone(), used));
+    }
+    Ok((List::of(given.lines(), notes)?, columns))
+}
+
 /// Returns the columns that a repaired command uses. `used` are those of the job before, and
 /// `header` is empty for a job of a release before 0.4.0.
 pub(super) fn columns_again(
@@ -120,7 +144,11 @@ fn check_header(header: &Header<'_>, name: &str) -> Result<(), DraftError> {
     if header.row.fields.iter().any(|it| str::from_utf8(it).is_err()) {
         return Err(not_text(NotText::NotUtf8(header.row.line), name));
     }
-    if let Some(reserved) = header.names.iter().find(|it| RESERVED.contains(&it.as_str())) {
+    check_names(&header.names, name)
+}
+
+fn check_names(names: &[String], name: &str) -> Result<(), DraftError> {
+    if let Some(reserved) = names.iter().find(|it| RESERVED.contains(&it.as_str())) {
         let text = format!(
             "a column of {name} is named {reserved}, but {{{reserved}}} has a meaning of its own"
         );

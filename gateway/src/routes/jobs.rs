@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use remuda::view::{Cause, JobSearch, JobState, JobStatus, Retried, Stream, TaskRun, TaskState};
+use remuda::view::{
+    Cause, FoundTask, JobSearch, JobState, JobStatus, Retried, Stream, TaskRun, TaskState,
+};
 use remuda::{FrontEnd, Limits, Retry, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,6 +40,18 @@ struct TaskQuery {
     /// The first task.
     first: Option<u64>,
     /// The most runs. The default is 100. A page may have fewer although more follow.
+    #[schemars(range(min = 1, max = 1_000))]
+    limit: Option<u32>,
+}
+
+#[derive(Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RowQuery {
+    /// Only tasks whose row contains all these words, in any case.
+    search: Option<String>,
+    /// The first task.
+    first: Option<u64>,
+    /// The default is 100. A page may have fewer although more follow.
     #[schemars(range(min = 1, max = 1_000))]
     limit: Option<u32>,
 }
@@ -147,6 +161,13 @@ pub(super) fn routes() -> Vec<Route> {
             "List its tasks as runs of equal outcome",
             tasks,
         ),
+        Route::new("GET /api/v1/jobs/{job}/rows", "Search its tasks by their rows", rows)
+            .paced(Pace::Scan),
+        Route::new(
+            "GET /api/v1/jobs/{job}/flow",
+            "List it with the jobs that it needs or that need it",
+            |call, Nothing {}| Ok(call.job()?.flow()?),
+        ),
         Route::new("GET /api/v1/jobs/{job}/tasks/{task}", "Describe a task", |call, Nothing {}| {
             Ok(call.job()?.task(call.part("task")?)?)
         }),
@@ -213,6 +234,13 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
         call.job()?.tasks_from(first.unwrap_or(0), state, page_size(limit)? as usize)?;
     call.continue_with(next.map(|it| TaskQuery { state, first: Some(it), limit }));
     Ok(runs)
+}
+
+fn rows(call: &Call, query: RowQuery) -> Result<Vec<FoundTask>> {
+    let (text, limit) = (query.search.as_deref().unwrap_or_default(), page_size(query.limit)?);
+    let (found, next) = call.job()?.find_tasks(text, query.first.unwrap_or(0), limit as usize)?;
+    call.continue_with(next.map(|it| RowQuery { first: Some(it), ..query }));
+    Ok(found)
 }
 
 fn retry(call: &Call, WithOptions(new, limits): WithOptions<NewRetry, Limits>) -> Result<Retried> {

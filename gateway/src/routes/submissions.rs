@@ -1,4 +1,4 @@
-//! The routes that submit a job, await it, and send its accounting.
+//! The routes that submit a job, await it, and send its accounting and its results.
 //!
 //! A submission must never name a path of this machine. The check of a command that is written by
 //! [`FrontEnd::Http`] refuses each.
@@ -9,7 +9,7 @@ use std::io::{BufWriter, Write};
 use axum::extract::Request;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use remuda::view::{Accounting, JobStatus};
+use remuda::view::{Accounting, JobStatus, TableFormat};
 use remuda::{Command, Flow, FrontEnd, Input, Settings, Source, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,8 +42,11 @@ struct NewJob {
     each_line: Option<String>,
     /// A stored CSV or TSV file of at most 8 MiB, with one row for each task.
     table: Option<String>,
+    /// One task for each combination of these values. The last name in the alphabet changes fastest.
+    params: BTreeMap<String, Vec<ParameterValue>>,
     env: BTreeMap<String, String>,
-    /// For each input: `name:NAME[/PATH]`, `file:UUID[/PATH]`, `job:JOB[/TASK[/PATH]]` or a URL.
+    /// For each input: `name:NAME[/PATH]`, `file:UUID[/PATH]`, `job:JOB[/TASK[/PATH]]` or a URL. With
+    /// `{COLUMN}`, each row has a URL or a stored file of its own, but never a path of the server.
     inputs: BTreeMap<String, String>,
     /// A stored file or a URL.
     stdin: Option<String>,
@@ -55,9 +58,12 @@ struct NewJob {
     after: Vec<String>,
     /// The jobs that must have ended first.
     after_any: Vec<String>,
+    /// The jobs whose tasks and rows it takes. Each task starts when its own one there is done.
+    after_each: Vec<String>,
     name: String,
-    /// Submit nothing if an equal job is done, runs or waits, and answer with that job.
-    reuse: bool,
+    /// Submit nothing if an equal job is done, runs or waits, and answer with that job. With `tasks` or `rows`,
+    /// run only the tasks that no earlier job of this name has done.
+    reuse: Option<Reuse>,
     /// Also take the options in the script's `#REMUDA` lines. The fields win.
     directives: Option<bool>,
     /// The umask of the tasks, such as `027`. The default is the server's.
@@ -66,6 +72,36 @@ struct NewJob {
     /// The longest wait for imports, at most `1h`. The default is `50s`. After it, the answer is 408
     /// and nothing is submitted; the same request goes on with the imports.
     timeout: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "a text or a number")]
+enum ParameterValue {
+    Text(String),
+    Number(serde_json::Number),
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "true, false, \"job\", \"tasks\" or \"rows\"")]
+enum Reuse {
+    OfJob(bool),
+    By(#[schemars(pattern("^(job|tasks|rows)$"))] String),
+}
+
+impl NewJob {
+    fn reused_unit(&self) -> Option<&str> {
+        match self.reuse.as_ref()? {
+            Reuse::OfJob(is_wanted) => is_wanted.then_some("job"),
+            Reuse::By(unit) => Some(unit),
+        }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TableQuery {
+    /// The default is `csv`.
+    format: Option<TableFormat>,
 }
 
 type Body = WithOptions<NewJob, Settings>;
@@ -124,13 +160,19 @@ pub(super) fn routes() -> Vec<Route> {
             Output::json::<Accounting>(),
             accounting,
         ),
+        Route::stream(
+            "GET /api/v1/jobs/{job}/results",
+            "Give a table of each task's row, state, time, memory and standard output",
+            Output::Other("text/csv"),
+            results,
+        ),
     ]
 }
 
 fn submit(call: &Call, body: &Body, id: Option<Uuid>) -> Result<Accepted> {
     let (mut command, cluster) = (command(call, body)?, call.cluster());
     match id {
-        Some(_) if body.0.reuse => {
+        Some(_) if body.0.reused_unit().is_some() => {
             return Err(Code::Invalid.because("`reuse` chooses the UUID: use POST"));
         }
         Some(id) => _ = command.id(id),
@@ -177,7 +219,8 @@ fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
     new.conda.as_deref().map(stored).transpose()?.map(|it| command.conda(it));
     new.umask.as_deref().map(umask).transpose()?.map(|it| command.umask(it));
     new.directives.map(|it| command.directives(it));
-    new.reuse.then(|| command.reuse());
+    new.after_each.iter().fold(&mut command, Command::after_each);
+    new.reused_unit().map(|it| command.reuse_by(it));
     (!new.name.is_empty()).then(|| command.name(&new.name));
     Ok(command)
 }
@@ -207,6 +250,15 @@ fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
         content.read_into(0..LINES_BYTES, &mut bytes)?;
         Ok(bytes)
     };
+    for (name, values) in &new.params {
+        command.param(
+            name,
+            values.iter().map(|it| match it {
+                ParameterValue::Text(text) => text.clone(),
+                ParameterValue::Number(number) => number.to_string(),
+            }),
+        );
+    }
     new.step.map(|it| command.step(it));
     match (new.array, &new.lines, &new.each_line, &new.table) {
         (None, None, None, None) => command,
@@ -262,4 +314,12 @@ async fn accounting(call: Call, Nothing {}: Nothing, _: Request) -> Result<Respo
     };
     Ok(([(header::CONTENT_TYPE, "application/json")], pipe::written(&threads, write).await?)
         .into_response())
+}
+
+async fn results(call: Call, TableQuery { format }: TableQuery, _: Request) -> Result<Response> {
+    let (threads, format) = (call.shared.download_threads.clone(), format.unwrap_or_default());
+    let write = move |to: &mut pipe::Writer| Ok(call.job()?.write_table(format, to).map(drop)?);
+    let kind =
+        if format == TableFormat::Csv { "text/csv; charset=utf-8" } else { "application/jsonl" };
+    Ok(([(header::CONTENT_TYPE, kind)], pipe::written(&threads, write).await?).into_response())
 }

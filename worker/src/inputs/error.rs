@@ -23,7 +23,7 @@ pub(super) fn no_entry(name: &str, path: &[u8]) -> InputError {
 }
 
 /// Returns the error for a per-task entry whose path is or crosses a symbolic link.
-pub(super) fn is_link(name: &str, path: &[u8]) -> InputError {
+pub(crate) fn is_link(name: &str, path: &[u8]) -> InputError {
     let path = String::from_utf8_lossy(path);
     let text = format!(
         "{path:?} leads through a link in the folder that is the input {name:?}: name what that \

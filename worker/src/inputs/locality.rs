@@ -17,7 +17,7 @@ use client::logic::rings::RingAnswer;
 use client::{Client, ClientError};
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
 use node::waker::Waker;
-use proto::description::{FullDescription, InputSource, JobDescription, Options};
+use proto::description::{FullDescription, InputSource, JobDescription, Options, PATH_BYTES};
 use proto::ids::{BlockId, FileId, MachineId, NodeId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
 use proto::manifest::Manifest;
@@ -29,7 +29,7 @@ use proto::tree::{Folder, Node};
 use proto::wire::bytes_of;
 
 use super::lines::LineReader;
-use super::placeholders::{PATH_BYTES, PlaceholderValues, origin};
+use super::placeholders::{origin, values};
 use crate::runtime::Cancel;
 
 /// The maximum number of concurrent queries. Further queries are dropped, and their tasks are
@@ -324,7 +324,7 @@ impl Listings<'_> {
             let mut files = Files::new();
             let line = |task| lines.as_ref().map(|lines| lines.line(task, &cancel)).transpose();
             let task = origin(description, TaskIndex(task))
-                .and_then(|task| PlaceholderValues::new(description, options, task, line(task)?));
+                .and_then(|task| values(description, options, task, line(task)?));
             if let Ok(places) = task {
                 for input in description.inputs.iter().filter(|input| !input.entry.is_empty()) {
                     let path = places.fill(input.entry.as_bytes(), PATH_BYTES);

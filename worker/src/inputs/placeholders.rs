@@ -1,53 +1,24 @@
-//! Replaces `{index}`, `{line}` and column names with the values of one task.
+//! Finds the values of one task's placeholders.
 
-use proto::description::{JobDescription, Options};
+use proto::description::{JobDescription, Options, PlaceholderValues};
 use proto::ids::TaskIndex;
 use proto::status::Cause;
 
 use super::InputError;
 
-/// The values of `{index}`, `{line}` and the columns of a table in one task.
-pub(crate) struct PlaceholderValues {
-    pub(crate) index: String,
-    /// `None` if the job has no lines.
-    pub(crate) line: Option<Vec<u8>>,
-    /// The placeholder and the value of each column.
-    fields: Vec<(String, Vec<u8>)>,
-}
-
-impl PlaceholderValues {
-    /// Returns the values for the task `origin` with this line.
-    pub(crate) fn new(
-        job: &JobDescription,
-        options: &Options,
-        origin: TaskIndex,
-        mut line: Option<Vec<u8>>,
-    ) -> Result<PlaceholderValues, InputError> {
-        let mut fields = Vec::new();
-        if let (Some(columns), Some(line)) = (&options.columns, &mut line) {
-            let field =
-                |at: u32| line.split(|it| *it == 0).nth(at as usize).unwrap_or_default().to_vec();
-            fields.extend(columns.iter().map(|(at, name)| (format!("{{{name}}}"), field(*at))));
-            line.iter_mut().filter(|it| **it == 0).for_each(|it| *it = b'\t');
-        }
-        if line.as_ref().is_some_and(|line| line.contains(&0)) {
-            let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
-            return Err(InputError::Job(Cause::InputFailed, text));
-        }
-        Ok(PlaceholderValues { index: job.array.number(origin).to_string(), line, fields })
+/// Returns the values for the task `origin` with this line.
+pub(crate) fn values(
+    job: &JobDescription,
+    options: &Options,
+    origin: TaskIndex,
+    line: Option<Vec<u8>>,
+) -> Result<PlaceholderValues, InputError> {
+    let values = PlaceholderValues::new(options.columns.as_deref(), job.array.number(origin), line);
+    if values.line.as_ref().is_some_and(|line| line.contains(&0)) {
+        let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
+        return Err(InputError::Job(Cause::InputFailed, text));
     }
-
-    /// Substitutes the values into `text`. Returns `None` if the result is longer than `space`.
-    pub(crate) fn fill(&self, text: &[u8], space: usize) -> Option<Vec<u8>> {
-        substitute(text, &self.places(), space)
-    }
-
-    /// Returns each placeholder with its value.
-    pub(crate) fn places(&self) -> Vec<(&str, &[u8])> {
-        let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
-        let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
-        [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect()
-    }
+    Ok(values)
 }
 
 /// Returns the task that supplies the index and line of `task`: itself, or for a retry the original
@@ -58,58 +29,4 @@ pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex,
         let text = format!("job {} has no task that task {task} tries again", retry.job);
         InputError::Job(Cause::NotStarted, text)
     })
-}
-
-/// Replaces every placeholder in `argument` with its value, without rescanning the values. Returns
-/// `None` if the result is longer than `space`.
-pub(crate) fn substitute(
-    argument: &[u8],
-    places: &[(&str, &[u8])],
-    space: usize,
-) -> Option<Vec<u8>> {
-    let (mut result, mut rest) = (Vec::with_capacity(argument.len()), argument);
-    while result.len() <= space
-        && let Some((&first, behind)) = rest.split_first()
-    {
-        let found = places.iter().find_map(|(place, value)| {
-            rest.strip_prefix(place.as_bytes()).map(|behind| (behind, *value))
-        });
-        if let Some((behind, value)) = found {
-            result.extend_from_slice(value);
-            rest = behind;
-        } else {
-            result.push(first);
-            rest = behind;
-        }
-    }
-    (result.len() <= space).then_some(result)
-}
-
-/// The longest path that Linux accepts.
-pub(crate) const PATH_BYTES: usize = 4095;
-
-#[cfg(test)]
-mod tests {
-    use super::substitute;
-
-    #[test]
-    fn every_placeholder_is_replaced_and_nothing_else() {
-        let index: (&str, &[u8]) = ("{index}", b"12");
-        let line: (&str, &[u8]) = ("{line}", b"a {index} \xff");
-        for (argument, wanted) in [
-            ("{index}", &b"12"[..]),
-            ("a{index}b{index}{index}", b"a12b1212"),
-            ("{{index}}", b"{12}"),
-            ("{index", b"{index"),
-            ("{Index}", b"{Index}"),
-            ("<{line}>{index}", b"<a {index} \xff>12"),
-            ("", b""),
-        ] {
-            let filled = substitute(argument.as_bytes(), &[index, line], wanted.len());
-            assert_eq!(filled.as_deref(), Some(wanted));
-        }
-        let filled = substitute(b"{line} {index}", &[index], 100);
-        assert_eq!(filled.as_deref(), Some(&b"{line} 12"[..]));
-        assert_eq!(substitute(&b"{index}".repeat(1 << 20), &[index], 100), None);
-    }
 }

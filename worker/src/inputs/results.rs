@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 
 use client::logic::session::CallFailure;
 use client::{ClientError, CutStreams, ResultReader};
-use proto::description::ResultsInput;
+use proto::description::{PATH_BYTES, PlaceholderValues, ResultsInput};
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
 
 use super::error::{InputError, missing};
 use super::fetch::Fetch;
-use super::placeholders::{PATH_BYTES, PlaceholderValues};
 use super::read_only;
 use super::view::JobOutputsInput;
 use crate::logic::job::JobSpec;

@@ -32,7 +32,7 @@ use super::task::{Ending, Runtime, Task};
 use super::{outputs, pattern};
 use crate::cgroup::Cgroup;
 use crate::disk_space;
-use crate::inputs::placeholders::{PlaceholderValues, origin};
+use crate::inputs::placeholders::{origin, values};
 use crate::inputs::{InputError, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::running::RunningTask;
@@ -91,7 +91,7 @@ impl CommandRuntime {
         let description = &task.spec.description;
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
-        let places = &PlaceholderValues::new(description, &task.spec.options, origin, line)?;
+        let mut places = values(description, &task.spec.options, origin, line)?;
         if task.spec.options.fills_outputs {
             let filled = description.outputs.iter().map(|it| pattern::fill(it, &places.places()));
             let filled = filled.collect::<Result<_, _>>();
@@ -100,9 +100,12 @@ impl CommandRuntime {
         }
         let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
         let own =
-            view.map(|view| PerTaskInputs::find(view, origin, places, folder, cancel, &mut notes));
-        let inputs =
-            stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
+            view.map(|view| PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes));
+        let own = own.transpose()?.unwrap_or_default();
+        let inputs = stage.set(task.spec, view, &own, folder, cancel)?;
+        if task.spec.options.fills_inputs {
+            own.add_paths(task.spec, &inputs, &mut places);
+        }
         if task.spec.options.keeps_only_changed {
             stage.record_old_files(folder, self.clock, cancel)?;
         }
@@ -112,7 +115,7 @@ impl CommandRuntime {
             .transpose()?;
         let software = software.as_ref();
         let invocation =
-            Invocation { task, places, folder, view, inputs, start, context, software };
+            Invocation { task, places: &places, folder, view, inputs, start, context, software };
         let mut command = invocation.command()?;
         notes.extend(
             self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),

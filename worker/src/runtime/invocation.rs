@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use client::find;
 use proto::description::{
-    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, Program, Runtime as RuntimeKind,
-    STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
+    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, PlaceholderValues, Program,
+    Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
 };
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
@@ -21,7 +21,6 @@ use super::folder::TaskFolder;
 use super::software::Software;
 use super::task::Task;
 use crate::inputs::JobInputs;
-use crate::inputs::placeholders::PlaceholderValues;
 use crate::spawn::Command;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
+use proto::description::PATH_BYTES;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use rustix::fs::{
     AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat,
@@ -23,7 +24,6 @@ use rustix::fs::{
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::stamp::Stamp;
-use crate::inputs::placeholders::PATH_BYTES;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
 /// become inputs.

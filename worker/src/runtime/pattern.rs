@@ -1,6 +1,6 @@
 //! Fills the placeholders in a pattern of `--output`.
 
-use crate::inputs::placeholders::{PATH_BYTES, substitute};
+use proto::description::{PATH_BYTES, substitute};
 
 /// Puts a task's values into the text of a pattern, so that they match only themselves. The error
 /// is a message for the user.

@@ -3,19 +3,22 @@
 //!
 //! See `inputs/trees.rs` for fetching them and `writable_inputs.rs` for making them writable.
 
+use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use proto::description::{Input, PATH_BYTES, PlaceholderValues, input_placeholder};
 use proto::ids::TaskIndex;
 use rustix::process::geteuid;
 
 use super::cancel::Cancel;
 use super::copy::copy;
 use super::folder::TaskFolder;
-use crate::inputs::placeholders::{PATH_BYTES, PlaceholderValues};
-use crate::inputs::{InputError, JobInputs};
+use crate::inputs::{InputError, JobInputs, is_link};
+use crate::logic::job::JobSpec;
 
 /// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;
@@ -36,13 +39,12 @@ impl PerTaskInputs {
         notes: &mut Vec<String>,
     ) -> Result<PerTaskInputs, InputError> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
-        let find = |(number, input): (usize, &proto::description::Input)| {
-            // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
-            let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
-            let path = path.unwrap_or_else(|| input.entry.clone().into_bytes());
+        let mut found = Vec::new();
+        for (number, input) in inputs.enumerate() {
             let at = folder.path().join(format!("input-{number}"));
-            Ok((input.name.clone(), view.entry(input, &path, at, cancel)?))
-        };
+            found
+                .extend(entry(view, input, places, at, cancel)?.map(|it| (input.name.clone(), it)));
+        }
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) = results.for_task(origin, places, &own, notes)?;
@@ -59,7 +61,21 @@ impl PerTaskInputs {
                 }
             }
         });
-        inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
+        found.into_iter().map(Ok).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
+    }
+
+    /// Adds the path of each input to a task's placeholders. That of its own file keeps the file's name,
+    /// because programs look at the extension. An input that its row does not name has an empty path.
+    pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
+        let results = spec.options.results.iter().map(|it| &it.name);
+        for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
+            let path = match self.0.iter().find(|it| it.0 == *name) {
+                Some((_, own)) if !spec.description.writable_inputs => own.clone(),
+                None if spec.options.row_inputs.contains(name) => PathBuf::new(),
+                _ => inputs.join(name),
+            };
+            places.add(input_placeholder(name), path.into_os_string().into_vec());
+        }
     }
 
     /// Returns the name and path of each input.
@@ -90,4 +106,36 @@ impl PerTaskInputs {
         }
         Ok(links)
     }
+}
+
+/// Returns the path of a task's entry of an input, or `None` if its row names none. Unless the entry is
+/// mounted, fetches it to `at`.
+fn entry(
+    view: &JobInputs,
+    input: &Input,
+    places: &PlaceholderValues,
+    mut at: PathBuf,
+    cancel: &Cancel,
+) -> Result<Option<PathBuf>, InputError> {
+    let trouble = |error| InputError::Trouble(format!("the input {:?}: {error}", input.name));
+    // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
+    let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
+    let path = path.unwrap_or_else(|| input.entry.clone().into_bytes());
+    if view.spec.options.row_inputs.contains(&input.name) {
+        let only = fs::read_dir(view.entry(input, &path, at, cancel)?).map_err(trouble)?.next();
+        let Some(only) = only.transpose().map_err(trouble)? else { return Ok(None) };
+        // Never follow a user's link: the worker may have more privileges than the task.
+        if only.file_type().map_err(trouble)?.is_symlink() {
+            return Err(is_link(&input.name, &path));
+        }
+        return Ok(Some(only.path()));
+    }
+    if view.spec.options.fills_inputs
+        && let Some(name) = Path::new(OsStr::from_bytes(&path)).file_name()
+    {
+        let mode = Permissions::from_mode(0o755);
+        fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, mode)).map_err(trouble)?;
+        at.push(name);
+    }
+    view.entry(input, &path, at, cancel).map(Some)
 }

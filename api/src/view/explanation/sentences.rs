@@ -12,6 +12,8 @@ pub(super) struct Sentences<'a> {
     pub(super) roster: &'a Roster,
     /// False if the whole job is explained.
     pub(super) is_of_task: bool,
+    /// The names of the jobs that the job follows task by task.
+    pub(super) followed: Vec<String>,
     /// The time of day.
     pub(super) now: Duration,
 }
@@ -30,6 +32,14 @@ impl Sentences<'_> {
             }
             Reason::Cancelled => "never executed: the job was cancelled".into(),
             Reason::Held => "the job is on hold: no more of its tasks are started".into(),
+            Reason::After if self.followed.contains(&it.text) => {
+                let state =
+                    ended_state(it).map(|it| format!("; that job is {it}")).unwrap_or_default();
+                match self.is_of_task {
+                    true => format!("it waits for task {text}/{}{state}", it.first_task),
+                    false => format!("each waits for its own task of job {text}{state}"),
+                }
+            }
             Reason::After => match ended_state(it) {
                 Some(state) => format!("the job waits for job {text}, which is {state}"),
                 None => format!("the job waits for job {text} to finish"),

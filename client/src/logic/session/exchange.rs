@@ -8,6 +8,7 @@ use proto::catalogue::Rule;
 use proto::ids::LogIndex;
 use proto::limits;
 use proto::messages::job::{JobNews, ListEnd};
+use proto::messages::part::ReuseSubmit;
 use proto::messages::task::SegmentCopy;
 use proto::record::{Message, Record, RecordError, set_number};
 use proto::time::Duration;
@@ -53,8 +54,9 @@ impl Exchange {
     ) -> Result<Exchange, NotSendable> {
         let wrong = NotSendable { what: "the request" };
         let layout = Record::first(&record).map_err(|_| wrong)?.layout();
-        let (rule, reply_type) =
-            layout.answer.filter(|_| record.len() <= limits::QUESTION_BYTES).ok_or(wrong)?;
+        let is_large = layout.message_type == ReuseSubmit::TYPE;
+        let limit = if is_large { ReuseSubmit::BYTES } else { limits::QUESTION_BYTES };
+        let (rule, reply_type) = layout.answer.filter(|_| record.len() <= limit).ok_or(wrong)?;
         Ok(Exchange {
             record,
             message_type: layout.message_type,
@@ -74,6 +76,11 @@ impl Exchange {
         let is_fresh = Record::first(&record).is_ok_and(|it| it.number("seen_index") == 0);
         let exchange = Exchange::new(record, request.is_parked().then_some(FOR_EVER))?;
         Ok(Exchange { is_fresh, face: Some(AnswerReader::of(request)), ..exchange })
+    }
+
+    /// Has the master learn from the leader what is committed, before it answers.
+    pub(crate) fn fresh(self) -> Exchange {
+        Exchange { is_fresh: true, ..self }
     }
 
     pub(super) fn is_parked(&self) -> bool {

@@ -27,7 +27,8 @@ impl Placeholders {
         for text in &texts {
             let opened = text.match_indices('{').filter(|(at, _)| !text[..*at].ends_with('$'));
             for (name, _) in opened.filter_map(|(at, _)| text[at + 1..].split_once('}')) {
-                let is_other = RESERVED.contains(&name) || AWK.contains(&name);
+                let is_other =
+                    RESERVED.contains(&name) || AWK.contains(&name) || name.starts_with("input:");
                 let is_new = wanted.iter().all(|it| it != name);
                 if name.starts_with(char::is_alphabetic) && !is_other && is_new {
                     wanted.push(name.to_owned());

@@ -1,0 +1,178 @@
+//! Gives a command tasks without a sheet: those of files and parameters, or of a job that it follows.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::{JobTasks, NoteKind, TaskList};
+use proto::description::{input_placeholder, substitute};
+
+use super::builder::{Command, Tasks};
+use crate::error::{Error, Result};
+
+/// The input of a task of `--each-file`, and the column that names it.
+pub(super) const FILE_INPUT: &str = "file";
+const PATH_TEMPLATE: &str = "{path}";
+
+/// The most rows of such a table, which is made in memory.
+const ROWS: usize = 10_000_000;
+
+impl Command {
+    /// Returns true if the command has patterns of files or parameters.
+    pub(crate) fn makes_rows(&self) -> bool {
+        !self.file_patterns.is_empty() || !self.parameters.is_empty()
+    }
+
+    /// Returns true if the command says which tasks it has.
+    pub(super) fn has_own_tasks(&self) -> bool {
+        !matches!(self.tasks, Tasks::One) || self.numbers.is_some() || self.makes_rows()
+    }
+
+    /// Turns the files and the parameters into a table.
+    pub(super) fn make_rows(&mut self) -> Result<()> {
+        if !self.makes_rows() {
+            return Ok(());
+        } else if !matches!(self.tasks, Tasks::One) {
+            return Err(Error::invalid(
+                "--each-file and --param make the tasks, so the job takes no other list",
+            )
+            .with_hint("put these columns into the table"));
+        }
+        // Each factor has the fields that it may add to a row.
+        let (mut header, mut factors) = (Vec::new(), Vec::new());
+        if !self.file_patterns.is_empty() {
+            header.extend(["stem", "name", "path"].map(String::from));
+            factors
+                .push(Vec::from_iter(self.matching_files()?.iter().map(|it| fields_of_file(it))));
+            self.inputs.push((FILE_INPUT.into(), PATH_TEMPLATE.into()));
+            let path = input_placeholder(FILE_INPUT);
+            for argument in &mut self.arguments {
+                let places = [("{file}", path.as_bytes())];
+                let filled = substitute(argument.as_bytes(), &places, usize::MAX);
+                *argument = OsString::from_vec(filled.unwrap_or_default());
+            }
+        }
+        for (name, values) in &self.parameters {
+            let wrong = |why: &str| Error::invalid(format!("--param {name} {why}"));
+            if name.is_empty() || name.contains(['{', '}']) || header.contains(name) {
+                return Err(wrong("needs a name of its own, without braces"));
+            } else if values.is_empty() || values.iter().any(|it| it.as_bytes().contains(&0)) {
+                return Err(wrong("has no values, or one with a NUL byte"));
+            }
+            header.push(name.clone());
+            factors.push(values.iter().map(|it| it.as_bytes().to_vec()).collect());
+        }
+        let count = factors.iter().try_fold(1_usize, |count, it| count.checked_mul(it.len()));
+        let Some(count) = count.filter(|it| *it <= ROWS) else {
+            return Err(Error::invalid(format!("the combinations are more than {ROWS}"))
+                .with_hint("use --array, and let each task compute its values"));
+        };
+        let row = |position: usize| {
+            let mut step = count;
+            let fields = factors.iter().map(|values| {
+                step /= values.len();
+                &values[position / step % values.len()][..]
+            });
+            Vec::from_iter(fields).join(&0)
+        };
+        self.tasks = Tasks::List(Arc::new(TaskList::of(Some(header), (0..count).map(row))?));
+        Ok(())
+    }
+
+    /// Returns the files of all patterns in the order of their paths, each once.
+    fn matching_files(&mut self) -> Result<Vec<PathBuf>> {
+        let options =
+            glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+        let mut files = Vec::new();
+        for pattern in &self.file_patterns {
+            let wrong = |why: String| Error::invalid(format!("--each-file {pattern:?} {why}"));
+            // The name of a file that exists may look like a pattern.
+            let path = super::row_files::with_home(pattern.as_bytes());
+            let text = path.to_string_lossy();
+            let text = if path.exists() { glob::Pattern::escape(&text) } else { text.into_owned() };
+            let found = glob::glob_with(&text, options)
+                .map_err(|it| wrong(format!("is wrong: {}", it.msg)))?;
+            let (before, wants_folders) = (files.len(), pattern.ends_with('/'));
+            for path in found {
+                let path = path.map_err(|it| {
+                    Error::cannot(format!("list {}", it.path().display()), it.error())
+                })?;
+                files.extend((path.is_dir() == wants_folders).then_some(path));
+            }
+            if files.len() == before {
+                return Err(wrong("matches no file".into()).with_hint(
+                    "write a pattern in quotes, such as 'photos/*.png'; one that ends with / matches folders",
+                ));
+            }
+            self.notes.add(NoteKind::Files, unmatched_names(&files[before..]));
+        }
+        files.sort();
+        files.dedup();
+        Ok(files)
+    }
+
+    /// Takes over the tasks of a job that this one follows.
+    pub(super) fn take_tasks(&mut self, tasks: &JobTasks) {
+        let end = tasks.origins.last().map_or(1, |run| run.end);
+        let count = match &tasks.list {
+            Some(list) => {
+                self.tasks = Tasks::List(Arc::clone(list));
+                list.lines().count() as u64
+            }
+            None => {
+                let (first, last) = (tasks.array.first, tasks.at_origin(end - 1).0);
+                (self.tasks, self.step) = (Tasks::Array { first, last }, Some(tasks.array.step));
+                end
+            }
+        };
+        self.chosen = (tasks.count() < count).then(|| tasks.origins.clone());
+    }
+
+    /// Returns true if a cell of this input may only be a local path, whatever it looks like.
+    pub(super) fn has_only_paths(&self, input: &str) -> bool {
+        input == FILE_INPUT && !self.file_patterns.is_empty()
+    }
+}
+
+fn fields_of_file(path: &std::path::Path) -> Vec<u8> {
+    let path: PathBuf = path.components().collect();
+    let fields = [path.file_stem(), path.file_name(), Some(path.as_os_str())];
+    fields.map(|it| it.unwrap_or_default().as_bytes()).join(&0)
+}
+
+/// Warns of a file next to the matching ones whose name is not UTF-8, which no pattern can match.
+fn unmatched_names(files: &[PathBuf]) -> Option<String> {
+    let mut folders = Vec::from_iter(files.iter().filter_map(|it| it.parent()));
+    folders.dedup();
+    let entries =
+        folders.into_iter().flat_map(|it| std::fs::read_dir(std::path::Path::new(".").join(it)));
+    let odd = entries.flatten().flatten().find(|it| it.file_name().to_str().is_none())?;
+    Some(format!("{:?} is no task, because its name is not UTF-8: rename it", odd.path()))
+}
+
+/// Fails unless a job has the tasks of one that it follows.
+pub(super) fn check_same_tasks(own: &JobTasks, followed: &JobTasks, name: &str) -> Result<()> {
+    let hint = "leave its own list out: --after-each takes the tasks of that job";
+    let wrong = |why: String| {
+        Err(Error::invalid(format!("job {name} has other tasks: {why}")).with_hint(hint))
+    };
+    let shown = |(index, line): (u64, Option<&[u8]>)| match line {
+        Some(line) => format!("{:?}", String::from_utf8_lossy(line).replace('\0', ",")),
+        None => format!("number {index}"),
+    };
+    if own.count() != followed.count() {
+        return wrong(format!("{} of them, and this job has {}", followed.count(), own.count()));
+    }
+    let is_same_array = (own.array, &own.origins) == (followed.array, &followed.origins);
+    if is_same_array && own.list.is_none() && followed.list.is_none() {
+        return Ok(());
+    }
+    match own.iter().zip(followed.iter()).find(|(own, other)| own != other) {
+        Some((own, other)) => wrong(format!("{} in place of {}", shown(other), shown(own))),
+        None if own.origins != followed.origins => {
+            wrong("they are chosen from another array".into())
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,65 @@
+//! Parses the values of `--param`.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use crate::error::{Error, Result};
+
+/// The most numbers of one range.
+const NUMBERS: i64 = 10_000_000;
+
+/// Parses `NAME=A,B,…`. A value may be a range of whole numbers such as `1..5`, and `\,` is a comma.
+pub(super) fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
+    let wrong = |why: &str| {
+        Error::invalid(format!("--param {text:?} {why}"))
+            .with_hint("write NAME=VALUE,VALUE or NAME=FIRST..LAST")
+    };
+    let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
+    let name = parts.next().and_then(|it| str::from_utf8(it).ok());
+    let (Some(name), Some(list)) = (name, parts.next()) else { return Err(wrong("has no values")) };
+    let mut values = Vec::new();
+    for word in words(list) {
+        match range(&word) {
+            _ if word.is_empty() => return Err(wrong("has an empty value")),
+            Some((first, last)) if (0..NUMBERS).contains(&last.saturating_sub(first)) => {
+                values.extend((first..=last).map(|it| it.to_string().into()));
+            }
+            Some(_) => return Err(wrong("has a range that is empty or too long")),
+            None => values.push(OsString::from_vec(word)),
+        }
+    }
+    Ok((name.to_owned(), values))
+}
+
+fn words(list: &[u8]) -> Vec<Vec<u8>> {
+    let mut words: Vec<Vec<u8>> = Vec::new();
+    for piece in list.split(|it| *it == b',') {
+        match words.last_mut().filter(|last| last.ends_with(b"\\")) {
+            Some(last) => _ = last.splice(last.len() - 1.., [b','].iter().chain(piece).copied()),
+            None => words.push(piece.to_vec()),
+        }
+    }
+    words
+}
+
+/// Returns the ends of a range whose numbers would be written just as they are.
+fn range(word: &[u8]) -> Option<(i64, i64)> {
+    let (first, last) = str::from_utf8(word).ok()?.split_once("..")?;
+    let number = |text: &str| text.parse::<i64>().ok().filter(|it| it.to_string() == text);
+    number(first).zip(number(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_words_or_ranges() {
+        let values = |text: &str| read(text.as_ref()).ok().map(|it| it.1.join("|".as_ref()));
+        assert_eq!(values("a=0.10,x=y,-1..1").unwrap(), "0.10|x=y|-1|0|1");
+        assert_eq!(values(r"a=b\,c,../d,01..03").unwrap(), "b,c|../d|01..03");
+        for wrong in ["a", "a=", "a=1,,2", "a=3..1", "a=0..99999999999"] {
+            assert_eq!(values(wrong), None, "{wrong}");
+        }
+    }
+}

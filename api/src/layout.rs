@@ -1,0 +1,302 @@
+//! Fetches the outputs of a job's tasks to paths that are made of their rows.
+//!
+//! This file reads and fills the patterns. `fetch.rs` plans and writes the files, and `record.rs`
+//! remembers them for the next time.
+
+mod fetch;
+mod record;
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+
+use client::{JobTasks, OutputAt, output_at, output_path};
+use node::text::{first_few, is_url};
+use proto::description::{PATH_BYTES, PlaceholderValues};
+use proto::segment::Output;
+use proto::status::OutputKind;
+
+use crate::error::{Error, Result};
+
+/// The local path for an output of each task, such as `results/{sample}.bam`. See
+/// [`Job::lay_out`](crate::Job::lay_out).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// The output's path in its task, unless the pattern is to choose it.
+    output: Option<Vec<u8>>,
+    /// The folder that the pattern names before any placeholder, and the rest of it.
+    folder: PathBuf,
+    rest: Vec<u8>,
+}
+
+/// The placeholders that the tasks of a job have.
+struct Places<'a> {
+    tasks: &'a JobTasks,
+    columns: Option<Vec<(u32, String)>>,
+}
+
+impl Layout {
+    /// Reads `[OUTPUT=]PATH`. Both may have `{task}`, `{index}`, `{line}` and the columns of a table.
+    ///
+    /// `OUTPUT` is a file or folder that the task has left, or `stdout`. Without it, a path that ends with
+    /// `/` gets all files of the task, and another path its only file or the one with a like name.
+    /// A path that begins with `./` or `/` may contain `=`.
+    pub fn parse(text: impl AsRef<OsStr>) -> Result<Layout> {
+        let (text, bytes) = (text.as_ref(), text.as_ref().as_bytes());
+        let is_path = [&b"/"[..], b"./", b"../"].iter().any(|it| bytes.starts_with(it));
+        let (output, path) = match bytes.iter().position(|it| *it == b'=').filter(|_| !is_path) {
+            Some(at) => (Some(node::text::tidy_path(&bytes[..at])), &bytes[at + 1..]),
+            None => (None, bytes),
+        };
+        if path.is_empty() || output.as_ref().is_some_and(Vec::is_empty) || is_url(path) {
+            return Err(Error::invalid(format!("{text:?} is no local path for outputs"))
+                .with_hint("write a path such as results/{sample}.bam, or stdout={sample}.txt"));
+        }
+        let literal = path.iter().position(|it| *it == b'{').unwrap_or(path.len());
+        let (folder, rest) = path
+            .split_at(path[..literal].iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1));
+        Ok(Layout { output, folder: crate::command::with_home(folder), rest: rest.to_vec() })
+    }
+
+    fn takes_all(&self) -> bool {
+        self.rest.is_empty() || self.rest.ends_with(b"/")
+    }
+
+    fn pattern(&self) -> PathBuf {
+        self.folder.join(OsStr::from_bytes(&self.rest))
+    }
+
+    /// Returns the path for a task.
+    fn path(&self, task: u64, values: &PlaceholderValues) -> Result<PathBuf> {
+        let filled = values.fill(&self.rest, PATH_BYTES);
+        let wrong = |why: &str| {
+            let path = self.folder.join(OsStr::from_bytes(filled.as_ref().unwrap_or(&self.rest)));
+            Error::invalid(format!("the path {path:?} of task {task} {why}"))
+                .with_hint("use another column, or {task}")
+        };
+        let filled = filled.as_deref().ok_or_else(|| wrong("is too long"))?;
+        let mut parts = Vec::from_iter(filled.split(|it| *it == b'/'));
+        parts.truncate(parts.len() - usize::from(self.takes_all()));
+        if filled.starts_with(b"/") || parts.contains(&&b".."[..]) {
+            return Err(wrong("leads out of its folder"));
+        } else if parts.contains(&&b""[..]) || parts.last() == Some(&&b"."[..]) {
+            return Err(wrong("lacks a name"));
+        } else if parts.iter().any(|it| it.len() > 255) {
+            return Err(wrong("is too long"));
+        }
+        let path = self.folder.join(OsStr::from_bytes(filled));
+        Ok(path.components().filter(|it| *it != Component::CurDir).collect())
+    }
+
+    /// Returns the paths for the outputs of a task. The list is empty if it lacks the wanted ones.
+    fn place(
+        &self,
+        (task, values): (u64, &PlaceholderValues),
+        outputs: &[Output],
+    ) -> Result<Vec<(PathBuf, Output)>> {
+        let path = self.path(task, values)?;
+        let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
+        let files = || Vec::from_iter(outputs.iter().filter(|it| !is_stream(it)).cloned());
+        let found = match &self.output {
+            Some(name) => {
+                values.fill(name, PATH_BYTES).and_then(|it| output_at(outputs.to_vec(), &it))
+            }
+            None if self.takes_all() => Some(OutputAt::Folder(files())),
+            None => like_file(task, files(), &path)?.map(OutputAt::One),
+        };
+        Ok(match found {
+            None => Vec::new(),
+            Some(OutputAt::One(output)) if self.takes_all() => {
+                vec![(path.join(name_of(&output).file_name().unwrap_or_default()), output)]
+            }
+            Some(OutputAt::One(output)) => vec![(path, output)],
+            Some(OutputAt::Folder(inside)) => {
+                let is_inside = |it: &Output| {
+                    name_of(it).components().all(|it| matches!(it, Component::Normal(_)))
+                };
+                let files =
+                    inside.into_iter().filter(|it| it.kind != OutputKind::Folder && is_inside(it));
+                files.map(|it| (path.join(name_of(&it)), it)).collect()
+            }
+        })
+    }
+}
+
+fn name_of(output: &Output) -> &Path {
+    Path::new(OsStr::from_bytes(output_path(output)))
+}
+
+/// Returns the only file of a task, or else the only one with the name or the extension of `path`.
+fn like_file(task: u64, mut files: Vec<Output>, path: &Path) -> Result<Option<Output>> {
+    files.retain(|it| it.kind != OutputKind::Folder);
+    // A task that lacks its main file must not give a log in place of it.
+    let is_other_kind =
+        |it: &Output| name_of(it).extension().zip(path.extension()).is_some_and(|it| it.0 != it.1);
+    let likenesses: [&dyn Fn(&Output) -> bool; 3] = [
+        &|it| files.len() == 1 && !is_other_kind(it),
+        &|it| name_of(it).file_name() == path.file_name(),
+        &|it| name_of(it).extension() == path.extension(),
+    ];
+    for is_like in likenesses {
+        if let [only] = Vec::from_iter(files.iter().filter(|it| is_like(it)))[..] {
+            return Ok(Some(only.clone()));
+        }
+    }
+    if files.iter().all(is_other_kind) {
+        return Ok(None);
+    }
+    let names = first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
+    Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
+        .with_hint("choose one with OUTPUT=PATH, or take all with a path that ends with /"))
+}
+
+impl<'a> Places<'a> {
+    /// Fails if a layout has a placeholder that the tasks lack.
+    fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Places<'a>> {
+        let named =
+            |header: &[String]| (0..).zip(header.to_vec()).filter(|it| !it.1.is_empty()).collect();
+        let places = Places { tasks, columns: tasks.header().map(named) };
+        let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start));
+        let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
+        for text in layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest])) {
+            let rest = proto::description::substitute(text, &known, usize::MAX).unwrap_or_default();
+            let rest = String::from_utf8_lossy(&rest);
+            if let Some((name, _)) = rest.split_once('{').and_then(|it| it.1.split_once('}')) {
+                let known = Vec::from_iter(known.iter().map(|it| it.0)).join(" ");
+                return Err(Error::invalid(format!(
+                    "the tasks have no {{{name}}} for the path of their outputs"
+                ))
+                .with_hint(format!("they have {known}")));
+            }
+        }
+        Ok(places)
+    }
+
+    fn values(&self, task: u64, origin: u64) -> PlaceholderValues {
+        let mut values = self.tasks.values(origin, self.columns.as_deref());
+        values.add("{task}".to_owned(), task.to_string().into_bytes());
+        values
+    }
+}
+
+/// The paths that tasks have claimed, each with its task.
+#[derive(Default)]
+struct Claims(BTreeMap<PathBuf, u64>);
+
+impl Claims {
+    /// Fails if the path is taken, or is a folder of another, or has one as its folder.
+    fn add(&mut self, path: &Path, task: u64) -> Result<()> {
+        let later = self.0.range(path.to_owned()..).next().filter(|it| it.0.starts_with(path));
+        let earlier =
+            || self.0.range(..path.to_owned()).next_back().filter(|it| path.starts_with(it.0));
+        let Some((taken, other)) = later.or_else(earlier) else {
+            self.0.insert(path.to_owned(), task);
+            return Ok(());
+        };
+        let (first, second, path) = (task.min(*other), task.max(*other), path.min(taken));
+        let both = if first == second {
+            format!("two outputs of task {task}")
+        } else {
+            format!("tasks {first} and {second}")
+        };
+        Err(Error::invalid(format!("{both} would both write {path:?}"))
+            .with_hint("add a column that tells them apart, or {task}"))
+    }
+}
+
+/// Finds the mistakes that show before a job has run.
+pub(crate) fn check(layouts: &[Layout], tasks: &JobTasks) -> Result<()> {
+    let (places, mut claims) = (Places::of(tasks, layouts)?, Claims::default());
+    // An array may have more tasks than memory has room for, and its first two show a clash.
+    let count = if tasks.list.is_some() { u64::MAX } else { 2 };
+    for (task, origin) in (0..count).zip(tasks.origins.iter().cloned().flatten()) {
+        for layout in layouts {
+            let path = layout.path(task, &places.values(task, origin))?;
+            if !layout.takes_all() {
+                claims.add(&path, task)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use client::TaskList;
+    use proto::segment::OutputContent;
+
+    use super::*;
+
+    fn samples(names: &[&str]) -> JobTasks {
+        let list = TaskList::of(Some(vec!["sample".into()]), names.iter()).unwrap();
+        let origins = std::iter::once(0..names.len() as u64).collect();
+        JobTasks { list: Some(Arc::new(list)), array: Default::default(), origins }
+    }
+
+    #[test]
+    fn a_path_stays_in_its_folder_and_belongs_to_one_task() {
+        for (pattern, names, wanted) in [
+            ("out/{sample}.bam", &["a", "b/c", "./d", "", "..."][..], ""),
+            ("out/{sample}/", &["a", "a"], ""),
+            ("{sample}.bam", &["a", "../b"], "task 1 leads out"),
+            ("{sample}.bam", &["/etc/b"], "leads out"),
+            ("out/.{sample}/x", &["."], "leads out"),
+            ("out/{sample}", &[""], "lacks a name"),
+            ("out/{sample}/x", &["a/"], "lacks a name"),
+            ("out/{sample}", &["a", "b", "./a"], "tasks 0 and 2 would both write \"out/a\""),
+            ("out/{sample}", &["a/b", "a-b", "a"], "tasks 0 and 2 would both write \"out/a\""),
+            ("out/{sample}", &["a", "a-b", "a/b"], "tasks 0 and 2 would both write \"out/a\""),
+            ("out/x", &["a", "b"], "tasks 0 and 1"),
+            ("{smaple}", &["a"], "no {smaple}"),
+            ("{sample}", &["x".repeat(256).as_str()], "too long"),
+        ] {
+            let found = check(&[Layout::parse(pattern).unwrap()], &samples(names));
+            let found = found.err().map(|it| it.to_string()).unwrap_or_default();
+            assert!(
+                found.contains(wanted) && found.is_empty() == wanted.is_empty(),
+                "{pattern}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_pattern_chooses_the_outputs() {
+        let tasks = samples(&["s1"]);
+        let placed = |pattern: &str, names: &str| {
+            let file = |name: &str| {
+                let content = OutputContent::Packed(Vec::new());
+                Output {
+                    kind: OutputKind::File,
+                    name: name.into(),
+                    mode: 0,
+                    is_cut: false,
+                    content,
+                }
+            };
+            let (layout, outputs) =
+                (Layout::parse(pattern)?, Vec::from_iter(names.split(' ').map(file)));
+            let placed = layout.place((0, &Places::of(&tasks, &[])?.values(0, 0)), &outputs)?;
+            let shown =
+                placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
+            Ok::<_, Error>(Vec::from_iter(shown).join(" "))
+        };
+        for (pattern, names, wanted) in [
+            ("{sample}.bam", "out.bam", "out.bam>s1.bam"),
+            ("{sample}.bam", "out", "out>s1.bam"),
+            ("{sample}.bam", "out.log", ""),
+            ("{sample}.bam", "out.bam out.log", "out.bam>s1.bam"),
+            ("{sample}.bam", "s1.bam tmp.bam", "s1.bam>s1.bam"),
+            ("a/b=r/{sample}", "a/b a/c", "a/b>r/s1"),
+            ("a=r/{sample}", "a/b a/c d", "b>r/s1/b c>r/s1/c"),
+            ("{sample}.x=r/", "s1.x s2.x", "s1.x>r/s1.x"),
+            ("./n={task}/", "a/b c", "a/b>n=0/a/b c>n=0/c"),
+            ("stdout={sample}.txt", "a", "stdout>s1.txt"),
+        ] {
+            assert_eq!(placed(pattern, names).unwrap(), wanted, "{pattern}");
+        }
+        assert!(placed("{sample}.bam", "a.bam b.bam").is_err());
+    }
+}

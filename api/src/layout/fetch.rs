@@ -1,0 +1,250 @@
+//! Writes the files of layouts. A first pass finds all paths, so that a mistake changes nothing.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use client::{Client, Lineage, content_id, local_id, output_length};
+use node::logic::numbering::Numbering;
+use node::text::first_few;
+use proto::segment::Output;
+use proto::status::{OutputKind, TaskState};
+use roaring::RoaringTreemap;
+
+use super::record::Record;
+use super::{Claims, Layout, Places, name_of};
+use crate::blocking::Job;
+use crate::error::{Error, ErrorKind, Result};
+use crate::transfer::Transferred;
+
+struct Fetch<'a> {
+    client: &'a Client,
+    whole: &'a Lineage,
+    layouts: &'a [Layout],
+    places: Places<'a>,
+}
+
+/// The outcome of the first pass.
+#[derive(Default)]
+struct Plan {
+    claims: Claims,
+    /// The paths that lack their content.
+    wanted: BTreeSet<PathBuf>,
+    /// For each layout, the tasks that lack its outputs.
+    lacking: Vec<Vec<u64>>,
+    /// An example of what a task has in place of them.
+    example: Vec<String>,
+    links: Vec<String>,
+    cut: Vec<String>,
+}
+
+/// The outputs of a task for one layout: its position, the task, and each output with its path.
+type Visit<'a> = dyn FnMut(usize, u64, &[Output], Vec<(PathBuf, Output)>) -> Result<()> + 'a;
+
+/// # Outputs by sample
+impl Job {
+    /// Fetches outputs of the done tasks to paths such as `results/{sample}.bam`, as far as those lack
+    /// them. Returns remarks for people.
+    ///
+    /// It writes nothing if two tasks have the same path, or if a row leads out of the folder. It
+    /// replaces only files that it has written itself for a job of this name, unless `overwrites` is true.
+    pub fn lay_out(&self, layouts: &[Layout], overwrites: bool) -> Result<Vec<String>> {
+        self.lay_out_with(layouts, overwrites, &mut |_| {})
+    }
+
+    /// Works like [`Job::lay_out`], and reports the progress.
+    #[doc(hidden)]
+    pub fn lay_out_with(
+        &self,
+        layouts: &[Layout],
+        overwrites: bool,
+        progress: &mut dyn FnMut(Transferred),
+    ) -> Result<Vec<String>> {
+        let (client, whole) = (&self.cluster.with_umask(), &self.whole()?);
+        let (tasks, summary) = (client.tasks_of(whole)?, whole.summary());
+        let fetch = Fetch { client, whole, layouts, places: Places::of(&tasks, layouts)? };
+        let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
+        let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
+        let mut records = Vec::from_iter(layouts.iter().map(|it| Record::load(it, &summary.name)));
+        let plan = fetch.plan(&done, &mut records, overwrites)?;
+        for (layout, lacking) in layouts.iter().zip(&plan.lacking) {
+            if done_count > 0 && lacking.len() as u64 == done_count {
+                return Err(nothing_fits(layout, &plan.example));
+            }
+        }
+        let written = fetch.write(&plan, &mut records, progress);
+        let leftovers =
+            records.iter_mut().flat_map(|it| it.leftovers(|path| plan.claims.0.contains_key(path)));
+        let leftovers = Vec::from_iter(leftovers);
+        // Without its record, the next fetch compares the files.
+        records.iter().for_each(|it| _ = it.save());
+        written?;
+        let (new, all) = (plan.wanted.len(), plan.claims.0.len());
+        let mut notes = vec![format!(
+            "{new} of {all} files fetched{}",
+            if new < all { "; the others were there already" } else { "" }
+        )];
+        if done_count < summary.task_count {
+            notes.push(format!(
+                "only {done_count} of {} tasks are done; the others have no files",
+                summary.task_count
+            ));
+        }
+        for (layout, lacking) in layouts.iter().zip(plan.lacking) {
+            let what = format!("done tasks have no output for {}", layout.pattern().display());
+            notes.extend(counted(lacking.iter().map(u64::to_string).collect(), &what));
+        }
+        notes.extend(counted(
+            leftovers,
+            "files are from an earlier fetch, and belong to no done task now",
+        ));
+        notes.extend(counted(plan.links, "symbolic links are left out"));
+        notes.extend(counted(
+            plan.cut,
+            "files lack their middle, because their task printed more than is kept",
+        ));
+        notes.extend(self.part_note()?);
+        Ok(notes)
+    }
+}
+
+fn counted(all: Vec<String>, what: &str) -> Option<String> {
+    (!all.is_empty()).then(|| format!("{} {what}: {}", all.len(), first_few(all)))
+}
+
+fn nothing_fits(layout: &Layout, example: &[String]) -> Error {
+    let (pattern, example) = (layout.pattern(), first_few(example.to_vec()));
+    let has = if example.is_empty() { String::new() } else { format!("; one has {example}") };
+    let (text, hint) = match &layout.output {
+        Some(name) => (
+            format!("no task has the output {:?}{has}", String::from_utf8_lossy(name)),
+            "write OUTPUT=PATH; if the = belongs to the path, begin that with ./",
+        ),
+        None => (
+            format!("no task has a file for {pattern:?}{has}"),
+            "name it with OUTPUT=PATH, or stdout=PATH; files are kept in $REMUDA_OUTPUTS, or by --output",
+        ),
+    };
+    Error::new(ErrorKind::NotFound, text).with_hint(hint)
+}
+
+impl Fetch<'_> {
+    fn each_task(&self, tasks: &[Range<u64>], visit: &mut Visit<'_>) -> Result<()> {
+        let origins = Numbering::of(self.places.tasks.origins.iter().cloned());
+        let mut visit_task = |task: u64, outputs: &[Output]| {
+            let values = self.places.values(task, origins.number(task).unwrap_or(task));
+            let mut layouts = self.layouts.iter().enumerate();
+            layouts.try_for_each(|(at, it)| {
+                visit(at, task, outputs, it.place((task, &values), outputs)?)
+            })
+        };
+        let (mut outputs, mut seen) =
+            (self.client.outputs_in(self.whole, tasks), RoaringTreemap::new());
+        while let Some(task) = outputs.next_task()? {
+            seen.insert(task.task_index);
+            visit_task(task.task_index, &task.outputs)?;
+        }
+        tasks
+            .iter()
+            .cloned()
+            .flatten()
+            .filter(|it| !seen.contains(*it))
+            .try_for_each(|it| visit_task(it, &[]))
+    }
+
+    fn plan(&self, done: &[Range<u64>], records: &mut [Record], overwrites: bool) -> Result<Plan> {
+        let mut plan = Plan { lacking: vec![Vec::new(); self.layouts.len()], ..Plan::default() };
+        let mut foreign = Vec::new();
+        self.each_task(done, &mut |layout, task, outputs, placed| {
+            if placed.is_empty() {
+                plan.lacking[layout].push(task);
+                plan.example = outputs.iter().map(|it| name_of(it).display().to_string()).collect();
+            }
+            for (path, output) in placed {
+                let shown = || path.display().to_string();
+                if output.kind == OutputKind::Link {
+                    plan.links.push(shown());
+                    continue;
+                }
+                plan.claims.add(&path, task)?;
+                plan.cut.extend(output.is_cut.then(shown));
+                match standing(&path, &output, &mut records[layout])? {
+                    Standing::Equal => continue,
+                    Standing::Foreign if !overwrites => foreign.push(shown()),
+                    Standing::Foreign | Standing::Free => {}
+                }
+                plan.wanted.insert(path);
+            }
+            Ok(())
+        })?;
+        match counted(foreign, "files exist with other content") {
+            Some(text) => {
+                Err(Error::invalid(text).with_hint("move them away, or fetch with --overwrite"))
+            }
+            None => Ok(plan),
+        }
+    }
+
+    fn write(
+        &self,
+        plan: &Plan,
+        records: &mut [Record],
+        progress: &mut dyn FnMut(Transferred),
+    ) -> Result<()> {
+        let tasks = BTreeSet::from_iter(plan.wanted.iter().map(|path| plan.claims.0[path]));
+        let mut runs = Vec::new();
+        tasks.into_iter().for_each(|task| node::logic::ranges::push(&mut runs, task..task + 1));
+        let (mut folders, mut so_far) = (BTreeSet::new(), client::TreeProgress::default());
+        self.each_task(&runs, &mut |layout, _, _, placed| {
+            for (path, output) in placed
+                .into_iter()
+                .filter(|it| it.1.kind != OutputKind::Link && plan.wanted.contains(&it.0))
+            {
+                let folder = Path::new(".").join(path.parent().unwrap_or(&path));
+                if folders.insert(folder.clone()) {
+                    std::fs::create_dir_all(&folder)
+                        .map_err(|it| Error::cannot(format!("make {}", folder.display()), &it))?;
+                    _ = client::remove_leftovers(&folder);
+                }
+                self.client.get_output(&output, &path, &mut |_| {})?;
+                records[layout].set(&path, content_id(&output)?);
+                so_far.files += 1;
+                so_far.bytes += output_length(&output);
+                progress(Transferred::of_folder(so_far));
+            }
+            Ok(())
+        })
+    }
+}
+
+/// What is at the path for an output.
+enum Standing {
+    Equal,
+    /// Nothing, or what an earlier fetch has written.
+    Free,
+    Foreign,
+}
+
+fn standing(path: &Path, output: &Output, record: &mut Record) -> Result<Standing> {
+    let now = match path.symlink_metadata() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Standing::Free),
+        Err(error) => return Err(Error::cannot(format!("write {}", path.display()), &error)),
+        Ok(now) if now.is_symlink() => return Ok(Standing::Foreign),
+        Ok(now) if !now.is_file() => {
+            return Err(Error::invalid(format!("{} exists, and is no file", path.display()))
+                .with_hint("end the path with / to write into a folder"));
+        }
+        Ok(now) => now,
+    };
+    let (wanted, written) = (content_id(output)?, record.content(path, &now));
+    let content = match written {
+        Some((content, true)) => content,
+        None if now.len() != output_length(output) => return Ok(Standing::Foreign),
+        _ => local_id(path)?,
+    };
+    if content == wanted {
+        record.set(path, content);
+        return Ok(Standing::Equal);
+    }
+    Ok(if written.is_some_and(|it| it.0 == content) { Standing::Free } else { Standing::Foreign })
+}

@@ -1,0 +1,71 @@
+//! Remembers the files that a layout has written. Only those may be replaced without a flag, and need
+//! not be read to know their content. The record is a cache: without it, files are compared.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use proto::digest::Digest;
+use proto::ids::FileId;
+use proto::status::BlockKind;
+
+use super::Layout;
+
+/// The inode, the length and the time of the last change. No program can set that time.
+type Stamp = (u64, u64, i64, i64);
+
+/// The files of one layout for jobs of one name.
+pub(super) struct Record {
+    place: Option<PathBuf>,
+    /// For each path, the UUID of the content that it was given.
+    files: BTreeMap<Vec<u8>, (u128, Stamp)>,
+}
+
+fn stamp_of(it: &Metadata) -> Stamp {
+    (it.ino(), it.len(), it.ctime(), it.ctime_nsec())
+}
+
+impl Record {
+    pub(super) fn load(layout: &Layout, job_name: &str) -> Record {
+        let (here, pattern) = (std::env::current_dir().unwrap_or_default(), layout.pattern());
+        let key = format!("{:?}", (here.join(&pattern), pattern, &layout.output, job_name));
+        let name = Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string();
+        let place = crate::cache::folder("fetched").map(|it| it.join(name));
+        let stored = place.as_ref().and_then(|it| std::fs::read(it).ok()).unwrap_or_default();
+        Record { place, files: postcard::from_bytes(&stored).unwrap_or_default() }
+    }
+
+    /// Returns the content that a path was given, and true if the file certainly still has it.
+    pub(super) fn content(&self, path: &Path, now: &Metadata) -> Option<(FileId, bool)> {
+        let (file, stamp) = self.files.get(path.as_os_str().as_bytes())?;
+        Some((FileId(*file), *stamp == stamp_of(now)))
+    }
+
+    pub(super) fn set(&mut self, path: &Path, content: FileId) {
+        if let Ok(now) = path.symlink_metadata() {
+            self.files.insert(path.as_os_str().as_bytes().to_vec(), (content.0, stamp_of(&now)));
+        }
+    }
+
+    /// Returns the files that still exist although they are not wanted, and forgets those that are gone.
+    pub(super) fn leftovers(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Vec<String> {
+        let mut left = Vec::new();
+        self.files.retain(|path, _| {
+            let path = Path::new(std::ffi::OsStr::from_bytes(path));
+            let is_left = !is_wanted(path) && path.exists();
+            left.extend(is_left.then(|| path.display().to_string()));
+            is_left || is_wanted(path)
+        });
+        left
+    }
+
+    pub(super) fn save(&self) -> Option<()> {
+        let place = self.place.as_ref()?;
+        std::fs::create_dir_all(place.parent()?).ok()?;
+        let mut file = tempfile::NamedTempFile::new_in(place.parent()?).ok()?;
+        std::io::Write::write_all(&mut file, &postcard::to_stdvec(&self.files).ok()?).ok()?;
+        file.persist(place).ok().map(drop)
+    }
+}

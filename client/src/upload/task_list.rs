@@ -1,0 +1,125 @@
+//! The tasks of a job in memory: their numbers, and their lines or rows.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use proto::description::{Array, JobDescription, Lines, PlaceholderValues, Runtime};
+use proto::ids::TaskIndex;
+
+use super::error::DraftError;
+use super::lines::LineIndex;
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::whole::Lineage;
+
+/// Lines as a job stores them. NUL bytes separate the fields of a row.
+#[derive(Clone, Debug)]
+pub struct TaskList {
+    /// The names of the columns, if the lines are rows.
+    pub header: Option<Vec<String>>,
+    pub(super) text: Vec<u8>,
+    /// The start of each line and the end of the text, as little-endian `u64` values.
+    pub(super) offsets: Vec<u8>,
+}
+
+/// The tasks of a first job.
+#[derive(Clone, Debug)]
+pub struct JobTasks {
+    /// Their lines, if they have any.
+    pub list: Option<Arc<TaskList>>,
+    pub array: Array,
+    /// The positions in the array or the list that are tasks.
+    pub origins: Vec<Range<u64>>,
+}
+
+impl TaskList {
+    /// Creates a list of lines, which may contain line feeds.
+    pub fn of(
+        header: Option<Vec<String>>,
+        lines: impl Iterator<Item: AsRef<[u8]>>,
+    ) -> Result<TaskList, DraftError> {
+        let (text, index) = LineIndex::join(lines)?;
+        Ok(TaskList { header, text, offsets: index.offsets })
+    }
+
+    /// Returns the line at a position, without its line feed.
+    #[must_use]
+    pub fn line(&self, origin: u64) -> Option<&[u8]> {
+        let offsets = self.offsets.as_chunks().0;
+        let offset = |at: u64| Some(u64::from_le_bytes(*offsets.get(at as usize)?) as usize);
+        let line = self.text.get(offset(origin)?..offset(origin + 1)?)?;
+        Some(line.strip_suffix(b"\n").unwrap_or(line))
+    }
+
+    /// Iterates over the lines.
+    pub fn lines(&self) -> impl Iterator<Item = &[u8]> {
+        (0..).map_while(|origin| self.line(origin))
+    }
+}
+
+impl JobTasks {
+    /// Returns the tasks of a job that has `task_count` of them.
+    pub(crate) fn of(job: &JobDescription, task_count: u64, list: Option<TaskList>) -> JobTasks {
+        let all = || std::iter::once(0..task_count).collect();
+        let origins = job.retry.as_ref().map_or_else(all, |it| it.tasks.clone());
+        JobTasks { list: list.map(Arc::new), array: job.array, origins }
+    }
+
+    /// Returns the number of tasks.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.origins.iter().map(|run| run.end - run.start).sum()
+    }
+
+    /// Iterates over the `{index}` and the line of each task.
+    pub fn iter(&self) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+        self.origins.iter().cloned().flatten().map(|origin| self.at_origin(origin))
+    }
+
+    /// Returns the `{index}` and the line at a position of the array or the list.
+    #[must_use]
+    pub fn at_origin(&self, origin: u64) -> (u64, Option<&[u8]>) {
+        (self.array.number(TaskIndex(origin)), self.list.as_ref().and_then(|it| it.line(origin)))
+    }
+
+    /// Returns the values of the placeholders there.
+    #[must_use]
+    pub fn values(&self, origin: u64, columns: Option<&[(u32, String)]>) -> PlaceholderValues {
+        let (index, line) = self.at_origin(origin);
+        PlaceholderValues::new(columns, index, line.map(<[u8]>::to_vec))
+    }
+
+    /// Returns the names of the columns, if the tasks are rows.
+    #[must_use]
+    pub fn header(&self) -> Option<&[String]> {
+        self.list.as_ref()?.header.as_deref()
+    }
+}
+
+impl Client {
+    /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
+    pub fn tasks_of(&self, whole: &Lineage) -> Result<JobTasks, ClientError> {
+        let full = self.describe_fully(whole.id())?.0;
+        let (columns, job) = (full.options().columns, self.whole_description(full.description)?);
+        // The lines of calls are their arguments.
+        let lines = job.lines.filter(|_| !matches!(job.runtime, Runtime::Calls(_)));
+        let mut list = lines.map(|it| self.task_list(it)).transpose()?;
+        if let (Some(list), Some(used)) = (&mut list, columns) {
+            let mut header = self.labels(whole.id())?.header;
+            if header.is_empty() {
+                // A job of a release before 0.4.0 knows only the columns that it uses.
+                let width = list.line(0).map_or(0, |it| it.split(|byte| *byte == 0).count());
+                let name = |at| used.iter().find(|it| it.0 as usize == at).map(|it| it.1.clone());
+                header = (0..width).map(|at| name(at).unwrap_or_default()).collect();
+            }
+            list.header = Some(header);
+        }
+        Ok(JobTasks::of(&job, whole.task_count(), list))
+    }
+
+    /// Fetches lines, without their header.
+    pub(crate) fn task_list(&self, lines: Lines) -> Result<TaskList, ClientError> {
+        let (text, offsets) = (self.get_bytes(lines.text)?, self.get_bytes(lines.offsets)?);
+        Ok(TaskList { header: None, text, offsets })
+    }
+}

@@ -1,0 +1,170 @@
+//! Implements `--reuse=tasks` and `rows`. See `docs/decisions/tasks/reuse.md` for the reasons.
+//!
+//! - `version.rs` says what the tasks of one job share, and what each reads.
+//! - `origins.rs` holds for each task the old one whose result it takes.
+//! - `comparison.rs` finds those, and says why the other tasks run.
+//! - `copy.rs` writes the results into segments of the new job.
+//! - `calls.rs` does the same for the calls of a map.
+
+mod calls;
+mod comparison;
+mod copy;
+mod origins;
+mod version;
+
+use proto::description::{FullDescription, InputSource};
+use proto::ids::{JobId, LogIndex};
+use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::status::JobState;
+use proto::wire::bytes_of;
+
+pub use self::calls::{EarlierCalls, ReusedCalls};
+use self::comparison::Comparison;
+pub use self::origins::EarlierJobs;
+use super::{TOO_LONG, of_pointer};
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
+use crate::logic::jobs::{Request, Submission};
+use crate::logic::whole::Lineage;
+
+/// The number of earlier jobs whose tasks are compared, and of those that the search looks at.
+const COMPARED_JOBS: usize = 8;
+const SEARCHED_JOBS: u32 = 1_000;
+
+/// What makes a task the same as one of an earlier job, besides all that it runs and reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReuseBy {
+    /// Its line and its index.
+    Tasks,
+    /// Its line alone, unless the command uses the index. Rows may then move.
+    Rows,
+}
+
+impl ReuseBy {
+    /// The most tasks of such a job. The comparison takes about 60 bytes for each, besides their lines.
+    pub const TASKS: u64 = 10_000_000;
+}
+
+impl Client {
+    /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has
+    /// done equal ones. Returns what [`Client::submit_once`] does, and says in `notes` how many tasks it reuses.
+    pub fn submit_reusing(
+        &self,
+        submission: &Submission,
+        (by, owner): (ReuseBy, &str),
+        earlier: &mut EarlierJobs,
+        notes: &mut Vec<String>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        let submission = self.with_names_resolved(submission)?;
+        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        let (name, owner) = (&full.description.name, self.user_of(owner));
+        let mut old = self.namesakes(name, owner)?;
+        if let Some(newest) = old.first() {
+            let (other, script) = self.describe_fully(newest.id())?;
+            if self.content_of(newest.task_count(), &script, other)?
+                == self.content_of(submission.task_count, &submission.program, full.clone())?
+                && self.reuse(newest, &full)?.is_ok()
+            {
+                return Ok((newest.id(), Some(newest.summary())));
+            }
+        }
+        let fresh = old.last().filter(|it| it.parts()[0].entry.may_reuse == 0).map(Lineage::id);
+        let series = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
+        old.truncate(COMPARED_JOBS);
+        self.submit_unless_equal(&submission, &series, &mut Vec::new(), &mut |job| {
+            let round = self.sweep_round()?;
+            let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
+            if self.rehearsal.is_none() {
+                let runs = self.copy_results(job, &mut comparison.origins)?;
+                self.submit_with_runs(Submission { job, ..submission.clone() }, &runs, round)?;
+            }
+            notes.extend(comparison.notes(name));
+            earlier.add(job, comparison.origins);
+            Ok(())
+        })
+    }
+
+    /// Returns the jobs whose calls a new one with this name may reuse, the newest first.
+    pub fn earlier_namesakes(&self, name: &str, owner: &str) -> Result<Vec<JobId>, ClientError> {
+        Ok(self
+            .namesakes(name, self.user_of(owner))?
+            .iter()
+            .map(Lineage::id)
+            .take(COMPARED_JOBS)
+            .collect())
+    }
+
+    /// Submits the job for which [`Client::reuse_calls`] has stored results.
+    pub fn submit_with_calls(
+        &self,
+        submission: Submission,
+        reused: &ReusedCalls,
+    ) -> Result<(), ClientError> {
+        self.submit_with_runs(submission, &reused.runs, reused.round)
+    }
+
+    fn submit_with_runs(
+        &self,
+        submission: Submission,
+        runs: &[ReusedRun],
+        round: u64,
+    ) -> Result<(), ClientError> {
+        let submit = Request::Submit(submission.with_files_of(round));
+        let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
+        let accepted = self.ask(&ReuseSubmit::default(), &parts);
+        if accepted.as_ref().is_err_and(ClientError::is_lapsed) {
+            self.ring()?;
+        }
+        accepted.map(drop)
+    }
+
+    /// Keeps a name from getting another target between the comparison and the submission.
+    fn with_names_resolved(&self, submission: &Submission) -> Result<Submission, ClientError> {
+        let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        let mut resolved = submission.clone();
+        for (input, file) in full.description.inputs.iter_mut().zip(&mut resolved.inputs) {
+            if let InputSource::Name(name) = &input.source {
+                let (round, pointer) = (self.sweep_round()?, self.name(name)?.pointer);
+                self.keep(&pointer.into())?;
+                (input.source, *file) = (of_pointer(pointer), pointer.file);
+                resolved.stored_round =
+                    Some(resolved.stored_round).filter(|it| *it > 0).unwrap_or(round);
+            }
+        }
+        Ok(Submission { description: full.encode().map_err(|_| TOO_LONG)?, ..resolved })
+    }
+
+    /// Returns the user's jobs with the name of a new one, the newest first. The list ends with one that
+    /// reused no tasks, because a fresh run ends all older results.
+    fn namesakes(&self, name: &str, user: &str) -> Result<Vec<Lineage>, ClientError> {
+        let states = Vec::from_iter(JobState::ALL.iter().map(|it| it.0));
+        let owner = if self.credentials().is_some() { user } else { "" };
+        let mut found = self.search_jobs(&states, owner, name, LogIndex(0), SEARCHED_JOBS)?.items;
+        found.retain(|it| it.name == name && it.retry_of.is_none());
+        // A reuse or a retry may have given the name to an older job, or to one of another name.
+        match self.find_job(name) {
+            Ok((job, true)) => {
+                found.retain(|it| it.job != job);
+                found.insert(0, self.whole(job)?.parts()[0].summary.clone());
+            }
+            Err(error) if error.code().is_none() => return Err(error),
+            _ => {}
+        }
+        found.retain(|it| self.user_of(&it.owner) == user);
+        let mut all = Vec::new();
+        for jobs in found.chunks(COMPARED_JOBS * 4) {
+            all.extend(self.wholes(jobs)?);
+            if let Some(fresh) = all.iter().position(|it| it.parts()[0].entry.may_reuse == 0) {
+                all.truncate(fresh + 1);
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// In an open cluster, a user keeps their results when they log in to another machine.
+    fn user_of<'a>(&self, owner: &'a str) -> &'a str {
+        owner.split('@').next().filter(|_| self.credentials().is_none()).unwrap_or(owner)
+    }
+}

@@ -1,0 +1,307 @@
+//! Finds for each task of a new job an equal one that is done, or the reason why there is none.
+
+use std::collections::BTreeMap;
+
+use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput, Runtime};
+use proto::messages::part::ReusedRun;
+use proto::status::TaskState;
+
+use super::ReuseBy;
+use super::copy::drop_shortest;
+use super::origins::{EarlierJobs, Fate, Origins, Why};
+use super::version::{Print, Trees, Version, print_of};
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::jobs::Submission;
+use crate::logic::whole::Lineage;
+use crate::upload::TOO_LONG;
+use crate::upload::reuse::has_missed_results;
+use crate::upload::task_list::JobTasks;
+
+/// A task of the new job, and the one of an old job that has its row.
+type Pair = (u32, u32);
+
+/// The outcome of a comparison.
+pub(super) struct Comparison {
+    pub(super) origins: Origins,
+    /// The first example of a reason.
+    examples: BTreeMap<Why, String>,
+    /// The rows that the newest job has in other places.
+    moved_count: usize,
+    /// Remarks that follow the counts.
+    remarks: Vec<String>,
+    /// True if the program is one of the workers.
+    is_installed: bool,
+}
+
+/// The new job during a comparison.
+struct New<'a> {
+    client: &'a Client,
+    version: Version<'a>,
+    earlier: &'a EarlierJobs,
+    trees: Trees<'a>,
+}
+
+impl Comparison {
+    /// Compares a job with the `old` ones, of which the first that has an equal task counts.
+    pub(super) fn of(
+        client: &Client,
+        submission: &Submission,
+        by: ReuseBy,
+        old: &[Lineage],
+        earlier: &EarlierJobs,
+    ) -> Result<Comparison, ClientError> {
+        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        let job = client.whole_description(full.description.clone())?;
+        let list = job.lines.map(|it| client.task_list(it)).transpose()?;
+        let tasks = JobTasks::of(&job, submission.task_count, list);
+        let version = Version::of(client, (full, &submission.program), &tasks)?;
+        let needs_index = tasks.list.is_none() || uses_index(&version, &submission.program);
+        let has_software = version.options.has_image || version.options.has_conda;
+        let mut all = Comparison {
+            origins: Origins {
+                fates: vec![Fate::Runs(Why::New); submission.task_count as usize],
+                sources: old.to_vec(),
+            },
+            examples: BTreeMap::new(),
+            moved_count: 0,
+            remarks: Vec::new(),
+            is_installed: !has_software
+                && matches!(&job.runtime, Runtime::Command { program: Program::Path(path), .. }
+                    if !path.starts_with(IN_START_FOLDER)),
+        };
+        let mut new =
+            New { client, version, earlier, trees: Trees { client, read: BTreeMap::new() } };
+        let with_index = needs_index || by == ReuseBy::Tasks;
+        let rows = sorted_rows(&tasks, with_index);
+        for (source, whole) in (0..).zip(old).filter(|it| it.1.task_count() <= ReuseBy::TASKS) {
+            if all.origins.reused().count() == all.origins.fates.len() {
+                break;
+            }
+            let old_tasks = match client.tasks_of(whole) {
+                Err(error) if error.is_of_gone_data() => continue,
+                tasks => tasks?,
+            };
+            let mut pairs = paired(&rows, &sorted_rows(&old_tasks, with_index));
+            if source == 0 && with_index && !needs_index {
+                let anywhere = paired(&sorted_rows(&tasks, false), &sorted_rows(&old_tasks, false));
+                all.moved_count = anywhere.len().saturating_sub(pairs.len());
+            }
+            pairs.retain(|it| matches!(all.origins.fates[it.0 as usize], Fate::Runs(_)));
+            all.compare_whole(&mut new, (source, whole, &old_tasks), pairs)?;
+        }
+        let runs = all.origins.runs();
+        // The segments and the notices split some runs.
+        drop_shortest(runs, Clone::clone, ReusedRun::PER_JOB * 7 / 8, &mut all.origins);
+        Ok(all)
+    }
+
+    fn compare_whole(
+        &mut self,
+        new: &mut New<'_>,
+        (source, whole, tasks): (u8, &Lineage, &JobTasks),
+        pairs: Vec<Pair>,
+    ) -> Result<(), ClientError> {
+        let client = new.client;
+        let [done, failed] = [TaskState::Done, TaskState::Failed]
+            .map(|state| client.tasks_in(whole, &|run| run.state == state));
+        let (done, failed) = (done?, failed?);
+        let mut of_parts = vec![Vec::new(); whole.parts().len()];
+        for (task, old) in pairs {
+            match (has_task(&done, old), has_task(&failed, old)) {
+                (true, _) => of_parts[whole.part_of(old.into())].push((task, old)),
+                (_, true) => self.refuse(task, Why::Failed, String::new),
+                _ => self.refuse(task, Why::Unfinished, String::new),
+            }
+        }
+        if source == 0 && !whole.summary().state.is_final() {
+            let job = whole.id();
+            self.remarks
+                .push(format!("the earlier job {job} goes on; to end it: remuda cancel {job}"));
+        }
+        for (part, mut pairs) in whole.parts().iter().zip(of_parts).filter(|it| !it.1.is_empty()) {
+            let (full, script) = client.describe_fully(part.id())?;
+            let old = Version::of(client, (full, &script), tasks)?;
+            if let Some(difference) = new.version.difference(&old, &mut new.trees) {
+                pairs
+                    .iter()
+                    .for_each(|it| self.refuse(it.0, Why::OtherVersion, || difference.clone()));
+                continue;
+            }
+            let compared = match client.has_lost_results(part.id())? {
+                true => None,
+                false => match self.compare_inputs(new, (whole, &old), &mut pairs) {
+                    Err(error) if error.is_of_gone_data() => None,
+                    compared => Some(compared?),
+                },
+            };
+            for (task, old) in pairs {
+                match compared {
+                    Some(()) => {
+                        self.origins.fates[task as usize] = Fate::Reused { source, task: old }
+                    }
+                    None => self.refuse(task, Why::Lost, String::new),
+                }
+            }
+        }
+        new.trees.read.retain(|tree, _| new.version.job.files().iter().any(|it| it.file == *tree));
+        Ok(())
+    }
+
+    /// Keeps the pairs whose tasks read the same.
+    fn compare_inputs(
+        &mut self,
+        new: &mut New<'_>,
+        (whole, old): (&Lineage, &Version<'_>),
+        pairs: &mut Vec<Pair>,
+    ) -> Result<(), ClientError> {
+        let New { client, version, earlier, trees } = new;
+        let inputs = version.job.inputs.iter().zip(&old.job.inputs);
+        for (input, before) in inputs.filter(|it| !it.0.entry.is_empty()) {
+            let mut equal = Vec::new();
+            for &(task, old_task) in &*pairs {
+                let now = version.entry(input, task, trees)?;
+                if now.is_some() && now == old.entry(before, old_task, trees)? {
+                    equal.push((task, old_task));
+                    continue;
+                }
+                let name = now.map(|it| String::from_utf8_lossy(&it.0).into_owned());
+                let name = name.filter(|it| !it.is_empty());
+                self.refuse(task, Why::Changed, || name.unwrap_or_else(|| input.name.clone()));
+            }
+            *pairs = equal;
+        }
+        for (input, before) in version.options.results.iter().zip(&old.options.results) {
+            let (tasks, old_tasks): (Vec<u32>, Vec<u32>) = pairs.iter().copied().unzip();
+            let now = match earlier.0.get(&input.job) {
+                Some(origins) => version.results(client, (input, origins), &tasks)?,
+                None => {
+                    let origins = Origins::of(client, client.lineage(input.job)?)?;
+                    version.results(client, (input, &origins), &tasks)?
+                }
+            };
+            let then =
+                old.results(client, (before, &as_read(client, whole, old, before)?), &old_tasks)?;
+            let mut prints = now.into_iter().zip(then);
+            pairs.retain(|(task, _)| {
+                let why = match prints.next() {
+                    Some((Some(now), Some(then))) if now == then => return true,
+                    Some((Some(_), Some(_))) => Why::Changed,
+                    Some((Some(_), None)) => Why::InputUnknown,
+                    _ => Why::InputToCome,
+                };
+                self.refuse(*task, why, || input.name.clone());
+                false
+            });
+        }
+        Ok(())
+    }
+
+    /// Notes why a task runs, unless a newer job has told that.
+    fn refuse(&mut self, task: u32, why: Why, example: impl FnOnce() -> String) {
+        let fate = &mut self.origins.fates[task as usize];
+        if *fate == Fate::Runs(Why::New) {
+            *fate = Fate::Runs(why);
+            self.examples.entry(why).or_insert_with(example);
+        }
+    }
+
+    /// Returns a line with the counts, and further remarks.
+    pub(super) fn notes(&self, name: &str) -> Vec<String> {
+        let mut counts = BTreeMap::<Why, u64>::new();
+        for fate in &self.origins.fates {
+            if let Fate::Runs(why) = fate {
+                *counts.entry(*why).or_default() += 1;
+            }
+        }
+        let all = self.origins.fates.len() as u64;
+        let reused = all - counts.values().sum::<u64>();
+        let reason = |(why, count): (&Why, &u64)| {
+            let example = self.examples.get(why).cloned().unwrap_or_default();
+            let words = match why {
+                Why::New => "new".to_owned(),
+                Why::Failed => "failed before".into(),
+                Why::Unfinished => "not finished before".into(),
+                Why::OtherVersion => format!("again because {example}"),
+                Why::Changed => format!("changed ({example})"),
+                Why::InputToCome => format!("with an input that is yet to be computed ({example})"),
+                Why::InputUnknown => format!("whose old input is no longer known ({example})"),
+                Why::Lost => "whose old results are lost or cut".into(),
+                Why::Scattered => "too scattered to be reused".into(),
+            };
+            format!("{count} {words}")
+        };
+        let mut line = format!("{name}: {reused} of {all} tasks reused");
+        if !counts.is_empty() {
+            line += &format!("; {}", Vec::from_iter(counts.iter().map(reason)).join(", "));
+        }
+        if reused > 0 && self.is_installed {
+            line += "; programs on the workers are not compared";
+        }
+        let moved = (self.moved_count > 0 && counts.contains_key(&Why::New)).then(|| {
+            format!(
+                "{} rows have moved; if the program ignores $REMUDA_INDEX, reuse by rows takes them too",
+                self.moved_count
+            )
+        });
+        [line].into_iter().chain(moved).chain(self.remarks.iter().cloned()).collect()
+    }
+}
+
+/// Returns the results of another job as an old job has read them. It has none in doubt.
+fn as_read(
+    client: &Client,
+    reader: &Lineage,
+    version: &Version<'_>,
+    input: &ResultsInput,
+) -> Result<Origins, ClientError> {
+    let read = match client.lineage(input.job) {
+        Err(error) if error.is_of_missing_job() => return Ok(Origins::default()),
+        read => read?,
+    };
+    let (first, submitted) = (&read.parts()[0].entry, reader.parts()[0].entry.index);
+    // The UUID of a forgotten job may have come back, and a forgotten retry takes its results along.
+    let is_other = first.index > submitted || first.shrunk_index >= submitted.max(1);
+    let was_incomplete =
+        input.path.is_empty() && has_missed_results(reader, &read, input.job, &version.options);
+    if is_other || was_incomplete { Ok(Origins::default()) } else { Origins::of(client, read) }
+}
+
+/// Returns true if the command shows that its tasks depend on their numbers.
+fn uses_index(version: &Version<'_>, script: &[u8]) -> bool {
+    let arguments = match &version.job.runtime {
+        Runtime::Command { arguments, .. } => &arguments[..],
+        _ => &[],
+    };
+    let outputs = version.job.outputs.iter().map(String::as_bytes);
+    let has = |text: &[u8], word: &str| text.windows(word.len()).any(|it| it == word.as_bytes());
+    let mut texts = arguments.iter().map(Vec::as_slice).chain(outputs);
+    has(script, "REMUDA_INDEX") || texts.any(|it| has(it, "{index}") || has(it, "REMUDA_INDEX"))
+}
+
+/// Returns the print of each task's row with the task, in the order of these.
+fn sorted_rows(tasks: &JobTasks, with_index: bool) -> Vec<(Print, u32)> {
+    let print = |(index, line): (u64, Option<&[u8]>)| {
+        let index = if with_index { index } else { 0 };
+        print_of(&[&index.to_le_bytes(), &[line.is_some().into()], line.unwrap_or_default()])
+    };
+    let mut rows = Vec::from_iter(tasks.iter().map(print).zip(0..));
+    rows.sort_unstable();
+    rows
+}
+
+/// Pairs equal rows. The second of several gets only the second, so that replicates stay distinct.
+pub(super) fn paired(new: &[(Print, u32)], old: &[(Print, u32)]) -> Vec<Pair> {
+    let (mut old, mut pairs) = (old.iter().peekable(), Vec::new());
+    for (print, task) in new {
+        while old.next_if(|it| it.0 < *print).is_some() {}
+        pairs.extend(old.next_if(|it| it.0 == *print).map(|it| (*task, it.1)));
+    }
+    pairs.sort_unstable();
+    pairs
+}
+
+pub(super) fn has_task(runs: &[std::ops::Range<u64>], task: u32) -> bool {
+    let behind = runs.partition_point(|run| run.end <= task.into());
+    runs.get(behind).is_some_and(|run| run.contains(&task.into()))
+}
