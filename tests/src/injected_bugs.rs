@@ -72,6 +72,10 @@ mistakes! {
     LostDependency = "lost-dependency" Pipeline "no task begins before",
     /// A retry that begins with task 1 reaches the masters as one that begins with task 0.
     ShiftedRetry = "shifted-retry" Pipeline "only when each task is done in some part",
+    /// A follower reaches the masters as one that takes failed tasks too.
+    PassedFailure = "passed-failure" Pipeline "before its own task",
+    /// A submission loses the last run of its reused tasks.
+    LostReuse = "lost-reuse" Pipeline "a reused task never runs",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

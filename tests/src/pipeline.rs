@@ -185,6 +185,7 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         // Long tasks on one GPU would not fit in the time after the faults end.
         gpus: u64::from(longest <= Duration::from_millis(5) && noop.seed.is_multiple_of(2)),
         lends: noop.seed.is_multiple_of(5),
+        reuses: may_write && noop.seed % 13 < 3,
         ..JobPlan::new(job, after, noop, 1_000)
     }
 }
@@ -193,7 +194,7 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
 /// runs.
 fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
     if second.noop.seed.is_multiple_of(3) {
-        second.awaits = Some(first.job);
+        (second.awaits, second.follows) = (Some(first.job), second.noop.seed % 17 < 9);
         // A release would end the wait, and the masters do not forget a job that another needs.
         second.changes.clear();
         first.is_forgotten = false;
@@ -203,7 +204,7 @@ fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
         (first.at_most, first.task_count) = (Some(2), 100);
     }
     if second.noop.seed % 11 == 1 {
-        (second.cancels_tasks, second.noop.failed_per_million) = (true, 0);
+        (second.cancels_tasks, second.noop.failed_per_million, second.reuses) = (true, 0, false);
     }
     vec![first, second]
 }

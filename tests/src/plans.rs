@@ -7,7 +7,7 @@ use client::logic::jobs::{Change, RingOrder, Submission};
 use client::logic::session::Exchange;
 use fastrand::Rng;
 use proto::description::{After, FullDescription, JobDescription, Noop, Options, Retry, Runtime};
-use proto::ids::{FileId, JobId};
+use proto::ids::{FileId, JobId, TaskIndex};
 use proto::messages::part::{TaskCancel, TaskRange};
 use proto::record::encode;
 use proto::status::RingAction;
@@ -46,6 +46,10 @@ pub(crate) struct JobPlan {
     pub(crate) awaits: Option<JobId>,
     /// True if each task of that job must be done, by itself or by a retry.
     pub(crate) needs_success: bool,
+    /// True if each task waits only for the one with its number in that job.
+    pub(crate) follows: bool,
+    /// True if the client brings the results of [some tasks](JobPlan::is_reused). That needs storage.
+    pub(crate) reuses: bool,
     /// The job and the tasks that this one runs again.
     pub(crate) retry_of: Option<(JobId, Range<u64>)>,
     /// The maximum number of tasks that may run at once.
@@ -71,10 +75,16 @@ impl JobPlan {
             lends: false,
             awaits: None,
             needs_success: false,
+            follows: false,
+            reuses: false,
             retry_of: None,
             at_most: None,
             duplicate_after: 0,
         }
+    }
+
+    pub(crate) fn is_reused(&self, task: u64) -> bool {
+        self.reuses && task % 7 < 4 && self.noop.outcome(TaskIndex(task)).exit_code == 0
     }
 
     pub(crate) fn tasks_to_cancel(&self) -> impl Iterator<Item = u64> {
@@ -100,6 +110,7 @@ impl JobPlan {
         };
         let mut options = Options::default();
         options.after.extend(self.awaits.map(|job| After { job, is_any_end: !self.needs_success }));
+        options.after_each.extend(self.awaits.filter(|_| self.follows));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.duplicate_after = self.duplicate_after;
         let short = "a noop description is short";
@@ -116,6 +127,8 @@ impl JobPlan {
         JobPlan {
             retry_of: self.retry_of.clone().map(|(job, tasks)| (job, shifted(tasks))),
             awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
+            follows: self.follows && planted != Some(InjectedBug::LostDependency),
+            needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),
             at_most: self
                 .at_most
                 .map(|it| it + u64::from(planted == Some(InjectedBug::LooseLimit))),

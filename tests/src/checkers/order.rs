@@ -1,9 +1,11 @@
-//! Checks that tasks respect job dependencies and concurrency limits.
+//! Checks that tasks respect job dependencies and concurrency limits, and that reused ones never run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use master::logic::replicated::cluster::Cluster;
+use master::logic::replicated::jobs::Job;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
@@ -28,6 +30,8 @@ pub(crate) struct Order {
     has_ended: BTreeMap<JobId, bool>,
     /// For each job whose success another needs, the tasks that it or a retry has done.
     done: BTreeMap<JobId, BTreeSet<u64>>,
+    /// For each job that another follows, its copy with the most outcomes.
+    followed: BTreeMap<JobId, Arc<Job>>,
     running: BTreeMap<JobId, Vec<Running>>,
 }
 
@@ -46,6 +50,15 @@ impl Order {
             *has_ended |= cluster.jobs.get(job).is_some_and(|job| job.state.is_final());
         }
         for plan in self.plans.values() {
+            if let Some((id, job)) =
+                plan.awaits.filter(|_| plan.follows).and_then(|it| cluster.jobs.get_key_value(&it))
+                && self
+                    .followed
+                    .get(id)
+                    .is_none_or(|known| known.finished_count() < job.finished_count())
+            {
+                self.followed.insert(*id, Arc::clone(job));
+            }
             let (first, tasks) = plan.retry_of.clone().unwrap_or((plan.job, 0..plan.task_count));
             if let Some((done, job)) = self.done.get_mut(&first).zip(cluster.jobs.get(&plan.job)) {
                 done.extend(
@@ -53,6 +66,15 @@ impl Order {
                 );
             }
         }
+    }
+
+    fn has_passed_on(&self, job: JobId, task: u64, needs_success: bool) -> bool {
+        if needs_success {
+            return self.done[&job].contains(&task);
+        }
+        let has_outcome =
+            |it: &Arc<Job>| it.failed.values().chain([&it.done]).any(|set| set.contains(task));
+        self.has_ended[&job] || self.followed.get(&job).is_some_and(has_outcome)
     }
 
     /// Checks that a worker may start `tasks`, which it runs in sequence.
@@ -63,11 +85,22 @@ impl Order {
         dispatches: &DispatchChecker,
     ) -> Result<(), Violation> {
         let Some(plan) = self.plans.get(&job) else { return Ok(()) };
-        let may_begin = plan.awaits.is_none_or(|awaited| self.has_ended[&awaited]);
+        check(!tasks.clone().any(|it| plan.is_reused(it)), "a reused task never runs", || {
+            format!("tasks {tasks:?} of job {job}")
+        })?;
+        let early = plan.awaits.filter(|_| plan.follows).and_then(|awaited| {
+            tasks.clone().find(|task| !self.has_passed_on(awaited, *task, plan.needs_success))
+        });
+        check(
+            early.is_none(),
+            "no task begins before its own task in the job that it follows",
+            || format!("task {early:?} of job {job}, which follows {:?}", plan.awaits),
+        )?;
+        let may_begin = plan.follows || plan.awaits.is_none_or(|awaited| self.has_ended[&awaited]);
         check(may_begin, "no task begins before the job that it waits for has ended", || {
             format!("tasks {tasks:?} of job {job}, which waits for {:?}", plan.awaits)
         })?;
-        if let Some(awaited) = plan.awaits.filter(|_| plan.needs_success) {
+        if let Some(awaited) = plan.awaits.filter(|_| plan.needs_success && !plan.follows) {
             let done = &self.done[&awaited];
             let promise =
                 "a job starts only when each task is done in some part of the one it needs";

@@ -21,6 +21,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::gather::Gather;
 use super::id::node_id;
+use super::reusing::Reusing;
 use super::spec::{Start, masters};
 use super::tier::Tier;
 use super::watcher::Watcher;
@@ -60,6 +61,7 @@ struct TrackedJob {
     cancel_at: Option<Instant>,
     /// The remaining changes, with their times.
     pub(crate) changes: VecDeque<(Instant, Change)>,
+    reusing: Option<Reusing>,
 }
 
 /// The purpose of a call.
@@ -152,6 +154,7 @@ impl JobClient {
                 stage: Stage::Planned,
                 cancel_at: None,
                 changes: VecDeque::new(),
+                reusing: Reusing::of(plan, start.planted),
             })
             .collect();
         let mut process = JobClient {
@@ -201,11 +204,20 @@ impl JobClient {
             self.calls.insert(call, (0, Purpose::Ask));
         }
         for index in 0..self.jobs.len() {
-            let TrackedJob { plan, due, stage, cancel_at, changes } = &self.jobs[index];
+            let may_submit = self.may_submit(&self.jobs[index].plan);
+            let TrackedJob { plan, due, stage, cancel_at, changes, reusing } =
+                &mut self.jobs[index];
+            let is_due = *stage == Stage::Planned && *due <= now && may_submit;
+            let is_due = is_due
+                && reusing
+                    .as_mut()
+                    .is_none_or(|it| it.advance((now, TIMEOUT), plan, &mut self.logic, effects));
+            let (cancel_at, next_change) = (*cancel_at, changes.front().copied());
+            let TrackedJob { plan, stage, .. } = &self.jobs[index];
             let selector = JobSelector::Id(plan.job);
             let mut wanted = Vec::new();
             match stage {
-                Stage::Planned if *due <= now && self.may_submit(plan) => {
+                Stage::Planned if is_due => {
                     wanted.push((Purpose::Submit, Question::Submit(plan.submission())));
                 }
                 Stage::Accepted => {
@@ -214,7 +226,7 @@ impl JobClient {
                     if cancel_at.is_some_and(|at| at <= now) {
                         wanted.push((Purpose::Cancel, Question::Cancel(plan.job)));
                     }
-                    if let Some(&(_, change)) = changes.front().filter(|(at, _)| *at <= now) {
+                    if let Some((_, change)) = next_change.filter(|(at, _)| *at <= now) {
                         let change = Question::Change { job: plan.job, change };
                         wanted.push((Purpose::Change, change));
                     }
@@ -425,6 +437,9 @@ impl Tier for JobClient {
                         let (get, count) = (*get, content.len() as u64);
                         self.logic.transfer_mut().consumed(now, get, count, &mut effects);
                     }
+                    for reusing in self.jobs.iter_mut().filter_map(|it| it.reusing.as_mut()) {
+                        reusing.transferred(now, &output, &mut self.logic, &mut effects);
+                    }
                     for gather in self.gathers.values_mut() {
                         gather.transferred(now, self.finishing, &output, requests);
                     }
@@ -443,7 +458,10 @@ impl Tier for JobClient {
         }
         self.ask(now, &mut effects);
         while let Some(replied) = self.logic.session_mut().next_replied() {
-            if let Some((place, _)) = self.calls.remove(&replied.call) {
+            let mut reusing = self.jobs.iter_mut().filter_map(|it| it.reusing.as_mut());
+            if reusing.any(|it| it.replied(replied.call, replied.result.as_ref().err())) {
+                continue;
+            } else if let Some((place, _)) = self.calls.remove(&replied.call) {
                 self.jobs[place].plan.cancels_tasks &= replied.result.is_err();
             } else if let Some((_, watcher)) = &mut self.watcher {
                 watcher.replied(&replied.result.unwrap_or_default(), requests);
@@ -461,6 +479,7 @@ impl Tier for JobClient {
 
     fn next_deadline(&self) -> Option<Instant> {
         let due = |wish: &TrackedJob| match wish.stage {
+            Stage::Planned if wish.reusing.is_some() && wish.due <= self.now => Some(self.look_at),
             // A job that is already due is being submitted.
             Stage::Planned => (wish.due > self.now).then_some(wish.due),
             Stage::Accepted => {

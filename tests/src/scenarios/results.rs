@@ -1,5 +1,6 @@
 //! Scenarios in which outcomes are lost, late, duplicated or contradicted.
 
+use proto::description::Noop;
 use proto::ids::JobId;
 use proto::messages::node::RunsLost;
 use proto::messages::task::{
@@ -229,6 +230,41 @@ pub fn retries_add_up(mistake: Option<InjectedBug>) -> ScenarioResult {
                 && std::mem::take(&mut is_first)
             {
                 turn.fact("the leader died during the retries");
+                turn.kill(scene, &leader, ms(3_000));
+            }
+        }),
+    )
+}
+
+/// A job follows one in which some tasks fail, and which a retry mends late. The leader dies when
+/// the first tasks of the follower run.
+#[must_use]
+pub fn a_follower_passes_failed_tasks(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let first = job(40, ms(100));
+    let first = JobPlan { noop: Noop { failed_per_million: 300_000, ..first.noop }, ..first };
+    let follower = JobPlan {
+        job: SECOND_JOB,
+        awaits: Some(JOB),
+        needs_success: true,
+        follows: true,
+        ..job(40, ms(10))
+    };
+    let (id, after) = (JobId(SECOND_JOB.0 + 1), Duration::from_secs(30));
+    let retry = JobPlan { job: id, after, retry_of: Some((JOB, 0..40)), ..job(40, ms(10)) };
+    let mut world = stage(cast(&[2, 2], vec![first, follower, retry]));
+    mistake.into_iter().for_each(|it| world.plant(it));
+    let (mut is_first, mut is_retried) = (true, false);
+    tell(
+        world,
+        Box::new(move |scene, turn| {
+            let ScenarioEvent::Begins(job, ..) = scene.what else { return };
+            is_retried |= job == id;
+            if job == SECOND_JOB
+                && !is_retried
+                && let Some(leader) = scene.names("m").into_iter().find(|it| scene.leads(it))
+                && std::mem::take(&mut is_first)
+            {
+                turn.fact("the follower began before the retry");
                 turn.kill(scene, &leader, ms(3_000));
             }
         }),

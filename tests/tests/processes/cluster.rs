@@ -208,6 +208,7 @@ impl Cluster {
             .current_dir(self.home.path())
             .env("XDG_RUNTIME_DIR", self.home.path().join("run"))
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))
+            .env("XDG_CACHE_HOME", self.home.path().join("cache"))
             .env_remove("REMUDA_CLUSTER")
             .env_remove("COLUMNS")
             .stdin(Stdio::null());

@@ -2,6 +2,7 @@
 //!
 //! `steps.rs` has what users do, `mishaps.rs` what happens to machines, and `model.rs` the comparison.
 //! `flow.rs` has three jobs that build on each other, and `flow_readers.rs` their comparison.
+//! `sheet.rs` edits a sample sheet whose tasks are reused.
 //! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
 //! and `make life` for `LIFE_MINUTES`.
 
@@ -9,6 +10,7 @@ mod flow;
 mod flow_readers;
 mod mishaps;
 mod model;
+mod sheet;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -23,7 +25,7 @@ use crate::lab::Equipment;
 
 type Step = (&'static str, fn(&mut Life));
 
-const WORK: [Step; 7] = [
+const WORK: [Step; 8] = [
     ("put", Life::put),
     ("change a folder", Life::change),
     ("rm", Life::remove),
@@ -31,6 +33,7 @@ const WORK: [Step; 7] = [
     ("retry", Life::retry),
     ("forget", Life::forget),
     ("flow", Life::work_on_flow),
+    ("edit the sheet", Life::edit_sheet),
 ];
 
 const MISHAPS: [Step; 10] = [
@@ -82,4 +85,11 @@ fn every_reader_agrees_with_the_model_after_each_step_of_a_flow() {
     let equipment = Equipment { has_small_disks: false, has_false_clock: false };
     let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
     (0..number("FLOW_TURNS", 10)).for_each(|_| life.work_on_flow());
+}
+
+#[test]
+fn after_each_edit_of_a_sheet_exactly_the_predicted_tasks_run() {
+    let equipment = Equipment { has_small_disks: false, has_false_clock: false };
+    let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
+    (0..number("SHEET_EDITS", 25)).for_each(|_| life.edit_sheet());
 }

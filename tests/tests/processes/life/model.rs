@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::flow::Flow;
+use super::sheet::Sheet;
 use crate::lab::{Equipment, Lab};
 
 /// The bytes of trees, segments and live sets that the model does not count.
@@ -32,6 +33,7 @@ pub(super) struct Life {
     /// The jobs with their UUIDs, in the order of submission.
     pub(super) jobs: Vec<(String, Job)>,
     pub(super) flow: Flow,
+    pub(super) sheet: Sheet,
     /// The days by which the master's clock is ahead.
     pub(super) days: u64,
     tags: BTreeMap<&'static str, u64>,
@@ -47,6 +49,7 @@ impl Life {
             names: Vec::new(),
             jobs: Vec::new(),
             flow: Flow::default(),
+            sheet: Sheet::default(),
             days: 0,
             tags: BTreeMap::new(),
         }
@@ -73,12 +76,13 @@ impl Life {
         }
         self.jobs.iter().for_each(|(id, job)| self.compare_job(id, job));
         self.compare_flow();
+        self.compare_sheet();
         self.lab.site.await_ok("remuda check --json >found || { cat found; false; }");
         let found = self.lab.site.home.shell("cat found").json();
         assert_eq!(found["findings"], serde_json::json!([]));
         assert!(
             found["names"] == self.names.len()
-                && found["jobs"] == self.jobs.len() + self.flow.jobs.len(),
+                && found["jobs"] == self.jobs.len() + self.flow.jobs.len() + self.sheet.job_count(),
             "{found}"
         );
 

@@ -48,10 +48,12 @@ fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
     let (elder, blind, second) =
         (InjectedBug::KilledElder, InjectedBug::BlindRetry, Duration::from_secs(1));
     let (duplicate, nameless) = (InjectedBug::DuplicateCompletion, InjectedBug::NoIntroduction);
+    let passed = InjectedBug::PassedFailure;
     let stories = [
         (nameless, machines::a_node_is_cloned("w1", Some(nameless))),
         (nameless, machines::a_node_is_rolled_back("b2", Some(nameless))),
         (InjectedBug::ShiftedRetry, results::retries_add_up(Some(InjectedBug::ShiftedRetry))),
+        (passed, results::a_follower_passes_failed_tasks(Some(passed))),
         (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
             InjectedBug::UnheardSignal,
@@ -78,7 +80,7 @@ macro_rules! found {
             let mut all = vec![$(InjectedBug::$mistake),+];
             // Only their scripted scenarios find these bugs; the seeds do not.
             all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
-            all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry]);
+            all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry, InjectedBug::PassedFailure]);
             // The seeds need too long for these.
             all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));
@@ -99,6 +101,7 @@ found! {
     a_worker_that_does_not_check_the_fence_is_found OldEpoch 14;
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice 6;
     a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
+    a_reused_task_that_runs_is_found LostReuse 1;
     a_task_above_its_limit_is_found LooseLimit 4;
     an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries 1;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove 19;

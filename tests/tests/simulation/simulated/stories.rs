@@ -110,6 +110,13 @@ fn a_job_starts_once_several_retries_have_done_all_that_it_needs() {
 }
 
 #[test]
+fn a_failed_task_holds_back_only_its_own_follower() {
+    let reported = results::a_follower_passes_failed_tasks(None);
+    happened(&reported, &["the follower began before the retry"]);
+    assert_eq!(reported.job(SECOND_JOB).state, JobState::Done);
+}
+
+#[test]
 fn a_submission_whose_acknowledgement_was_lost_is_accepted_once() {
     let reported = changes::the_acknowledgement_of_a_submission_is_lost();
     happened(&reported, &["the acknowledgement was lost", "it was submitted again"]);

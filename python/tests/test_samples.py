@@ -1,0 +1,113 @@
+"""Tests reuse by call, stages that follow each other, and the results of commands by sample."""
+
+import io
+import os
+import time
+
+import pandas
+import pytest
+
+COUNTED = """
+    def noted(stage, item):
+        with open(os.environ["RAN"], "a") as file:
+            file.write(f"{stage}{item} ")
+
+    def draw(item):
+        noted("d", item)
+        return item, os.urandom(4).hex(), VERSION
+
+    def show(drawn):
+        noted("s", drawn[0])
+        return drawn
+
+    open("ran", "w").close()
+    os.chmod("ran", 0o666)
+    client = client.options(reuse=UNIT, after_each=True, env={"RAN": f"{HERE}/ran"})
+    first = client.map(draw, ITEMS, name=f"draw-{os.path.basename(HERE)}")
+    second = client.map(show, first, name=f"show-{os.path.basename(HERE)}")
+    total = client.reduce(len, second, name=f"total-{os.path.basename(HERE)}")
+    assert list(second) == list(first) and [it[::2] for it in first] == [(it, VERSION) for it in ITEMS]
+    assert total.result() == len(ITEMS)
+    print(*sorted(open("ran").read().split()))
+"""
+
+
+def test_only_new_and_changed_calls_run(scripts):
+    def ran(items, unit="rows", version=1):
+        return scripts.run(f"    ITEMS, UNIT, VERSION = {items!r}, {unit!r}, {version}{COUNTED}")
+
+    assert ran(range(3)) == "d0 d1 d2 s0 s1 s2"
+    assert ran([0, 1, 2]) == ""
+    assert ran([3, 2, 1, 0, 1]) == "d1 d3 s1 s3"
+    assert "3 of 5 calls reused; 2 new or changed" in scripts.stderr
+    assert "Warning" not in scripts.stderr
+    assert ran([3, 0], "tasks") == "d0 s0"
+    assert ran([3], version=2) == "d3 s3"
+    assert "again because this has changed: VERSION" in scripts.stderr
+    assert ran([3, 2]) == ""
+
+
+def test_a_call_runs_again_if_it_failed_or_its_file_has_changed(scripts):
+    script = """
+        def read(path):
+            return int(open(path).read())
+
+        job = client.options(reuse="rows").map(read, [f"{HERE}/{it}.txt" for it in "abc"], name="read")
+        print([it if type(it) is int else None for it in job.results(errors="return")])
+    """
+    scripts.write({"a.txt": "1", "b.txt": "2", "c.txt": "x"})
+    assert scripts.run(script) == "[1, 2, None]"
+    scripts.write({"b.txt": "22"})
+    assert scripts.run(script) == "[1, 22, None]"
+    assert "1 of 3 calls reused; 1 new or changed, 1 failed before" in scripts.stderr
+
+
+def test_reuse_is_refused_where_it_would_do_nothing(client):
+    reusing = client.options(reuse="rows")
+    for call in (
+        lambda: reusing.map(abs, [1]),
+        lambda: reusing.map(abs, [1], name="n", resume=True),
+        lambda: reusing.map(abs, [1], name="n", buffersize=1),
+        lambda: reusing.submit(abs, 1),
+        lambda: client.options(reuse="row"),
+    ):
+        with pytest.raises(ValueError, match="reuse"):
+            call()
+
+
+def test_a_slow_or_failed_call_holds_back_only_itself(client, tmp_path):
+    def first(item):
+        while item == 1 and not os.path.exists(tmp_path / "go"):
+            time.sleep(0.02)
+        return 6 // item
+
+    client = client.options(after_each=True)
+    third = client.map(str, client.map(abs, client.map(first, [1, 0, -2])))
+    try:
+        early = third.as_completed(errors="return", timeout=60)
+        results = dict([next(early), next(early)])
+    finally:
+        (tmp_path / "go").touch()
+    assert results[2] == "3"
+    assert isinstance(results[1], ZeroDivisionError)
+    assert third[0] == "6"
+
+
+def test_commands_give_files_and_a_table_by_sample(client, cli, tmp_path):
+    for name in ("a", "b"):
+        (tmp_path / f"{name}.txt").write_text(name)
+    first = client.submit_command(
+        ["sh", "-c", "echo -$1.5; cp $0 out.txt", "{file}", "{k}"],
+        each_file=tmp_path / "*.txt",
+        params={"k": range(2)},
+        outputs=["out.txt"],
+    )
+    second = client.submit_command(["echo", "{stem}{k}"], after_each=first)
+    assert [it.stdout for it in second] == [b"a0\n", b"a1\n", b"b0\n", b"b1\n"]
+    first.lay_out(tmp_path / "out/{stem}-{k}.txt")
+    assert (tmp_path / "out/b-1.txt").read_text() == "b"
+    assert [it["result"] for it in first.table()] == ["-0.5\n", "-1.5\n"] * 2
+    frame = pandas.read_csv(io.StringIO(cli("results", first.id)))
+    assert (frame.result.sum(), frame.k.sum(), frame.reused.dtype) == (-4, 2, bool)
+    frame = pandas.read_json(io.StringIO(cli("results", first.id, "--json")), lines=True)
+    assert list(frame.stem) == list("aabb")

@@ -1,0 +1,114 @@
+//! Tests `--reuse=tasks` and `rows`. `life/sheet.rs` has random edits.
+
+use crate::cluster::Cluster;
+
+/// `again FLAGS` submits a job whose tasks print their file and a random word.
+const AGAIN: &str = r#"again() { submit --name j --table s.csv --input reads={sample}.fq "$@" -- ./p.sh {input:reads}; }
+"#;
+
+fn with_sheet() -> Cluster {
+    let cluster = Cluster::small();
+    cluster.prints(
+        r#"printf 'sample\na\nb\nc\n' >s.csv; for it in a b c d; do echo $it >$it.fq; done
+        printf '#!/bin/sh\n! grep -q bad $1 || exit 3\necho $(cat $1) $(mktemp -u)\nseq 100000 >$REMUDA_OUTPUTS/large\n' >p.sh; chmod +x p.sh"#,
+        "",
+    );
+    cluster
+}
+
+/// Asserts that a dry run and the submission say the same.
+#[track_caller]
+fn reuses(cluster: &Cluster, edit: &str, flags: &str, words: &str) {
+    let dry = AGAIN.replace("submit", "remuda submit --dry-run");
+    cluster.says(&format!("{dry}{edit}; again {flags}"), 0, words);
+    cluster.says(&format!("{AGAIN}again {flags} || true"), 0, words);
+}
+
+#[test]
+fn one_line_says_why_tasks_run() {
+    let cluster = with_sheet();
+    reuses(&cluster, ":", "--reuse=tasks", "j: 0 of 3 tasks reused; 3 new");
+    cluster.prints("remuda logs j >before", "");
+    reuses(
+        &cluster,
+        "echo d >>s.csv; echo bad >b.fq",
+        "--reuse=tasks --mem 1G",
+        "j: 2 of 4 tasks reused; 1 new, 1 changed (b.fq)",
+    );
+    reuses(
+        &cluster,
+        "echo a >>s.csv",
+        "--reuse=tasks",
+        "j: 3 of 5 tasks reused; 1 new, 1 failed before",
+    );
+    reuses(
+        &cluster,
+        r"printf 'sample\nc\nb\na\n' >s.csv; echo b >b.fq",
+        "--reuse=rows",
+        "j: 3 of 3 tasks reused",
+    );
+    cluster.prints(
+        "remuda logs j | tac | diff - before; remuda status j | grep ^reused",
+        "reused   3 of the done tasks\n",
+    );
+    cluster
+        .prints("remuda report j --json | tr -d ' \n' | grep -c '\"usage\":{\"tasks\":0'", "1\n");
+    reuses(
+        &cluster,
+        "echo 'echo more' >>p.sh",
+        "--reuse=rows",
+        "0 of 3 tasks reused; 3 again because the program differs",
+    );
+    cluster.says("submit --reuse=tasks -- true", 2, "--name");
+    cluster.says("submit --name j --reuse=tasks --in-place -- true", 2, "--in-place");
+}
+
+#[test]
+fn reused_results_outlive_their_first_job_and_a_fresh_run_ends_them() {
+    let cluster = with_sheet();
+    let first =
+        "again; old=$(remuda jobs --json | grep -o '[0-9a-f-]\\{36\\}'); remuda logs j >before";
+    let second =
+        "echo d >>s.csv; again --reuse=tasks; remuda forget $old >&2; remuda ring sweep --wait >&2";
+    let read = "remuda logs j | head -3 | diff - before; remuda cat job:j/0/large | wc -l";
+    cluster.prints(&format!("{AGAIN}{first}; {second}; {read}"), "100000\n");
+    let fresh = r"printf 'sample\na\n' >s.csv; again; remuda logs j >fresh; echo b >>s.csv";
+    cluster.says(&format!("{AGAIN}{fresh}; again --reuse=tasks"), 0, "1 of 2 tasks reused");
+    cluster.prints("remuda logs j | head -1 | diff - fresh", "");
+}
+
+#[test]
+fn each_task_is_compared_with_the_version_that_made_it() {
+    let cluster = Cluster::small();
+    let job =
+        |version: &str| format!("-- sh -c 'test {version}$0 != oldb && echo {version}' {{s}}");
+    let repair = format!("remuda retry j --failed {} >&2; remuda wait j", job("new"));
+    cluster.prints(&format!("submit --name j --param s=a,b {} || {{ {repair}; }}", job("old")), "");
+    cluster.says(
+        &format!("submit --name j --param s=a,b --reuse=tasks {}", job("new")),
+        0,
+        "1 of 2 tasks reused",
+    );
+    cluster
+        .prints("remuda results j | cut -d, -f1,5,9", "s,reused,result\na,false,new\nb,true,new\n");
+}
+
+#[test]
+fn a_merge_runs_again_only_if_one_of_its_inputs_has_changed() {
+    let cluster = Cluster::small();
+    let flow = |values: &str| {
+        format!(
+            r#"printf '%s\n' '[[job]]' 'name = "each"' 'param = {{ n = [{values}] }}' 'command = ["echo", "{{n}}"]' '[[job]]' 'name = "sum"' \
+            'input = ["all=job:each"]' 'command = ["sh", "-c", "cat $0/*/stdout", "{{input:all}}"]' | submit --file - --reuse=rows"#
+        )
+    };
+    cluster.says(&flow("1, 2"), 0, "sum: 0 of 1");
+    cluster.says(
+        &flow("1, 2, 3"),
+        0,
+        "sum: 0 of 1 tasks reused; 1 with an input that is yet to be computed",
+    );
+    cluster.says(&flow("2, 1"), 0, "sum: 0 of 1 tasks reused; 1 changed (all)");
+    cluster.prints("remuda logs sum", "2\n1\n");
+    cluster.prints(&format!("{}; remuda logs sum", flow("1, 2")), "1\n2\n");
+}
