@@ -212,8 +212,8 @@ BENCH := noop spawn latency submit speedup files registers idle recover scale
 bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" selects some
 	@for figure in $(BENCH); do timeout 900 target/release/remuda bench $$figure; done
 
-compare: $(if $(WHEEL),,wheel) ## compare Python calls with a process pool, Ray and Dask; WHEEL=FILE measures that wheel
-	@timeout 3600 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl)
+compare: $(if $(WHEEL),,wheel) ## compare with a process pool, Ray, Dask, Snakemake, joblib and HyperQueue; WHEEL=FILE measures that wheel
+	@timeout 3600 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
 
 # The tag of the container images.
 TAG := latest

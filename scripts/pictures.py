@@ -63,6 +63,11 @@ def main(folder: pathlib.Path, readme_picture: str) -> None:
         run("put samples samples")
         run("submit --wait --name index-reference --array 1-40 -- sleep 0.2")
         run("submit --wait --name simulate --array 1-3000000 --noop --noop-failed 40")
+        for params in ("sample=1..30 --param dose=0.5,2", "sample=1..32 --param dose=0.5,1,2"):
+            run(f"submit --wait --name count --param {params} --reuse=rows -- seq {{sample}}")
+        run("submit --wait --name fit --after-each count -- test {sample} != 7")
+        run("submit --wait --name check --after-each count -- true")
+        run("submit --name plot --after fit --after count --after index-reference -- true")
         run("submit --name align --each-line samples --mem 256M -- ./align {line}")
         run("submit --name call-variants --array 1-24 --after align -- true")
         run("submit --name nightly --array 1-500 --hold -- true")
@@ -73,7 +78,7 @@ def main(folder: pathlib.Path, readme_picture: str) -> None:
         task = page.locator(".failure a").first.get_attribute("href") or ""
         pages = {"job": "jobs/align", "task": task[2:], "overview": "", "jobs": "jobs"}
         pages |= {"large-job": "jobs/simulate", "cluster": "cluster", "storage": "storage"}
-        take(page, link, folder, pages | {"events": "events"})
+        take(page, link, folder, pages | {"events": "events", "samples": "jobs/count"})
 
 
 if __name__ == "__main__":

@@ -19,4 +19,3 @@ pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};
 pub use self::check::CheckedCommand;
 pub use self::flow::Flow;
 pub use self::input::Input;
-pub(crate) use self::row_files::with_home;

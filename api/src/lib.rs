@@ -64,7 +64,6 @@
 pub mod admin;
 mod background;
 pub mod blocking;
-mod cache;
 mod cluster;
 mod command;
 mod content;
@@ -74,6 +73,7 @@ mod feed;
 #[doc(hidden)]
 pub mod flags;
 mod front_end;
+mod home;
 mod job;
 mod layout;
 mod lock;

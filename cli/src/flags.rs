@@ -100,7 +100,7 @@ pub(crate) enum Command {
     Put(Put),
     /// Fetch a file or folder
     Get(Get),
-    /// Print a table of each task's row, state, time, memory and result, as CSV or JSON lines
+    /// Print each task's row, state, time, memory and result, as CSV or JSON lines
     Results(Results),
     /// Print a file
     Cat(Cat),

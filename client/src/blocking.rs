@@ -177,6 +177,13 @@ impl Client {
         }
     }
 
+    /// Returns a client whose uploads only compute UUIDs, and whose [`Client::submit_once`] and
+    /// [`Client::submit_reusing`] change nothing.
+    #[must_use]
+    pub fn rehearsing(&self) -> Client {
+        Client { rehearsal: Some(Rehearsal::default()), ..self.with_replicas(0) }
+    }
+
     /// Applies the umask of this process to the permissions of downloads, as `tar` does.
     pub fn obey_umask(&mut self) {
         self.modes = Modes::Masked(crate::owner::umask() as u16);

@@ -6,22 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use proto::ids::FileId;
 
-use crate::blocking::Client;
-
 /// The trees, lines and descriptions that a dry run would have stored. It reads them again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rehearsal(Arc<Mutex<BTreeMap<FileId, Arc<[u8]>>>>);
-
-impl Client {
-    /// Returns a client whose uploads only compute UUIDs, and whose [`Client::submit_once`] and
-    /// [`Client::submit_reusing`] change nothing.
-    #[must_use]
-    pub fn rehearsing(&self) -> Client {
-        let mut client = self.with_replicas(0);
-        client.rehearsal = Some(Rehearsal::default());
-        client
-    }
-}
 
 impl Rehearsal {
     pub(crate) fn remember(&self, file: FileId, content: &Arc<[u8]>) {

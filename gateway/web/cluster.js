@@ -110,7 +110,12 @@ function tierSection(tier, nodes) {
             ? h(
                 "div.card.flush.nodes",
                 table(
-                    ["Name.name", "State", ...(tier.tier === "worker" ? ["Slots", "CPUs.machine", "Memory.machine"] : ["Role"]), "Address.wide"],
+                    [
+                        "Name.name",
+                        "State",
+                        ...(tier.tier === "worker" ? ["Slots", "CPUs.machine", "Memory.machine"] : ["Role"]),
+                        "Address.wide",
+                    ],
                     rows,
                 ),
             )
@@ -139,7 +144,15 @@ function machineUse({ cpus, busy_cpu_milli, memory_bytes, used_memory_bytes }) {
     if (cpus === null || memory_bytes === null) return [null, null];
     const [busy, used] = [(busy_cpu_milli ?? 0) / 1e3, used_memory_bytes ?? 0];
     return [
-        h("div.meter", bar([["running", busy]], cpus), h("span", `${rough(Math.round(10 * busy) / 10)} / ${cpus}`)),
-        h("div.meter", bar([["running", used]], memory_bytes), h("span", bytes(used), h("span.wide", ` / ${bytes(memory_bytes)}`))),
+        h(
+            "div.meter",
+            bar([["running", busy]], cpus),
+            h("span", `${rough(Math.round(10 * busy) / 10)} / ${cpus}`),
+        ),
+        h(
+            "div.meter",
+            bar([["running", used]], memory_bytes),
+            h("span", bytes(used), h("span.wide", ` / ${bytes(memory_bytes)}`)),
+        ),
     ];
 }

@@ -48,7 +48,12 @@ export function flowSection(job) {
     /** @param {string} id */
     const at = (id) => places.get(id) ?? { x: 0, y: 0 };
     const lines = jobs.flatMap(({ status, needs, follows }) =>
-        needs.map((it) => element("svg:path", { d: line(at(it), at(status.job)), class: follows.includes(it) ? "each" : "" }))
+        needs.map((it) =>
+            element("svg:path", {
+                d: line(at(it), at(status.job)),
+                class: follows.includes(it) ? "each" : "",
+            })
+        )
     );
     const boxes = jobs.map(({ status: it }) =>
         element(
@@ -60,14 +65,31 @@ export function flowSection(job) {
             },
             h("div.heading", h("b", named(titleOf(it))), badge(stateOf(it))),
             progress(it),
-            h("small", `${count(it.done)} of ${count(it.tasks)} done`, it.failed > 0 ? `, ${count(it.failed)} failed` : it.reused > 0 && `, ${count(it.reused)} reused`),
+            h(
+                "small",
+                `${count(it.done)} of ${count(it.tasks)} done`,
+                it.failed > 0
+                    ? `, ${count(it.failed)} failed`
+                    : it.reused > 0 && `, ${count(it.reused)} reused`,
+            ),
         )
     );
     const corners = [...places.values()];
-    const [width, height] = [Math.max(...corners.map((it) => it.x)) + WIDTH, Math.max(...corners.map((it) => it.y)) + ROW - 4];
+    const [width, height] = [
+        Math.max(...corners.map((it) => it.x)) + WIDTH,
+        Math.max(...corners.map((it) => it.y)) + ROW - 4,
+    ];
     return section(
         "Flow",
         jobs.some((it) => it.follows.length) && "a dashed line passes each task on by itself",
-        h("div.card.flow", element("div", { style: `width:${width}px;height:${height}px` }, element("svg:svg", { height, "aria-hidden": "true" }, lines), boxes)),
+        h(
+            "div.card.flow",
+            element(
+                "div",
+                { style: `width:${width}px;height:${height}px` },
+                element("svg:svg", { height, "aria-hidden": "true" }, lines),
+                boxes,
+            ),
+        ),
     );
 }

@@ -129,7 +129,9 @@ function verdict(job) {
     const ofAll = `of ${counted(job.tasks, "task")}`;
     if (job.state === "done" && job.reused > 0) {
         const ran = job.tasks - job.reused;
-        return ran ? `All tasks are done. ${count(ran)} ${ofAll} had to run, which took ${took}.` : "All tasks are reused.";
+        return ran
+            ? `All tasks are done. ${count(ran)} ${ofAll} had to run, which took ${took}.`
+            : "All tasks are reused.";
     }
     if (job.state === "done") {
         return `${job.tasks > 1 ? `All ${count(job.tasks)} tasks` : "Its task"} succeeded in ${took}.`;
@@ -152,7 +154,7 @@ function verdict(job) {
         } ${unit}.`;
     }
     if (job.held) return "On hold. No further task starts until the job is released.";
-    if (stateOf(job) === "waiting") return `Waiting for ${counted(job.after.length, "other job")}.`;
+    if (job.after?.length && !job.running) return `Waiting for ${counted(job.after.length, "other job")}.`;
     return job.running
         ? `Running for ${span(job.run_seconds)}. No task has ended yet.`
         : "No task is running.";

@@ -37,10 +37,17 @@ export function rowsSection(job, query, running) {
         [
             from && link(changed({ from: "" }), "First"),
             next && link(changed({ from: next.get("first") ?? "" }), "Next"),
-            element("input", { type: "search", placeholder: "Sample", "aria-label": "Search the tasks", value: search, oninput }),
+            element("input", {
+                type: "search",
+                placeholder: "Sample",
+                "aria-label": "Search the tasks",
+                value: search,
+                oninput,
+            }),
         ],
-        tasks && (tasks.length
-            ? h("div.card.flush.results", table(columns, tasks.map(row)))
-            : empty(next ? "None of this million matches. Next searches on." : "No task matches.")),
+        tasks &&
+            (tasks.length
+                ? h("div.card.flush.results", table(columns, tasks.map(row)))
+                : empty(next ? "None of this million matches. Next searches on." : "No task matches.")),
     );
 }

@@ -306,7 +306,7 @@ class Client:
             job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
             job = self._map(fn, arguments, None, self._options)
-        job._sources = list(sources.values())
+        job._sources, job._follows = list(sources.values()), bool(arguments.followed)
         return job._own(name_of(fn), ended)
 
     def _map(

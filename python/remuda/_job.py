@@ -110,6 +110,8 @@ class Job(Generic[T]):
         # The key of a map that can be resumed, and the jobs whose results are its arguments.
         self._key: str | None = None
         self._sources: Sequence[Job[Any]] = ()
+        # True if its calls may end before those jobs.
+        self._follows = False
         self._echo = Echo(name or "call", shows_output=False)
         # The parts that ran while this process had the handle, and True once it has read them.
         self._new_parts: set[str] = set()
@@ -307,6 +309,9 @@ class Job(Generic[T]):
             yield chunk
 
     def _end_listening(self) -> None:
+        for source in self._sources if self._follows else ():
+            if source.status().has_ended:
+                collections.deque(source._listen(), maxlen=0)
         self._was_heard = True
         self._echo.sum_up()
 
@@ -329,7 +334,7 @@ class Job(Generic[T]):
         parts = [part for part in parts if part.pieces]
         if not parts:
             return
-        for source in self._sources:
+        for source in () if self._follows else self._sources:
             yield from source._listen()
         connection, echo = self._connection, self._echo
         lookout = _lookout.Lookout(connection)
@@ -492,7 +497,7 @@ class Job(Generic[T]):
         """
         if not paths:
             raise TypeError('lay_out() needs a path, such as "results/{sample}.bam"')
-        texts = list(map(os.fspath, paths))
+        texts = [os.fspath(it) for it in paths]
         _, *notes = self._connection.library.lay_out(self._whole_id(), texts, overwrite)
         for note in notes:
             warn(note)

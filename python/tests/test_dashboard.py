@@ -87,3 +87,27 @@ def test_the_share_of_a_job_includes_the_progress_of_its_running_tasks(client, c
             expect(page.locator(".standing .share")).to_have_text("75%")
     finally:
         cli("cancel", "begun")
+
+
+def test_a_job_shows_its_flow_and_its_tasks_by_sample(client):
+    def submit(count):
+        samples = {"sample": [HTML, *(f"s{it}" for it in range(count))]}
+        first = client.submit_command(
+            ["echo", "of {sample}"], params=samples, name="before", reuse="rows"
+        )
+        client.submit_command(["true"], after_each=first, name="behind").wait()
+
+    submit(29)
+    submit(30)
+    with browser_page() as page:
+        page.goto(link := client.dashboard_link)
+        page.get_by_role("link", name="behind").first.click()
+        page.locator(".flow").get_by_role("link", name="before").click()
+        expect(page.locator(".flow [aria-current]")).to_contain_text("31 of 31 done, 30 reused")
+        expect(page.locator(".results .result").nth(1)).to_have_text(f"of {HTML}")
+        page.get_by_label("Search the tasks").press_sequentially("S2", delay=50)
+        expect(page.locator(".results tbody tr")).to_have_count(11)
+        expect(page.locator(".results").get_by_text("reused")).to_have_count(10)
+        expect(page.get_by_label("Search the tasks")).to_be_focused()
+        page.goto(f"{link.partition('#')[0]}#/cluster")
+        expect(page.locator("td.machine").last).to_contain_text("GiB", timeout=20_000)

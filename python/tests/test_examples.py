@@ -1,11 +1,15 @@
 import http.server
 import json
 import os
+import random
+import shutil
 import subprocess
 import sys
 import threading
+import wave
 from pathlib import Path
 
+import pandas
 import pytest
 from PIL import Image
 
@@ -22,6 +26,71 @@ def run(cluster):
         return done
 
     return run
+
+
+@pytest.fixture
+def shell(cluster, tmp_path):
+    """Runs a script in an empty folder. $EXAMPLES is the folder of the command line's examples."""
+
+    def run(script, *programs):
+        if missing := [it for it in programs if not shutil.which(it)]:
+            pytest.skip(f"needs {missing}")
+        path = f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
+        own = {
+            "PATH": path,
+            "REMUDA_CLUSTER": cluster.address,
+            "EXAMPLES": str(EXAMPLES.parents[1] / "examples"),
+        }
+        command = ["bash", "-eo", "pipefail", "-c", script]
+        done = subprocess.run(
+            command, cwd=tmp_path, env=os.environ | own, capture_output=True, text=True, timeout=110
+        )
+        assert done.returncode == 0, done.stderr
+        return done
+
+    return run
+
+
+def test_align(shell, tmp_path):
+    draw = random.Random(1)
+    genome = "".join(draw.choices("ACGT", k=50_000))
+    (tmp_path / "ref.fa").write_text(f">chr1\n{genome}\n")
+    for sample in "abcd":
+        starts = draw.sample(range(49_900), 300)
+        reads = (f"@{sample}{at}\n{genome[at : at + 100]}\n+\n{'I' * 100}\n" for at in starts)
+        (tmp_path / f"{sample} 1.fq").write_text("".join(reads))
+    (tmp_path / "samples.csv").write_text("sample,fastq\nb,b 1.fq\nc,c 1.fq\nd,d 1.fq\n")
+    shell("$EXAMPLES/align/run.sh", "bwa", "samtools")
+    notes = shell("sed -i '1a a,a 1.fq' samples.csv; $EXAMPLES/align/run.sh").stderr
+    assert "align: 3 of 4 tasks reused; 1 new" in notes
+    local = shell(
+        'bwa index ref.fa; for it in *.fq; do bwa mem ref.fa "$it" | samtools view; done | sort'
+    ).stdout
+    assert local.count("\t100M\t") == 1200
+    assert shell("samtools view all.bam | sort").stdout == local
+
+
+def test_convert(shell, tmp_path):
+    (tmp_path / "wav").mkdir()
+    for name in ("one", "it's {2}", "-three.b"):
+        with wave.open(str(tmp_path / f"wav/{name}.wav"), "wb") as sound:
+            sound.setparams((1, 2, 8000, 0, "NONE", ""))
+            sound.writeframes(random.Random(name).randbytes(100_000))
+    shell("$EXAMPLES/convert/run.sh", "flac")
+    shell(
+        "mkdir local; cd wav; flac -s --output-prefix=../local/ ./*.wav; diff -r ../local ../flac"
+    )
+
+
+def test_sweep(shell, tmp_path):
+    shell("$EXAMPLES/sweep/run.sh")
+    table = pandas.read_csv(tmp_path / "table.csv")
+    local = shell(
+        "".join(f"$EXAMPLES/sweep/epidemic.py {it.r0} {it.seed};" for it in table.itertuples())
+    )
+    assert len(table) == 40
+    assert list(table.result) == pytest.approx(list(map(float, local.stdout.split())), 1e-12)
+    assert len(Image.open(tmp_path / "plot.png").getcolors(1 << 20)) > 50
 
 
 def test_parameter_study(run, tmp_path):

@@ -9,7 +9,7 @@ import pytest
 
 COUNTED = """
     def noted(stage, item):
-        with open(os.environ["RAN"], "a") as file:
+        with open(os.environ["HERE"] + "/ran", "a") as file:
             file.write(f"{stage}{item} ")
 
     def draw(item):
@@ -22,7 +22,7 @@ COUNTED = """
 
     open("ran", "w").close()
     os.chmod("ran", 0o666)
-    client = client.options(reuse=UNIT, after_each=True, env={"RAN": f"{HERE}/ran"})
+    client = client.options(reuse=UNIT, after_each=True, env={"HERE": HERE})
     first = client.map(draw, ITEMS, name=f"draw-{os.path.basename(HERE)}")
     second = client.map(show, first, name=f"show-{os.path.basename(HERE)}")
     total = client.reduce(len, second, name=f"total-{os.path.basename(HERE)}")

@@ -199,6 +199,29 @@ def test_markers_become_folders_and_each_task_gets_its_object(site):
     assert site.task("--array 1-2 --stdin s3://mock/p/a/{index} -- cat").split() == ["one", "two"]
 
 
+def test_only_named_and_changed_objects_are_fetched(site):
+    objects, fetched = {f"p/{it}": b"%d\n" % it for it in range(40)}, []
+
+    def read(request, content):
+        if request.command == "GET":
+            fetched.append(content)
+        request.send_file(content)
+
+    bucket(site, objects, read)
+    site.run("(echo url; seq -f s3://mock/p/%g 1 3) >sheet")
+    rows = "--name rows --reuse=rows --table sheet --input x={url} -- cat {input:x}"
+    assert site.task(rows).split() == ["1", "2", "3"]
+    objects["p/2"] = b"two\n"
+    assert site.task(rows).split() == ["1", "two", "3"]
+    assert sorted(fetched) == [b"1\n", b"2\n", b"3\n", b"two\n"]
+    site.run("remuda put s3://mock/p/ whole")
+    objects["p/7"], fetched[:] = b"seven\n", []
+    assert site.run("remuda put s3://mock/p/ whole >&2; remuda cat name:whole/7").strip() == "seven"
+    assert fetched == [b"seven\n"]
+    site.run("echo s3://mock/p/absent >>sheet")
+    assert "row 4" in site.run(f"! remuda submit {rows} 2>&1")
+
+
 @pytest.mark.parametrize(
     ("keys", "words"),
     [

@@ -4,7 +4,7 @@ use client::Client;
 use proto::ids::FileId;
 
 use super::check::CheckedCommand;
-use super::row_files::RowInput;
+use super::input::RowInput;
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
 use crate::remote::{Import, Transfers, Watcher};

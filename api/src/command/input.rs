@@ -10,7 +10,6 @@ use proto::description::ResultsInput;
 use proto::ids::FileId;
 use uuid::Uuid;
 
-use super::row_files::RowInput;
 use crate::error::{Error, Result};
 use crate::remote::{ImageSource, Import, Location};
 use crate::source::{Root, Source};
@@ -174,6 +173,27 @@ impl Input {
         let entry = text(entry)?;
         Ok(Drafted::Files(DraftInput { name, from, entry }))
     }
+}
+
+/// An input that each row names. Until it is stored, the draft has a random UUID in its place.
+#[derive(Clone, Debug)]
+pub(crate) struct RowInput {
+    pub(crate) stand_in: FileId,
+    pub(crate) name: String,
+    /// The text that names a row's file once its placeholders are filled.
+    pub(crate) template: Vec<u8>,
+    /// The `{index}` of each task, and what its row names.
+    pub(crate) cells: Vec<(u64, Cell)>,
+    /// The local files and their size.
+    pub(crate) extent: client::Extent,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Cell {
+    Empty,
+    Local(PathBuf),
+    Url(Box<Location>),
+    Stored(Box<Source>),
 }
 
 /// The imports of one command. Until one is done, the draft has a random UUID in its place.

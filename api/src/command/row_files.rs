@@ -13,33 +13,14 @@ use proto::name::Pointer;
 use proto::tree::{Entry, Node};
 
 use super::builder::Command;
+use super::input::{Cell, RowInput};
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
+use crate::home::with_home;
 use crate::remote::{Location, Transfers, Watcher};
 use crate::source::Source;
 use crate::transfer::Transferred;
-
-/// An input that each row names. Until it is stored, the draft has a random UUID in its place.
-#[derive(Clone, Debug)]
-pub(crate) struct RowInput {
-    pub(crate) stand_in: FileId,
-    pub(crate) name: String,
-    /// The text that names a row's file once its placeholders are filled.
-    pub(crate) template: Vec<u8>,
-    /// The `{index}` of each task, and what its row names.
-    pub(crate) cells: Vec<(u64, Cell)>,
-    /// The local files and their size.
-    pub(crate) extent: Extent,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Cell {
-    Empty,
-    Local(PathBuf),
-    Url(Box<Location>),
-    Stored(Box<Source>),
-}
 
 impl RowInput {
     /// Reads the cells, and fails for the first row whose file is missing.
@@ -227,11 +208,4 @@ fn existing(text: &[u8], of_url: Option<&[u8]>) -> PathBuf {
     Some(with_home(&slashed))
         .filter(|it| slashed != text && !own.exists() && it.exists())
         .unwrap_or(own)
-}
-
-/// Replaces a first `~` by the user's home, unless there is a folder of that name.
-pub(crate) fn with_home(path: &[u8]) -> PathBuf {
-    let path = Path::new(OsStr::from_bytes(path));
-    let inside = path.strip_prefix("~").ok().filter(|_| !Path::new("~").exists());
-    inside.zip(std::env::home_dir()).map_or(path.to_owned(), |(inside, home)| home.join(inside))
 }

@@ -88,7 +88,7 @@ impl Command {
         for pattern in &self.file_patterns {
             let wrong = |why: String| Error::invalid(format!("--each-file {pattern:?} {why}"));
             // The name of a file that exists may look like a pattern.
-            let path = super::row_files::with_home(pattern.as_bytes());
+            let path = crate::home::with_home(pattern.as_bytes());
             let text = path.to_string_lossy();
             let text = if path.exists() { glob::Pattern::escape(&text) } else { text.into_owned() };
             let found = glob::glob_with(&text, options)

@@ -32,7 +32,7 @@ impl Record {
         let (here, pattern) = (std::env::current_dir().unwrap_or_default(), layout.pattern());
         let key = format!("{:?}", (here.join(&pattern), pattern, &layout.output, job_name));
         let name = Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string();
-        let place = crate::cache::folder("fetched").map(|it| it.join(name));
+        let place = crate::home::cache_folder("fetched").map(|it| it.join(name));
         let stored = place.as_ref().and_then(|it| std::fs::read(it).ok()).unwrap_or_default();
         Record { place, files: postcard::from_bytes(&stored).unwrap_or_default() }
     }

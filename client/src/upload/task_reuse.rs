@@ -20,7 +20,7 @@ use proto::wire::bytes_of;
 
 pub use self::calls::{EarlierCalls, ReusedCalls};
 use self::comparison::Comparison;
-pub use self::origins::EarlierJobs;
+pub use self::origins::{EarlierJobs, ReuseBy};
 use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -31,20 +31,6 @@ use crate::logic::whole::Lineage;
 /// The number of earlier jobs whose tasks are compared, and of those that the search looks at.
 const COMPARED_JOBS: usize = 8;
 const SEARCHED_JOBS: u32 = 1_000;
-
-/// What makes a task the same as one of an earlier job, besides all that it runs and reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReuseBy {
-    /// Its line and its index.
-    Tasks,
-    /// Its line alone, unless the command uses the index. Rows may then move.
-    Rows,
-}
-
-impl ReuseBy {
-    /// The most tasks of such a job. The comparison takes about 60 bytes for each, besides their lines.
-    pub const TASKS: u64 = 10_000_000;
-}
 
 impl Client {
     /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has

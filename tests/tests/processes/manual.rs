@@ -60,6 +60,15 @@ fn the_example_of_the_page_on_second_runs_runs() {
 }
 
 #[test]
+fn the_example_of_the_page_on_samples_runs() {
+    let (cluster, page) = (Cluster::small(), "docs/samples.md");
+    std::fs::write(cluster.place().join("flow.toml"), block(page, "toml", 0)).unwrap();
+    let files = r"mkdir reads; for n in 1 2 3; do yes @ | head -$n >reads/s$n.fq; done
+                  printf 'sample,fastq\ns1,reads/s1.fq\ns2,reads/s2.fq\n' >samples.csv";
+    cluster.prints(&format!("{files}\n{}", block(page, "sh", 0)), &block(page, "text", 0));
+}
+
+#[test]
 fn the_example_of_the_page_on_locks_runs() {
     Cluster::small().prints(&block("docs/coordination.md", "sh", 0), "one line\nb");
 }

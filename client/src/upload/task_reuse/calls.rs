@@ -7,10 +7,9 @@ use proto::ids::{FileId, JobId};
 use proto::messages::part::ReusedRun;
 use proto::status::TaskState;
 
-use super::ReuseBy;
 use super::comparison::{has_task, paired};
 use super::copy::drop_shortest;
-use super::origins::{Fate, Origins, Why};
+use super::origins::{Fate, Origins, ReuseBy, Why};
 use super::version::{Print, print_of};
 use crate::blocking::Client;
 use crate::error::ClientError;

@@ -6,9 +6,8 @@ use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput
 use proto::messages::part::ReusedRun;
 use proto::status::TaskState;
 
-use super::ReuseBy;
 use super::copy::drop_shortest;
-use super::origins::{EarlierJobs, Fate, Origins, Why};
+use super::origins::{EarlierJobs, Fate, Origins, ReuseBy, Why};
 use super::version::{Print, Trees, Version, print_of};
 use crate::blocking::Client;
 use crate::error::ClientError;

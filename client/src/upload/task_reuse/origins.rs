@@ -8,10 +8,23 @@ use proto::ids::JobId;
 use proto::segment::{AccountingEntry, Output};
 use proto::status::TaskState;
 
-use super::ReuseBy;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
+
+/// What makes a task the same as one of an earlier job, besides all that it runs and reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReuseBy {
+    /// Its line and its index.
+    Tasks,
+    /// Its line alone, unless the command uses the index. Rows may then move.
+    Rows,
+}
+
+impl ReuseBy {
+    /// The most tasks of such a job. The comparison takes about 60 bytes for each, besides their lines.
+    pub const TASKS: u64 = 10_000_000;
+}
 
 /// What becomes of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,19 @@
+//! Finds paths in the user's home.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// Returns a folder for what commands can make again. It may not exist yet.
+pub(crate) fn cache_folder(name: &str) -> Option<PathBuf> {
+    let given = std::env::var_os("XDG_CACHE_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
+    let cache = given.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
+    Some(std::path::absolute(cache).ok()?.join("remuda").join(name))
+}
+
+/// Replaces a first `~` by the user's home, unless there is a folder of that name.
+pub(crate) fn with_home(path: &[u8]) -> PathBuf {
+    let path = Path::new(OsStr::from_bytes(path));
+    let inside = path.strip_prefix("~").ok().filter(|_| !Path::new("~").exists());
+    inside.zip(std::env::home_dir()).map_or(path.to_owned(), |(inside, home)| home.join(inside))
+}

@@ -1,0 +1,2 @@
+#!/bin/sh
+remuda submit --file "$(dirname "$0")/jobs.toml" --reuse=rows --wait

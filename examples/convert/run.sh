@@ -1,0 +1,2 @@
+#!/bin/sh
+remuda submit --each-file 'wav/*.wav' --output out.flac --get 'flac/{stem}.flac' -- flac -s -o out.flac {file}
