@@ -46,7 +46,7 @@ pub(crate) struct MasterProcess {
     reported_at: Instant,
     reported_job: Option<LogIndex>,
     reported_ring: RingVersion,
-    reported_ended: usize,
+    reported_ended: (usize, u64),
     reported_access: LogIndex,
     /// The last segment of each job that was reported to the checkers, as of index `listed`.
     reported_segments: BTreeMap<JobId, u64>,
@@ -130,7 +130,7 @@ impl MasterProcess {
             reported_at: start.now,
             reported_job: None,
             reported_ring: RingVersion(0),
-            reported_ended: 0,
+            reported_ended: (0, 0),
             reported_access: LogIndex(0),
             reported_segments: BTreeMap::new(),
             listed: LogIndex(0),
@@ -156,6 +156,9 @@ impl MasterProcess {
         let ring = cluster.rings.newest();
         // Jobs that depend on a job that has ended are about to start.
         let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
+        // So are the tasks of followers that are no longer blocked.
+        let blocked = cluster.jobs.values().filter_map(|job| job.added.ungranted.as_ref());
+        let ended = (ended, blocked.map(|it| it.blocked.len()).sum());
         let is_new = is_new_job || ring != self.reported_ring || ended != self.reported_ended;
         // The first frame after a revocation must not hide in the same state.
         let is_new = is_new || cluster.access.index() != self.reported_access;
