@@ -40,7 +40,7 @@ impl Layout {
     /// Reads `[OUTPUT=]PATH`. Both may have `{task}`, `{index}`, `{line}` and the columns of a table.
     ///
     /// `OUTPUT` is a file or folder that the task has left, or `stdout`. Without it, a path that ends with
-    /// `/` gets all files of the task, and another path its only file or the one with a like name.
+    /// `/` gets all files of the task, and another path the one with its name or its ending.
     /// A path that begins with `./` or `/` may contain `=`.
     pub fn parse(text: impl AsRef<OsStr>) -> Result<Layout> {
         let (text, bytes) = (text.as_ref(), text.as_ref().as_bytes());
@@ -89,6 +89,25 @@ impl Layout {
         Ok(path.components().filter(|it| *it != Component::CurDir).collect())
     }
 
+    /// Returns the file with the name of `path`, or else the one that ends as the pattern does after its
+    /// last placeholder. A looser guess would put a log in the place of a file that the task lacks.
+    fn like_file(&self, task: u64, mut files: Vec<Output>, path: &Path) -> Result<Option<Output>> {
+        let ending = self.rest.iter().rposition(|it| *it == b'}').map(|at| &self.rest[at + 1..]);
+        let ending = ending.filter(|it| !it.is_empty() && !it.contains(&b'/'));
+        let has_name = |it: &Output| name_of(it).file_name() == path.file_name();
+        files.retain(|it| it.kind != OutputKind::Folder);
+        match files.iter().any(has_name) {
+            true => files.retain(has_name),
+            false => files.retain(|it| ending.is_some_and(|ending| it.name.ends_with(ending))),
+        }
+        if files.len() <= 1 {
+            return Ok(files.pop());
+        }
+        let names = first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
+        Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
+            .with_hint("choose one with OUTPUT=PATH, or take all with a path that ends with /"))
+    }
+
     /// Returns the paths for the outputs of a task. The list is empty if it lacks the wanted ones.
     fn place(
         &self,
@@ -103,7 +122,7 @@ impl Layout {
                 values.fill(name, PATH_BYTES).and_then(|it| output_at(outputs.to_vec(), &it))
             }
             None if self.takes_all() => Some(OutputAt::Folder(files())),
-            None => like_file(task, files(), &path)?.map(OutputAt::One),
+            None => self.like_file(task, files(), &path)?.map(OutputAt::One),
         };
         Ok(match found {
             None => Vec::new(),
@@ -125,30 +144,6 @@ impl Layout {
 
 fn name_of(output: &Output) -> &Path {
     Path::new(OsStr::from_bytes(output_path(output)))
-}
-
-/// Returns the only file of a task, or else the only one with the name or the extension of `path`.
-fn like_file(task: u64, mut files: Vec<Output>, path: &Path) -> Result<Option<Output>> {
-    files.retain(|it| it.kind != OutputKind::Folder);
-    // A task that lacks its main file must not give a log in place of it.
-    let is_other_kind =
-        |it: &Output| name_of(it).extension().zip(path.extension()).is_some_and(|it| it.0 != it.1);
-    let likenesses: [&dyn Fn(&Output) -> bool; 3] = [
-        &|it| files.len() == 1 && !is_other_kind(it),
-        &|it| name_of(it).file_name() == path.file_name(),
-        &|it| name_of(it).extension() == path.extension(),
-    ];
-    for is_like in likenesses {
-        if let [only] = Vec::from_iter(files.iter().filter(|it| is_like(it)))[..] {
-            return Ok(Some(only.clone()));
-        }
-    }
-    if files.iter().all(is_other_kind) {
-        return Ok(None);
-    }
-    let names = first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
-    Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
-        .with_hint("choose one with OUTPUT=PATH, or take all with a path that ends with /"))
 }
 
 impl<'a> Places<'a> {
@@ -285,7 +280,10 @@ mod tests {
         };
         for (pattern, names, wanted) in [
             ("{sample}.bam", "out.bam", "out.bam>s1.bam"),
-            ("{sample}.bam", "out", "out>s1.bam"),
+            ("{sample}.bam", "out", ""),
+            ("{sample}", "log", ""),
+            ("{sample}_R2.fq.gz", "s1_R1.fq.gz", ""),
+            ("{sample}/out.bam", "layout.bam", ""),
             ("{sample}.bam", "out.log", ""),
             ("{sample}.bam", "out.bam out.log", "out.bam>s1.bam"),
             ("{sample}.bam", "s1.bam tmp.bam", "s1.bam>s1.bam"),

@@ -276,7 +276,7 @@ pub(crate) struct Get {
     /// Destination: a new file or folder, an existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
     pub(crate) to: Option<PathBuf>,
     /// Fetch an output of each done task to a path such as results/{sample}.bam, if that lacks it.
-    /// OUTPUT is a file or folder of the task, or stdout [default: its file with a like name; all its
+    /// OUTPUT is a file or folder of the task, or stdout [default: its file with that name or ending; all its
     /// files if PATH ends with /] [repeatable]
     #[arg(long = "as", value_name = "[OUTPUT=]PATH", conflicts_with = "to")]
     pub(crate) layouts: Vec<OsString>,

@@ -177,6 +177,12 @@ impl Client {
         }
     }
 
+    /// Returns false for a client that only [rehearses](Client::rehearsing).
+    #[must_use]
+    pub fn stores(&self) -> bool {
+        self.rehearsal.is_none()
+    }
+
     /// Returns a client whose uploads only compute UUIDs, and whose [`Client::submit_once`] and
     /// [`Client::submit_reusing`] change nothing.
     #[must_use]

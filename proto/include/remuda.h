@@ -192,6 +192,7 @@ struct part_entry {
     uint64_t reused_count;
     uint64_t blocked_count;
     uint8_t may_reuse;
+    uint8_t has_overtaken;
     uint8_t lacks_tasks;
 };
 
@@ -3127,7 +3128,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 74, "packed");
+static_assert(sizeof(struct part_entry) == 75, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");

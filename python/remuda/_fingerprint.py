@@ -100,9 +100,12 @@ class _Walk(Digester):
 
     def form(self, value: Any) -> object:
         if len(self.paths) < _INPUTS:
-            for it in value[:_INPUTS] if type(value) in (tuple, list) else (value,):
-                if type(it) is str and len(it) < 400 and ("." in it or "/" in it):
-                    self.paths.add(it)
+            for it in _members(value):
+                if issubclass(type(it), (str, bytes)) and len(it) < 400:
+                    # The texts of numpy have a class of their own.
+                    text = it if type(it) is str else str.__str__(os.fsdecode(it))
+                    if ("." in text or "/" in text) and "\0" not in text:
+                        self.paths.add(text)
         return super().form(value)
 
     def add_part(self, label: str, value: Any) -> None:
@@ -269,6 +272,18 @@ class _Walk(Digester):
             for name, value in _local_state.assigned(module).items():
                 if name.rpartition(".")[2] in self._used:
                     self._name(vars(sys.modules[module]), name, value)
+
+
+def _members(value: Any) -> Any:
+    """Returns the first members of a value that is digested in one piece, or else the value alone."""
+    if type(value) in (tuple, list):
+        return value[:_INPUTS]
+    if (
+        type(value) is getattr(sys.modules.get("numpy"), "ndarray", None)
+        and value.dtype.kind in "UST"
+    ):
+        return value.flat[:_INPUTS].tolist()
+    return (value,)
 
 
 def _is_own_code(value: Any) -> bool:

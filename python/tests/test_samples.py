@@ -47,12 +47,19 @@ def test_only_new_and_changed_calls_run(scripts):
     assert ran([3, 2]) == ""
 
 
-def test_a_call_runs_again_if_it_failed_or_its_file_has_changed(scripts):
-    script = """
-        def read(path):
-            return int(open(path).read())
+@pytest.mark.parametrize(
+    "form",
+    ["paths", "numpy.unique(paths)", "numpy.array_split(paths, 3)", "map(os.fsencode, paths)"],
+)
+def test_a_call_runs_again_if_it_failed_or_its_file_has_changed(scripts, form):
+    script = f"""
+        import numpy
 
-        job = client.options(reuse="rows").map(read, [f"{HERE}/{it}.txt" for it in "abc"], name="read")
+        def read(path):
+            return int(open(numpy.ravel(path).item()).read())
+
+        paths = [os.path.join(HERE, it + ".txt") for it in "abc"]
+        job = client.options(reuse="rows").map(read, {form}, name=os.path.basename(HERE))
         print([it if type(it) is int else None for it in job.results(errors="return")])
     """
     scripts.write({"a.txt": "1", "b.txt": "2", "c.txt": "x"})

@@ -41,7 +41,6 @@ impl Cluster {
     ) -> Result<Job> {
         let mut notes = Notes::default();
         let job = self.accept(self.client(), &mut command, earlier, &mut progress, &mut notes)?;
-        self.client().label(job, command.draft.labels());
         self.add_notes_of_cluster(job, &command.draft, &mut notes);
         notes.reword(|text| command.front_end.spell(text));
         let mut job = self.noted_job(job, command.notes);
@@ -82,6 +81,9 @@ impl Cluster {
             };
             match accepted {
                 Ok((job, equal)) => {
+                    if client.stores() {
+                        of_reuse.extend(self.label(job, equal.as_ref(), draft));
+                    }
                     match equal {
                         Some(equal) => of_reuse.extend(self.notes_of_equal(&equal, draft)),
                         None => earlier.add_new(job),
@@ -109,6 +111,22 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Gives a job its labels. An equal job of another name keeps the names of its columns, with a note.
+    fn label(
+        &self,
+        job: JobId,
+        equal: Option<&JobSummary>,
+        draft: &CheckedDraft,
+    ) -> Option<String> {
+        let other = equal.filter(|it| it.name != draft.settings().name);
+        let header = other.and_then(|_| self.client().labels(job).ok()).unwrap_or_default().header;
+        if header.is_empty() {
+            self.client().label(job, draft.labels());
+        }
+        (!header.is_empty() && header != draft.labels().header)
+            .then(|| format!("the columns of job {job} keep the names {header:?}"))
     }
 
     fn notes_of_equal(&self, equal: &JobSummary, draft: &CheckedDraft) -> Vec<String> {

@@ -98,6 +98,12 @@ impl Command {
                 let path = path.map_err(|it| {
                     Error::cannot(format!("list {}", it.path().display()), it.error())
                 })?;
+                if let Some(link) =
+                    path.ancestors().skip(1).find(|it| pattern.contains("**") && is_circle(it))
+                {
+                    return Err(wrong(format!("follows the link {link:?} in a circle"))
+                        .with_hint("remove it, or name the folders without **"));
+                }
                 files.extend((path.is_dir() == wants_folders).then_some(path));
             }
             if files.len() == before {
@@ -133,6 +139,15 @@ impl Command {
     pub(super) fn has_only_paths(&self, input: &str) -> bool {
         input == FILE_INPUT && !self.file_patterns.is_empty()
     }
+}
+
+/// Returns true for a link to a folder that holds it.
+fn is_circle(path: &std::path::Path) -> bool {
+    let around = || std::path::absolute(path).ok()?.parent()?.canonicalize().ok();
+    path.is_symlink()
+        && around()
+            .zip(path.canonicalize().ok())
+            .is_some_and(|(around, target)| around.starts_with(target))
 }
 
 fn fields_of_file(path: &std::path::Path) -> Vec<u8> {

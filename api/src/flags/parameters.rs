@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 /// The most numbers of one range.
 const NUMBERS: i64 = 10_000_000;
 
-/// Parses `NAME=A,B,…`. A value may be a range of whole numbers such as `1..5`, and `\,` is a comma.
+/// Parses `NAME=A,B,…`. A value may be a range of whole numbers such as `1..5` or `01..12`, and `\,` is a comma.
 pub(super) fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
     let wrong = |why: &str| {
         Error::invalid(format!("--param {text:?} {why}"))
@@ -21,10 +21,14 @@ pub(super) fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
     for word in words(list) {
         match range(&word) {
             _ if word.is_empty() => return Err(wrong("has an empty value")),
-            Some((first, last)) if (0..NUMBERS).contains(&last.saturating_sub(first)) => {
-                values.extend((first..=last).map(|it| it.to_string().into()));
+            Some(Some((first, last, width)))
+                if (0..NUMBERS).contains(&last.saturating_sub(first)) =>
+            {
+                values.extend((first..=last).map(|it| format!("{it:0width$}").into()));
             }
-            Some(_) => return Err(wrong("has a range that is empty or too long")),
+            Some(_) => {
+                return Err(wrong("has a range that is empty, too long, or not of whole numbers"));
+            }
             None => values.push(OsString::from_vec(word)),
         }
     }
@@ -42,11 +46,15 @@ fn words(list: &[u8]) -> Vec<Vec<u8>> {
     words
 }
 
-/// Returns the ends of a range whose numbers would be written just as they are.
-fn range(word: &[u8]) -> Option<(i64, i64)> {
+/// Returns `None` unless the word looks like a range, and then its ends and the width of its numbers.
+fn range(word: &[u8]) -> Option<Option<(i64, i64, usize)>> {
     let (first, last) = str::from_utf8(word).ok()?.split_once("..")?;
-    let number = |text: &str| text.parse::<i64>().ok().filter(|it| it.to_string() == text);
-    number(first).zip(number(last))
+    let is_numeric = |text: &str| {
+        !text.is_empty() && text.chars().all(|it| it.is_ascii_digit() || "-.:".contains(it))
+    };
+    let width = if first.starts_with('0') { first.len() } else { 0 };
+    (is_numeric(first) && is_numeric(last))
+        .then(|| Some((first.parse().ok()?, last.parse().ok()?, width)))
 }
 
 #[cfg(test)]
@@ -57,8 +65,8 @@ mod tests {
     fn values_are_words_or_ranges() {
         let values = |text: &str| read(text.as_ref()).ok().map(|it| it.1.join("|".as_ref()));
         assert_eq!(values("a=0.10,x=y,-1..1").unwrap(), "0.10|x=y|-1|0|1");
-        assert_eq!(values(r"a=b\,c,../d,01..03").unwrap(), "b,c|../d|01..03");
-        for wrong in ["a", "a=", "a=1,,2", "a=3..1", "a=0..99999999999"] {
+        assert_eq!(values(r"a=b\,c,../d,09..10").unwrap(), "b,c|../d|09|10");
+        for wrong in ["a", "a=", "a=1,,2", "a=3..1", "a=1..9:2", "a=0.1..0.3", "a=0..99999999999"] {
             assert_eq!(values(wrong), None, "{wrong}");
         }
     }

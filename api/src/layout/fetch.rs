@@ -30,6 +30,7 @@ struct Plan {
     claims: Claims,
     /// The paths that lack their content.
     wanted: BTreeSet<PathBuf>,
+    replaced_count: u64,
     /// For each layout, the tasks that lack its outputs.
     lacking: Vec<Vec<u64>>,
     /// An example of what a task has in place of them.
@@ -80,10 +81,12 @@ impl Job {
         records.iter().for_each(|it| _ = it.save());
         written?;
         let (new, all) = (plan.wanted.len(), plan.claims.0.len());
-        let mut notes = vec![format!(
-            "{new} of {all} files fetched{}",
-            if new < all { "; the others were there already" } else { "" }
-        )];
+        let replaced = match plan.replaced_count {
+            0 => String::new(),
+            count => format!(", {count} in place of older ones"),
+        };
+        let rest = if new < all { "; the others were there already" } else { "" };
+        let mut notes = vec![format!("{new} of {all} files fetched{replaced}{rest}")];
         if done_count < summary.task_count {
             notes.push(format!(
                 "only {done_count} of {} tasks are done; the others have no files",
@@ -171,16 +174,16 @@ impl Fetch<'_> {
                 match standing(&path, &output, &mut records[layout])? {
                     Standing::Equal => continue,
                     Standing::Foreign if !overwrites => foreign.push(shown()),
-                    Standing::Foreign | Standing::Free => {}
+                    Standing::Foreign | Standing::Older => plan.replaced_count += 1,
+                    Standing::Absent => {}
                 }
                 plan.wanted.insert(path);
             }
             Ok(())
         })?;
         match counted(foreign, "files exist with other content") {
-            Some(text) => {
-                Err(Error::invalid(text).with_hint("move them away, or fetch with --overwrite"))
-            }
+            Some(text) => Err(Error::invalid(text)
+                .with_hint("move them away, or replace them with `remuda get --overwrite`")),
             None => Ok(plan),
         }
     }
@@ -220,14 +223,15 @@ impl Fetch<'_> {
 /// What is at the path for an output.
 enum Standing {
     Equal,
-    /// Nothing, or what an earlier fetch has written.
-    Free,
+    Absent,
+    /// What an earlier fetch has written.
+    Older,
     Foreign,
 }
 
 fn standing(path: &Path, output: &Output, record: &mut Record) -> Result<Standing> {
     let now = match path.symlink_metadata() {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Standing::Free),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Standing::Absent),
         Err(error) => return Err(Error::cannot(format!("write {}", path.display()), &error)),
         Ok(now) if now.is_symlink() => return Ok(Standing::Foreign),
         Ok(now) if !now.is_file() => {
@@ -243,8 +247,9 @@ fn standing(path: &Path, output: &Output, record: &mut Record) -> Result<Standin
         _ => local_id(path)?,
     };
     if content == wanted {
-        record.set(path, content);
+        // A file of the user's does not become ours by being equal.
+        written.filter(|it| it.0 == content).inspect(|_| record.set(path, content));
         return Ok(Standing::Equal);
     }
-    Ok(if written.is_some_and(|it| it.0 == content) { Standing::Free } else { Standing::Foreign })
+    Ok(if written.is_some_and(|it| it.0 == content) { Standing::Older } else { Standing::Foreign })
 }

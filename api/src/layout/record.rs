@@ -19,6 +19,8 @@ type Stamp = (u64, u64, i64, i64);
 /// The files of one layout for jobs of one name.
 pub(super) struct Record {
     place: Option<PathBuf>,
+    /// The current folder, with which all spellings of a path are equal.
+    here: PathBuf,
     /// For each path, the UUID of the content that it was given.
     files: BTreeMap<Vec<u8>, (u128, Stamp)>,
 }
@@ -29,23 +31,27 @@ fn stamp_of(it: &Metadata) -> Stamp {
 
 impl Record {
     pub(super) fn load(layout: &Layout, job_name: &str) -> Record {
-        let (here, pattern) = (std::env::current_dir().unwrap_or_default(), layout.pattern());
-        let key = format!("{:?}", (here.join(&pattern), pattern, &layout.output, job_name));
+        let here = std::env::current_dir().unwrap_or_default();
+        let pattern: PathBuf = here.join(layout.pattern()).components().collect();
+        let key = format!("{:?}", (pattern, &layout.output, job_name));
         let name = Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string();
         let place = crate::home::cache_folder("fetched").map(|it| it.join(name));
         let stored = place.as_ref().and_then(|it| std::fs::read(it).ok()).unwrap_or_default();
-        Record { place, files: postcard::from_bytes(&stored).unwrap_or_default() }
+        Record { place, here, files: postcard::from_bytes(&stored).unwrap_or_default() }
     }
 
     /// Returns the content that a path was given, and true if the file certainly still has it.
     pub(super) fn content(&self, path: &Path, now: &Metadata) -> Option<(FileId, bool)> {
-        let (file, stamp) = self.files.get(path.as_os_str().as_bytes())?;
+        let (file, stamp) = self.files.get(self.here.join(path).as_os_str().as_bytes())?;
         Some((FileId(*file), *stamp == stamp_of(now)))
     }
 
     pub(super) fn set(&mut self, path: &Path, content: FileId) {
         if let Ok(now) = path.symlink_metadata() {
-            self.files.insert(path.as_os_str().as_bytes().to_vec(), (content.0, stamp_of(&now)));
+            self.files.insert(
+                self.here.join(path).as_os_str().as_bytes().to_vec(),
+                (content.0, stamp_of(&now)),
+            );
         }
     }
 
@@ -54,9 +60,10 @@ impl Record {
         let mut left = Vec::new();
         self.files.retain(|path, _| {
             let path = Path::new(std::ffi::OsStr::from_bytes(path));
-            let is_left = !is_wanted(path) && path.exists();
-            left.extend(is_left.then(|| path.display().to_string()));
-            is_left || is_wanted(path)
+            let short = path.strip_prefix(&self.here).unwrap_or(path);
+            let is_wanted = is_wanted(path) || is_wanted(short);
+            left.extend((!is_wanted && path.exists()).then(|| short.display().to_string()));
+            is_wanted || path.exists()
         });
         left
     }

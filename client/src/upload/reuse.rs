@@ -206,8 +206,9 @@ pub(super) fn has_missed_results(
     options: &Options,
 ) -> bool {
     if options.after_each.contains(&job) {
-        // Only a release lets a task overtake the one that it follows.
-        return reader.summary().done_count > input.summary().done_count;
+        // A task that overtakes its own input fails.
+        let is_read = options.results.iter().any(|it| it.job == job);
+        return !is_read && reader.parts().iter().any(|it| it.entry.has_overtaken == 1);
     }
     let paths: Vec<_> =
         options.results.iter().filter(|it| it.job == job).map(|it| &it.path).collect();

@@ -19,7 +19,7 @@ use proto::status::JobState;
 use proto::wire::bytes_of;
 
 pub use self::calls::{EarlierCalls, ReusedCalls};
-use self::comparison::Comparison;
+use self::comparison::{Comparison, NOT_COMPARED, is_installed};
 pub use self::origins::{EarlierJobs, ReuseBy};
 use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
@@ -45,6 +45,15 @@ impl Client {
         let submission = self.with_names_resolved(submission)?;
         let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
         let (name, owner) = (&full.description.name, self.user_of(owner));
+        let equal = |found: (JobId, Option<JobSummary>), notes: &mut Vec<String>| {
+            let caveat =
+                if is_installed(&full) { format!("; {NOT_COMPARED}") } else { String::new() };
+            let line = |it: &JobSummary| {
+                format!("{name}: {} of {} tasks reused{caveat}", it.done_count, it.task_count)
+            };
+            notes.extend(found.1.as_ref().map(line));
+            found
+        };
         let mut old = self.namesakes(name, owner)?;
         if let Some(newest) = old.first() {
             let (other, script) = self.describe_fully(newest.id())?;
@@ -52,23 +61,25 @@ impl Client {
                 == self.content_of(submission.task_count, &submission.program, full.clone())?
                 && self.reuse(newest, &full)?.is_ok()
             {
-                return Ok((newest.id(), Some(newest.summary())));
+                return Ok(equal((newest.id(), Some(newest.summary())), notes));
             }
         }
         let fresh = old.last().filter(|it| it.parts()[0].entry.may_reuse == 0).map(Lineage::id);
         let series = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
         old.truncate(COMPARED_JOBS);
-        self.submit_unless_equal(&submission, &series, &mut Vec::new(), &mut |job| {
-            let round = self.sweep_round()?;
-            let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
-            if self.rehearsal.is_none() {
-                let runs = self.copy_results(job, &mut comparison.origins)?;
-                self.submit_with_runs(Submission { job, ..submission.clone() }, &runs, round)?;
-            }
-            notes.extend(comparison.notes(name));
-            earlier.add(job, comparison.origins);
-            Ok(())
-        })
+        let found =
+            self.submit_unless_equal(&submission, &series, &mut Vec::new(), &mut |job| {
+                let round = self.sweep_round()?;
+                let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
+                if self.rehearsal.is_none() {
+                    let runs = self.copy_results(job, &mut comparison.origins)?;
+                    self.submit_with_runs(Submission { job, ..submission.clone() }, &runs, round)?;
+                }
+                notes.extend(comparison.notes(name));
+                earlier.add(job, comparison.origins);
+                Ok(())
+            })?;
+        Ok(equal(found, notes))
     }
 
     /// Returns the jobs whose calls a new one with this name may reuse, the newest first.

@@ -88,6 +88,21 @@ enum Reuse {
     By(#[schemars(pattern("^(job|tasks|rows)$"))] String),
 }
 
+impl ParameterValue {
+    fn text(&self) -> Result<String> {
+        match self {
+            ParameterValue::Text(text) => Ok(text.clone()),
+            ParameterValue::Number(it)
+                if it.is_f64() && it.as_f64().is_some_and(|it| it.abs() > 1e18) =>
+            {
+                Err(Code::Invalid
+                    .because(format!("params: {it} may have lost digits: write it as a text")))
+            }
+            ParameterValue::Number(it) => Ok(it.to_string()),
+        }
+    }
+}
+
 impl NewJob {
     fn reused_unit(&self) -> Option<&str> {
         match self.reuse.as_ref()? {
@@ -251,13 +266,7 @@ fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
         Ok(bytes)
     };
     for (name, values) in &new.params {
-        command.param(
-            name,
-            values.iter().map(|it| match it {
-                ParameterValue::Text(text) => text.clone(),
-                ParameterValue::Number(number) => number.to_string(),
-            }),
-        );
+        command.param(name, values.iter().map(ParameterValue::text).collect::<Result<Vec<_>>>()?);
     }
     new.step.map(|it| command.step(it));
     match (new.array, &new.lines, &new.each_line, &new.table) {

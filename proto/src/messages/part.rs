@@ -70,6 +70,8 @@ item! {
         blocked_count: u64,
         /// 1 if the job has come by `reuse_submit`.
         may_reuse: u8,
+        /// 1 if a release has let tasks start before those that they follow.
+        has_overtaken: u8,
         /// 1 if the job is a retry whose tasks the masters do not know; see `retry_tasks`.
         lacks_tasks: u8,
     }

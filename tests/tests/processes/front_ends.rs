@@ -81,6 +81,30 @@ const ROWS: &[Row] = &[
                    image="name:w""#,
     },
     Row {
+        flags: "--param a=1..2 --param f=name:w/0 --input x={f} --input-paths",
+        rust: |it, _| {
+            _ = it
+                .param("a", ["1", "2"])
+                .param("f", ["name:w/0"])
+                .input("x", "{f}")
+                .input_paths(true)
+        },
+        http: r#"{"params": {"a": [1, 2], "f": ["name:w/0"]}, "inputs": {"x": "{f}"}, "input_paths": true}"#,
+        python: r#"params={"a": [1, 2], "f": ["name:w/0"]}, inputs={"x": "{f}"}, input_paths=True"#,
+    },
+    Row {
+        flags: "--after-each first",
+        rust: |it, _| _ = it.after_each("first"),
+        http: r#"{"after_each": ["first"]}"#,
+        python: r#"after_each="first""#,
+    },
+    Row {
+        flags: r#"--each-file "$PWD/w/*""#,
+        rust: |it, at| _ = it.each_file(format!("{}/w/*", at.display())),
+        http: "",
+        python: r#"each_file=os.path.abspath("w/*")"#,
+    },
+    Row {
         flags: "--workdir w --input a=lines --input b=w/{index} --image w",
         rust: |it, at| {
             it.workdir(at.join("w")).input("a", at.join("lines")).input("b", at.join("w/{index}"));
@@ -114,7 +138,7 @@ fn python(local: &Cluster, code: &str) -> String {
             "mkdir remuda; cp '{package}'/*.py remuda; ln -s '{module}' remuda/_native.so"
         ))
         .ok();
-    let code = format!("import remuda\nclient = remuda.Client({:?})\n{code}", local.folder());
+    let code = format!("import os, remuda\nclient = remuda.Client({:?})\n{code}", local.folder());
     let mut python = local.command_of(&root.join(".venv/bin/python"), &["-c", &code]);
     CommandOutput::of(python.output().expect("run Python")).ok()
 }
@@ -212,9 +236,28 @@ fn http_imports_a_url_repairs_a_job_and_reuses_one() {
         [(); 2].map(|()| post("jobs", json!({ "command": ["true"], "reuse": true })).json());
     assert_eq!((&second["job"], &second["note_kinds"]), (&first["job"], &json!(["reuse"])));
 
+    for values in [json!(["b"]), json!(["a", "b"])] {
+        post("jobs", json!({ "command": ["echo", "{s}"], "name": "rows", "params": { "s": values }, "reuse": "rows" })).json();
+        local.run(&["wait", "rows"]).ok();
+    }
+    let table = dashboard.ask("GET /api/v1/jobs/rows/results", "").body;
+    assert!(table.contains(&local.run(&["results", "rows"]).ok()), "{table}");
+    assert_eq!(
+        dashboard.ask("GET /api/v1/jobs/rows/rows?search=s%3Db", "").json()[0]["reused"],
+        true
+    );
+
     for (path, body) in [
         ("jobs", json!({ "command": ["true"], "image": "/etc" })),
         ("jobs", json!({ "command": ["true"], "inputs": { "a": "/etc/hostname" } })),
+        (
+            "jobs",
+            json!({ "command": ["true"], "params": { "f": ["/etc/hostname"] }, "inputs": { "a": "{f}" } }),
+        ),
+        (
+            "jobs",
+            json!({ "command": ["true"], "params": { "f": ["file:///etc/hostname"] }, "stdin": "{f}" }),
+        ),
         ("jobs", json!({ "command": ["true"], "retries": "3" })),
         ("jobs", json!({ "command": ["true"], "retry": 3 })),
         ("jobs/j/retry", json!({ "command": ["./remuda"] })),

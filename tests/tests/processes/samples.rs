@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::counters::storage_counters;
 
 #[test]
 fn rows_name_their_files_in_any_ordinary_spelling() {
@@ -37,6 +38,7 @@ fn files_and_parameters_make_a_table() {
         "remuda results | cut -d, -f1-4 | sed -n '1p;5p'",
         "lr,seed,task,state\n1e-3,2,3,done\n",
     );
+    cluster.says("ln -s .. in/deep/up; submit --each-file 'in/**/*.txt' -- true", 2, "in a circle");
     cluster.says("submit --each-file 'in/*.jpg' -- true", 2, "matches no file");
     cluster.says("submit --param a=1..100000 --param b=1..100000 -- true", 2, "combinations");
 }
@@ -108,6 +110,16 @@ fn outputs_are_laid_out_by_sample_and_only_new_ones_are_fetched() {
         2,
         "leads out",
     );
+    let own = |word| {
+        format!(
+            "submit --name own --each-file 'mine/*' --get 'stdout=mine/{{name}}' -- echo {word}"
+        )
+    };
+    cluster.says(
+        &format!("mkdir mine; echo same >mine/a; {}; {}", own("same"), own("other")),
+        2,
+        "exist with other content",
+    );
     cluster.prints("test ! -e new -a ! -e y", "");
 }
 
@@ -129,4 +141,35 @@ fn the_table_of_results_is_exact_in_json_and_safe_in_csv() {
         json!(["=1+1", "=1+1\n", false])
     );
     assert!(first["seconds"].is_f64() && first["peak_memory_bytes"].is_u64(), "{first}");
+}
+
+#[test]
+fn tasks_that_each_read_one_result_fetch_little_more_than_that() {
+    // The counters miss what a worker reads from the files of a storage node on its machine.
+    let shape = [
+        "--masters",
+        "1",
+        "--storage",
+        "1",
+        "--workers",
+        "1",
+        "--slots",
+        "4",
+        "--machines",
+        "apart",
+    ];
+    let (cluster, count) = (Cluster::start(&shape), 500);
+    let up = format!("--array 1-{count} -- head -c 2000 /dev/urandom");
+    let down = "--input x=job:up/{task}/stdout -- sh -c 'test $(wc -c <$REMUDA_INPUTS/x) = 2000'";
+    for script in [
+        format!("submit --name up {up}; submit --array 1-{count} {down}"),
+        format!("remuda submit --name up {up}; submit --after-each up {down}"),
+    ] {
+        let before = storage_counters(&cluster).get_bytes;
+        cluster.shell(&script).ok();
+        let times =
+            (storage_counters(&cluster).get_bytes - before) as f64 / f64::from(count * 2_000);
+        println!("{times:.2} times the needed bytes");
+        assert!((1.0..3.0).contains(&times), "{times}");
+    }
 }

@@ -112,3 +112,42 @@ fn a_merge_runs_again_only_if_one_of_its_inputs_has_changed() {
     cluster.prints("remuda logs sum", "2\n1\n");
     cluster.prints(&format!("{}; remuda logs sum", flow("1, 2")), "1\n2\n");
 }
+
+#[test]
+fn a_task_depends_on_nothing_that_is_not_compared() {
+    let cluster = with_sheet();
+    let beside = "mkdir in; echo 1 | tee in/a.bam >in/a.bam.bai; submit --param s=a --input b=in/{s}.bam -- sh -c 'cat $0 && ! cat $0.bai' {input:b}";
+    cluster.prints(beside, "");
+    for (name, flags) in [("sent", "-- ./x.sh"), ("inside", "--workdir w -- sh x.sh")] {
+        let script = r"mkdir -p w; printf '#!/bin/sh\necho $1 $REMUDA_INDEX\n' | tee x.sh >w/x.sh; chmod +x x.sh";
+        let moved = format!(
+            "for rows in a,b b,a; do submit --name {name} --param s=$rows --reuse=rows {flags} {{s}}; done"
+        );
+        cluster.prints(&format!("{script}; {moved}; remuda logs {name}"), "b 0\na 1\n");
+    }
+}
+
+#[test]
+fn a_task_that_was_released_early_runs_again() {
+    let cluster = Cluster::small();
+    for flag in ["after", "after-each"] {
+        let script = format!(
+            "up=$(remuda submit --hold -- touch $PWD/{flag})
+            down() {{ remuda submit --name {flag} --{flag} $up --reuse=tasks -- sh -c \"test -e $PWD/{flag} && echo late || echo early\"; }}
+            (down; remuda release {flag}; remuda wait {flag}; remuda release $up; remuda wait $up; down; remuda wait {flag}) >&2
+            remuda logs {flag}"
+        );
+        cluster.prints(&script, "late\n");
+    }
+}
+
+#[test]
+fn reuse_under_another_name_leaves_the_columns_of_the_first_job() {
+    let job = |name: &str| {
+        format!(r"printf '{name}\nP\n' | submit --name {name} --table - --reuse -- echo {{line}}")
+    };
+    Cluster::small().prints(
+        &format!("{}; {}; remuda results tumor | cut -d, -f1", job("tumor"), job("dose")),
+        "tumor\nP\n",
+    );
+}

@@ -23,9 +23,14 @@ use crate::logic::job::JobSpec;
 /// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;
 
-/// The name and local path of each per-task input of one task.
+/// The per-task inputs of one task.
 #[derive(Debug, Default)]
-pub(super) struct PerTaskInputs(Vec<(String, PathBuf)>);
+pub(super) struct PerTaskInputs {
+    /// The name and local path of each.
+    own: Vec<(String, PathBuf)>,
+    /// The paths that placeholders give for the entries of trees.
+    shown: Vec<(String, PathBuf)>,
+}
 
 impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
@@ -39,11 +44,13 @@ impl PerTaskInputs {
         notes: &mut Vec<String>,
     ) -> Result<PerTaskInputs, InputError> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
-        let mut found = Vec::new();
+        let (mut found, mut shown) = (Vec::new(), Vec::new());
         for (number, input) in inputs.enumerate() {
             let at = folder.path().join(format!("input-{number}"));
-            found
-                .extend(entry(view, input, places, at, cancel)?.map(|it| (input.name.clone(), it)));
+            if let Some((own, named)) = entry(view, input, places, at, cancel)? {
+                found.push((input.name.clone(), own));
+                shown.push((input.name.clone(), named));
+            }
         }
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
@@ -61,7 +68,8 @@ impl PerTaskInputs {
                 }
             }
         });
-        found.into_iter().map(Ok).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
+        let own = found.into_iter().map(Ok).chain(results).collect::<Result<_, _>>()?;
+        Ok(PerTaskInputs { own, shown })
     }
 
     /// Adds the path of each input to a task's placeholders. That of its own file keeps the file's name,
@@ -69,7 +77,7 @@ impl PerTaskInputs {
     pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
         let results = spec.options.results.iter().map(|it| &it.name);
         for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
-            let path = match self.0.iter().find(|it| it.0 == *name) {
+            let path = match self.shown.iter().chain(&self.own).find(|it| it.0 == *name) {
                 Some((_, own)) if !spec.description.writable_inputs => own.clone(),
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
                 _ => inputs.join(name),
@@ -80,13 +88,13 @@ impl PerTaskInputs {
 
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.0.iter().map(|(name, at)| (Path::new(name), at.as_path()))
+        self.own.iter().map(|(name, at)| (Path::new(name), at.as_path()))
     }
 
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
     /// this is the common folder, and otherwise a new folder of links.
     pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
-        if self.0.is_empty() {
+        if self.own.is_empty() {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
@@ -95,7 +103,7 @@ impl PerTaskInputs {
             let at = view.inputs.join(&name);
             (name, at)
         });
-        let all: Vec<(String, PathBuf)> = common.chain(self.0.iter().cloned()).collect();
+        let all: Vec<(String, PathBuf)> = common.chain(self.own.iter().cloned()).collect();
         for (name, at) in &all {
             let link = links.join(name);
             fs::create_dir_all(link.parent().unwrap_or(&links))?;
@@ -108,15 +116,15 @@ impl PerTaskInputs {
     }
 }
 
-/// Returns the path of a task's entry of an input, or `None` if its row names none. Unless the entry is
-/// mounted, fetches it to `at`.
+/// Returns the path of a task's entry of an input and that for its placeholder, or `None` if its row
+/// names none. Unless the entry is mounted, fetches it to `at`.
 fn entry(
     view: &JobInputs,
     input: &Input,
     places: &PlaceholderValues,
     mut at: PathBuf,
     cancel: &Cancel,
-) -> Result<Option<PathBuf>, InputError> {
+) -> Result<Option<(PathBuf, PathBuf)>, InputError> {
     let trouble = |error| InputError::Trouble(format!("the input {:?}: {error}", input.name));
     // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
     let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
@@ -128,14 +136,19 @@ fn entry(
         if only.file_type().map_err(trouble)?.is_symlink() {
             return Err(is_link(&input.name, &path));
         }
-        return Ok(Some(only.path()));
+        return Ok(Some((only.path(), only.path())));
     }
-    if view.spec.options.fills_inputs
-        && let Some(name) = Path::new(OsStr::from_bytes(&path)).file_name()
-    {
-        let mode = Permissions::from_mode(0o755);
-        fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, mode)).map_err(trouble)?;
-        at.push(name);
+    let name = Path::new(OsStr::from_bytes(&path)).file_name();
+    let Some(name) = name.filter(|_| view.spec.options.fills_inputs) else {
+        return view.entry(input, &path, at, cancel).map(|it| Some((it.clone(), it)));
+    };
+    let mode = Permissions::from_mode(0o755);
+    fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, mode)).map_err(trouble)?;
+    at.push(name);
+    let found = view.entry(input, &path, at.clone(), cancel)?;
+    if found != at {
+        // Beside a mounted entry are those of other tasks, which reuse does not compare.
+        symlink(&found, &at).map_err(trouble)?;
     }
-    view.entry(input, &path, at, cancel).map(Some)
+    Ok(Some((found, at)))
 }

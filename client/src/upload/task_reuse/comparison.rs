@@ -17,6 +17,9 @@ use crate::upload::TOO_LONG;
 use crate::upload::reuse::has_missed_results;
 use crate::upload::task_list::JobTasks;
 
+pub(super) const NOT_COMPARED: &str = "programs on the workers are not compared";
+const MORE_REPLICAS: &str = "the storage nodes make the further replicas of large reused outputs afterwards; until then `remuda check` lists them";
+
 /// A task of the new job, and the one of an old job that has its row.
 type Pair = (u32, u32);
 
@@ -54,9 +57,12 @@ impl Comparison {
         let job = client.whole_description(full.description.clone())?;
         let list = job.lines.map(|it| client.task_list(it)).transpose()?;
         let tasks = JobTasks::of(&job, submission.task_count, list);
+        let is_installed =
+            is_installed(&FullDescription { description: job.clone(), ..full.clone() });
         let version = Version::of(client, (full, &submission.program), &tasks)?;
-        let needs_index = tasks.list.is_none() || uses_index(&version, &submission.program);
-        let has_software = version.options.has_image || version.options.has_conda;
+        let mut trees = Trees { client, read: BTreeMap::new() };
+        let needs_index =
+            tasks.list.is_none() || version.uses_index(&submission.program, &mut trees)?;
         let mut all = Comparison {
             origins: Origins {
                 fates: vec![Fate::Runs(Why::New); submission.task_count as usize],
@@ -65,12 +71,9 @@ impl Comparison {
             examples: BTreeMap::new(),
             moved_count: 0,
             remarks: Vec::new(),
-            is_installed: !has_software
-                && matches!(&job.runtime, Runtime::Command { program: Program::Path(path), .. }
-                    if !path.starts_with(IN_START_FOLDER)),
+            is_installed,
         };
-        let mut new =
-            New { client, version, earlier, trees: Trees { client, read: BTreeMap::new() } };
+        let mut new = New { client, version, earlier, trees };
         let with_index = needs_index || by == ReuseBy::Tasks;
         let rows = sorted_rows(&tasks, with_index);
         for (source, whole) in (0..).zip(old).filter(|it| it.1.task_count() <= ReuseBy::TASKS) {
@@ -126,6 +129,18 @@ impl Comparison {
                     .iter()
                     .for_each(|it| self.refuse(it.0, Why::OtherVersion, || difference.clone()));
                 continue;
+            }
+            let mut is_early = false;
+            for job in &old.unread {
+                is_early |= has_missed_results(whole, &client.whole(*job)?, *job, &old.options);
+            }
+            if is_early {
+                pairs.iter().for_each(|it| self.refuse(it.0, Why::Early, String::new));
+                continue;
+            } else if new.version.job.replica_count > old.job.replica_count
+                && self.remarks.last().is_none_or(|it| it != MORE_REPLICAS)
+            {
+                self.remarks.push(MORE_REPLICAS.to_owned());
             }
             let compared = match client.has_lost_results(part.id())? {
                 true => None,
@@ -225,6 +240,7 @@ impl Comparison {
                 Why::Changed => format!("changed ({example})"),
                 Why::InputToCome => format!("with an input that is yet to be computed ({example})"),
                 Why::InputUnknown => format!("whose old input is no longer known ({example})"),
+                Why::Early => "that started before a job that they wait for was done".into(),
                 Why::Lost => "whose old results are lost or cut".into(),
                 Why::Scattered => "too scattered to be reused".into(),
             };
@@ -235,7 +251,7 @@ impl Comparison {
             line += &format!("; {}", Vec::from_iter(counts.iter().map(reason)).join(", "));
         }
         if reused > 0 && self.is_installed {
-            line += "; programs on the workers are not compared";
+            line += &format!("; {NOT_COMPARED}");
         }
         let moved = (self.moved_count > 0 && counts.contains_key(&Why::New)).then(|| {
             format!(
@@ -266,16 +282,12 @@ fn as_read(
     if is_other || was_incomplete { Ok(Origins::default()) } else { Origins::of(client, read) }
 }
 
-/// Returns true if the command shows that its tasks depend on their numbers.
-fn uses_index(version: &Version<'_>, script: &[u8]) -> bool {
-    let arguments = match &version.job.runtime {
-        Runtime::Command { arguments, .. } => &arguments[..],
-        _ => &[],
-    };
-    let outputs = version.job.outputs.iter().map(String::as_bytes);
-    let has = |text: &[u8], word: &str| text.windows(word.len()).any(|it| it == word.as_bytes());
-    let mut texts = arguments.iter().map(Vec::as_slice).chain(outputs);
-    has(script, "REMUDA_INDEX") || texts.any(|it| has(it, "{index}") || has(it, "REMUDA_INDEX"))
+/// Returns true if the program is one of the workers, which counts only by its name.
+pub(super) fn is_installed(full: &FullDescription) -> bool {
+    let options = full.options();
+    !(options.has_image || options.has_conda)
+        && matches!(&full.description.runtime, Runtime::Command { program: Program::Path(path), .. }
+            if !path.starts_with(IN_START_FOLDER))
 }
 
 /// Returns the print of each task's row with the task, in the order of these.

@@ -47,6 +47,7 @@ pub(super) enum Why {
     Changed,
     InputToCome,
     InputUnknown,
+    Early,
     Lost,
     Scattered,
 }

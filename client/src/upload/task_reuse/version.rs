@@ -1,15 +1,15 @@
 //! Says what the tasks of one job, or of one of its retries, share and what each of them reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use node::logic::numbering::Numbering;
 use proto::description::{
-    FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES, Program,
-    ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
+    FullDescription, IN_START_FOLDER, Input, InputSource, JobDescription, Options, PATH_BYTES,
+    Program, ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::digest::Digest;
-use proto::ids::FileId;
+use proto::ids::{FileId, JobId};
 use proto::segment::Output;
 use proto::status::{BlockKind, OutputKind};
 use proto::tree::{Entry, Folder, Node};
@@ -18,9 +18,14 @@ use super::origins::Origins;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::files::FilePlanner;
+use crate::logic::jobs::JobSelector;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
 use crate::upload::task_list::JobTasks;
+
+/// The variable with a task's number, and the bytes of a script in which it is looked for.
+const INDEX: &str = "REMUDA_INDEX";
+const SCRIPT_BYTES: u64 = 1 << 20;
 
 /// Stands for some bytes in a comparison.
 pub(super) type Print = u128;
@@ -38,6 +43,8 @@ pub(super) fn print_of(parts: &[&[u8]]) -> Print {
 pub(super) struct Version<'a> {
     pub(super) job: JobDescription,
     pub(super) options: Options,
+    /// The whole jobs that it waits for without reading them.
+    pub(super) unread: BTreeSet<JobId>,
     tasks: &'a JobTasks,
     origins: Numbering,
 }
@@ -66,7 +73,21 @@ impl<'a> Version<'a> {
         job.inputs.sort_by(|one, other| one.name.cmp(&other.name));
         options.byte_variables.sort();
         options.results.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(Version { job, options, tasks, origins: Numbering::of(tasks.origins.iter().cloned()) })
+        let mut unread = BTreeSet::new();
+        for after in &options.after {
+            unread.insert(match client.status(JobSelector::Id(after.job)) {
+                Err(error) if error.is_of_missing_job() => after.job,
+                status => client.first_job(&status?)?,
+            });
+        }
+        unread.retain(|job| options.results.iter().all(|it| it.job != *job));
+        Ok(Version {
+            job,
+            options,
+            unread,
+            tasks,
+            origins: Numbering::of(tasks.origins.iter().cloned()),
+        })
     }
 
     /// Names the first thing that all tasks share and that `old` has in another way.
@@ -77,10 +98,6 @@ impl<'a> Version<'a> {
             let results = it.options.results.iter().map(|it| (it.name.clone(), it.path.is_empty()));
             let flags = (it.options.has_stdin, it.options.has_image, it.options.has_conda);
             (Vec::from_iter(files), Vec::from_iter(results), it.options.row_inputs.clone(), flags)
-        };
-        let unread = |it: &Options| {
-            let is_unread = |job| it.results.iter().all(|read| read.job != job);
-            Vec::from_iter(it.after.iter().copied().filter(|after| is_unread(after.job)))
         };
         let (program, arguments) = match (&self.job.runtime, &old.job.runtime) {
             (
@@ -109,10 +126,7 @@ impl<'a> Version<'a> {
                     != (&other.secrets, other.has_access, other.is_transfer),
                 "the secrets differ".into(),
             ),
-            (
-                unread(own) != unread(other),
-                "it waits for another job, which it does not read".into(),
-            ),
+            (self.unread != old.unread, "it waits for another job, which it does not read".into()),
         ];
         let found = differences.into_iter().find(|it| it.0).map(|it| it.1);
         found.or_else(|| {
@@ -126,6 +140,48 @@ impl<'a> Version<'a> {
                 (None, name) => format!("the input {name:?} differs"),
             })
         })
+    }
+
+    /// Returns true if the command, or a script that it names, shows that tasks depend on their numbers.
+    pub(super) fn uses_index(
+        &self,
+        script: &[u8],
+        trees: &mut Trees<'_>,
+    ) -> Result<bool, ClientError> {
+        let Runtime::Command { program, arguments } = &self.job.runtime else { return Ok(true) };
+        let has =
+            |text: &[u8], word: &str| text.windows(word.len()).any(|it| it == word.as_bytes());
+        let outputs = self.job.outputs.iter().map(String::as_bytes);
+        let mut texts = arguments.iter().map(Vec::as_slice).chain(outputs);
+        if has(script, INDEX) || texts.any(|it| has(it, "{index}") || has(it, INDEX)) {
+            return Ok(true);
+        }
+        let (mut files, mut words) =
+            (Vec::new(), Vec::from_iter(arguments.iter().map(Vec::as_slice)));
+        match program {
+            Program::File(file) if script.is_empty() => files.push(*file),
+            Program::Path(path) => words.extend(path.strip_prefix(IN_START_FOLDER)),
+            _ => {}
+        }
+        let folder = self.job.inputs.iter().find(|it| it.name == WORKDIR_INPUT);
+        if let Some(Input { source: InputSource::Tree { tree, .. }, .. }) = folder {
+            for word in words.into_iter().flat_map(|it| it.split(u8::is_ascii_whitespace)) {
+                if let Some(Entry { node: Node::File { file, .. }, .. }) =
+                    trees.find(*tree, &node::text::tidy_path(word))?
+                {
+                    files.push(file);
+                }
+            }
+        }
+        for file in files {
+            match trees.client.get_range(file, 0..SCRIPT_BYTES) {
+                Ok(text) if has(&text, INDEX) => return Ok(true),
+                // A dry run has not stored a new script, which no old job has either.
+                Err(error) if !error.is_of_gone_data() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Returns a path with the values of a task in it.

@@ -79,6 +79,9 @@ impl Cluster {
             }
             JobChange::Hold => (job.priority, true),
             JobChange::Release if job.is_waiting && !job.is_held => {
+                if job.added.ungranted.as_ref().is_some_and(|it| !it.followed.is_empty()) {
+                    Arc::make_mut(&mut self.jobs[&id]).added.has_overtaken = true;
+                }
                 self.await_only(id, Vec::new(), index, log_time_us);
                 return Output::Changed { job: id };
             }

@@ -10,7 +10,7 @@ use proto::wire::bytes_of;
 
 use super::*;
 use crate::logic::replicated::commands::{ClientChange, Command, ReportedRun, RequestKey};
-use crate::logic::replicated::grants::FeedEntry;
+use crate::logic::replicated::grants::{FeedEntry, OPEN_GRANTS};
 use crate::logic::replicated::retention::RETENTION_US;
 
 struct Masters {
@@ -231,4 +231,22 @@ fn scattered_cancellations_take_little_room_and_reach_a_new_balancer() {
     masters.end(1, 0..200_000, 0);
     let job = &masters.cluster.jobs[&JobId(1)];
     assert_eq!((job.state, job.done.len()), (JobState::Cancelled, 100_000));
+}
+
+#[test]
+fn scattered_ready_tasks_get_a_bounded_number_of_grants_and_survive_a_snapshot() {
+    let (mut masters, count) = (Masters::new(), 3 * OPEN_GRANTS as u64);
+    masters.submit(1, count, |_, _| {});
+    masters.submit(2, count, |_, options| {
+        (options.after, options.after_each) =
+            (vec![After { job: JobId(1), is_any_end: false }], vec![JobId(1)]);
+    });
+    let even = || (0..count).step_by(2).map(|task| task..task + 1);
+    let open = |masters: &Masters| masters.cluster.jobs[&JobId(2)].grants.len();
+    even().for_each(|task| masters.end(1, task, 0));
+    assert!(masters.waits(2) && masters.pass(0) == [1, 2]);
+    assert_eq!(open(&masters), OPEN_GRANTS);
+    even().take(OPEN_GRANTS).for_each(|task| masters.end(2, task, 0));
+    assert!(masters.waits(2));
+    assert_eq!(open(&masters), OPEN_GRANTS / 2);
 }
