@@ -276,7 +276,8 @@ def test_a_changed_object_and_an_error_that_quotes_the_keys_leave_nothing(site):
     assert "secret set s3://other" in site.stderr
 
 
-def test_a_failed_import_keeps_its_finished_tasks(until):
+@pytest.mark.parametrize("retry", ["true", "remuda retry last --failed --cancelled --wait"])
+def test_a_failed_import_keeps_its_finished_tasks(until, retry):
     asked, is_broken = [], True
 
     def read(request, content):
@@ -291,7 +292,8 @@ def test_a_failed_import_keeps_its_finished_tasks(until):
         bucket(site, {**{f"m/{it}": b"%d" % it for it in range(1000)}, "m/z": b"z"}, read)
         site.refuses("s3://mock/m/", "m/z: ")
         asked, is_broken = [], False
-        assert site.run("remuda get $(remuda put s3://mock/m/) m; cat m/999 m/z") == "999z"
+        site.run(retry)
+        assert site.run("remuda get $(remuda put s3://mock/m/) m; cat m/0 m/999 m/z") == "0999z"
         assert (asked, len(os.listdir(site.folder / "m"))) == ([b"z"], 1001)
 
 

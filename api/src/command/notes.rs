@@ -1,11 +1,12 @@
 //! Warns about job settings that are valid but probably unintended.
 
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use client::{CheckedDraft, LinesFrom, NoteKind, Notes, Tasks};
 use node::display::format_bytes;
-use proto::description::WORKDIR_INPUT;
+use proto::description::{PATH_BYTES, WORKDIR_INPUT};
 
 use super::builder::{self, Command, Program, Start};
 use super::input::Input;
@@ -67,6 +68,7 @@ impl Command {
         if self.front_end == FrontEnd::Http || self.is_transfer {
             return Ok(());
         }
+        notes.add(NoteKind::Files, missing_entries(draft)?);
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
         let first_line = first_line(draft).filter(|_| words.iter().any(|it| it == "{line}"));
@@ -86,6 +88,32 @@ impl Command {
         }
         Ok(())
     }
+}
+
+/// Names the first task whose entry a local folder lacks, among the first 100,000.
+fn missing_entries(draft: &CheckedDraft) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for input in draft.draft().inputs.iter().filter(|it| !it.entry.is_empty()) {
+        let client::InputFrom::Local(folder) = &input.from else { continue };
+        let (tasks, columns) = (draft.tasks()?, draft.options().columns.as_deref());
+        let entry = |origin| tasks.values(origin, columns).fill(input.entry.as_bytes(), PATH_BYTES);
+        let entries = tasks.origins.iter().cloned().flatten().take(100_000).map(entry);
+        let mut entries = entries
+            .map(|it| Path::new(OsStr::from_bytes(&it.unwrap_or_default())).to_owned())
+            .enumerate();
+        let is_there = |path: &Path| {
+            let is_inside = path.is_relative() && path.iter().all(|it| it != "..");
+            is_inside && path.file_name().is_some() && folder.join(path).exists()
+        };
+        notes.extend(entries.find(|it| !is_there(&it.1)).map(|(task, path)| {
+            format!(
+                "task {task} will fail, because the folder {folder:?} of the input {:?} has no entry {path:?}; \
+                 if the value begins with its placeholder, a row may name any path, or none",
+                input.name
+            )
+        }));
+    }
+    Ok(notes)
 }
 
 /// A shell does not convert the line endings of a script that it gets as an argument.

@@ -41,7 +41,7 @@ impl Transfers<'_> {
             [JobState::Done, JobState::Failed, JobState::Cancelled],
         );
         let found = self.client.search_jobs(&states, owner, &name, LogIndex(0), IMPORTS)?.items;
-        for job in found.iter().filter(|it| it.name == name && it.done_count > 0) {
+        for job in found.iter().filter(|it| it.name == name && it.retry_of.is_none()) {
             if wanted.is_empty() {
                 break;
             }
@@ -66,11 +66,15 @@ impl Transfers<'_> {
         else {
             return Ok(());
         };
-        if !is_import || client.has_lost_results(job)? {
-            return Ok(());
+        let whole = client.whole(job)?;
+        for part in whole.parts() {
+            if !is_import || client.has_lost_results(part.id())? {
+                return Ok(());
+            }
         }
         let orders = client.read_tree(tree)?;
-        let mut tasks = client.outputs(job, 0..u64::MAX);
+        // The orders have the numbers of the first job, also for a retry.
+        let mut tasks = client.outputs_in(&whole, client::Lineage::ALL);
         while let Some(task) = tasks.next_task()? {
             let outputs = task.outputs.into_iter().filter_map(|it| match it.content {
                 OutputContent::File { file, length } => Some((it.name, (file, length))),

@@ -18,6 +18,8 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     assert_eq!(cluster.shell(plan).json()["inputs"][0]["bytes"], 2);
     let missing = r"printf 'sample,fq\ns1,a/x.fq\ns2,a/gone.fq\n' >t.csv; submit --table t.csv --input reads={fq} -- true";
     cluster.says(missing, 2, "row 2 (s2, a/gone.fq)");
+    cluster.says("submit --param f=./x.fq,gone --input reads=a/{f} -- true", 1, "task 1 will fail");
+    cluster.prints("remuda results | cut -d, -f3", "state\ndone\nfailed\n");
     cluster.says("submit --table t.csv --input reads={fastq} -- true", 2, "fastq");
     cluster.prints("run --input reads=a/x.fq -- echo {input:reads} 2>/dev/null", "{input:reads}\n");
     cluster.prints("run --input-paths --input reads=a/x.fq -- cat {input:reads}", "1\n");

@@ -128,7 +128,7 @@ fn entry(
     let trouble = |error| InputError::Trouble(format!("the input {:?}: {error}", input.name));
     // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
     let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
-    let path = path.unwrap_or_else(|| input.entry.clone().into_bytes());
+    let path = node::text::tidy_path(&path.unwrap_or_else(|| input.entry.clone().into_bytes()));
     if view.spec.options.row_inputs.contains(&input.name) {
         let only = fs::read_dir(view.entry(input, &path, at, cancel)?).map_err(trouble)?.next();
         let Some(only) = only.transpose().map_err(trouble)? else { return Ok(None) };

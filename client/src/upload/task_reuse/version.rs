@@ -199,7 +199,7 @@ impl<'a> Version<'a> {
         trees: &mut Trees<'_>,
     ) -> Result<Option<(Vec<u8>, Print)>, ClientError> {
         let InputSource::Tree { tree, .. } = input.source else { return Ok(None) };
-        let path = self.path_of(task, &input.entry);
+        let path = node::text::tidy_path(&self.path_of(task, &input.entry));
         let Some(mut entry) = trees.find(tree, &path)? else { return Ok(None) };
         let mut name = path.clone();
         if self.options.row_inputs.contains(&input.name) {
