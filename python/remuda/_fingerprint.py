@@ -317,7 +317,8 @@ class Record:
 
     def changes_for_reuse(self, before: Record) -> tuple[list[str], list[str]]:
         """Returns the changes after which calls run again, and the edits of code that no call reaches."""
-        others = [it for it in self.other_changes(before) if it not in _RESOURCES]
+        others = _differences(self.surroundings, before.surroundings, (_VERSION,))
+        others = [it for it in others if it not in _RESOURCES]
         edits = [
             it
             for it in others

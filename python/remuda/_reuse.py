@@ -60,6 +60,10 @@ class ReusingMap:
     """One start of such a map."""
 
     def __init__(self, connection: Connection, name: str, options: Options) -> None:
+        if options.in_place:
+            raise ValueError(
+                "reuse cannot compare the files of in_place: use workdir, or upload them"
+            )
         self._connection, self._name, self._options = connection, name, options
         self._native = _native.Reuse(connection.native)
         self._namesakes = self._native.namesakes(name, options.owner)

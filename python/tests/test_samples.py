@@ -75,6 +75,7 @@ def test_reuse_is_refused_where_it_would_do_nothing(client):
         lambda: reusing.map(abs, [1]),
         lambda: reusing.map(abs, [1], name="n", resume=True),
         lambda: reusing.map(abs, [1], name="n", buffersize=1),
+        lambda: reusing.options(in_place=True).map(abs, [1], name="n"),
         lambda: reusing.submit(abs, 1),
         lambda: client.options(reuse="row"),
     ):
