@@ -20,6 +20,34 @@ missing\" means that the field itself may be absent. Task indexes start at 0. Ti
 the name ends with `_us`. Fields that end with `unix_us` count from 1970.
 ";
 
+/// A task with its row and its result.
+#[derive(schemars::JsonSchema)]
+#[expect(
+    dead_code,
+    reason = "the columns of a table vary, so `remuda::view` has no struct for them"
+)]
+struct TableLine {
+    /// Its number, if the job has neither lines nor rows.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    index: String,
+    /// Its position in the job.
+    task: u64,
+    /// Its state, as the masters know it.
+    state: view::TaskState,
+    /// Its exit code, if it is done or has failed.
+    exit_code: Option<i32>,
+    /// True if it has the result of a task of an earlier job.
+    reused: bool,
+    /// The time from its start to its end.
+    seconds: Option<f64>,
+    /// The CPU time of all its processes.
+    cpu_seconds: Option<f64>,
+    /// The most memory that it held at once.
+    peak_memory_bytes: Option<u64>,
+    /// Its standard output.
+    result: Option<String>,
+}
+
 /// The page so far, with the first command that prints each struct.
 struct Page {
     text: String,
@@ -51,6 +79,10 @@ fn page() -> String {
     page.add::<view::Retried>("retry", "One object.");
     page.add::<view::Explanation>("explain", "One object.");
     page.add::<view::Accounting>("accounting", "One object.");
+    page.add::<TableLine>(
+        "results",
+        "One object a line, for each task. In place of `index`, it may have `line` or [the columns of its row](samples.md#results-by-sample).",
+    );
     page.add::<view::Report>("report", "One object.");
     page.add::<view::Name>("ls", "An array of objects, one for each name.");
     page.add::<view::Entry>("ls SOURCE", "An array of objects, one for each entry of the folder `name:…`, `file:…` or `job:JOB/TASK`.");

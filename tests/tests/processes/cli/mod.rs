@@ -379,6 +379,7 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda hold", &["hold", "sleeps", "--json"]),
     ("remuda release", &["release", "sleeps", "--json"]),
     ("remuda priority", &["priority", "sleeps", "--json", "3"]),
+    ("remuda results", &["results", "prints", "--json"]),
     ("remuda accounting", &["accounting", "prints", "--json"]),
     ("remuda report", &["report", "first", "--json"]),
     ("remuda report", &["report", "prints", "--json"]),
