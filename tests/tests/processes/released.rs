@@ -69,7 +69,8 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
             found.insert(format!("{command} {} {kinds:?}", cells[1]));
             found.extend(words.iter().map(|word| format!("{command} {} {word}", cells[1])));
         }
-        let flags = line.split([' ', ',']).take_while(|it| it.is_empty() || it.starts_with('-'));
+        let flags =
+            line.split([' ', ',', '[']).take_while(|it| it.is_empty() || it.starts_with('-'));
         found.extend(flags.map(|flag| format!("{command} {flag}")));
     }
     found

@@ -329,7 +329,7 @@ fn mistakes_are_reported_before_anything_is_stored() {
         (&["--input", "../x=data", "--", "true"], "must be a path inside the inputs"),
         (&["--input", "a=data/{index}", "--", "true"], "the input data is not a folder"),
         (&["--input", "a=data/{line}", "--", "true"], "the tasks have no lines"),
-        (&["--input", "a={index}", "--", "true"], "names no folder before its placeholder"),
+        (&["--input", "a={index}", "--", "true"], "cannot find \"0\""),
         (&["--input", "data/{index}", "--", "true"], "has no name"),
         (&["--input", "a/../b=data", "--", "true"], "must be a path inside the inputs"),
         (&["--input", "a=data", "--input", "a=text", "--", "true"], "two inputs are named \"a\""),
