@@ -293,7 +293,14 @@ def test_a_thread_that_outlives_its_call_stays_out_of_later_results(client):
         go, sys.printed = threading.Event(), threading.Event()
         stream, sys.go, sys.pool = sys.stdout, go, futures.ThreadPoolExecutor(1)
         sys.pool.submit(int).result()
-        late = lambda: (go.wait(), print("late"), stream.write("held"), sys.printed.set())  # noqa: E731
+        
+        def late():
+            go.wait()
+            print("late")
+            stream.write("held")
+            stream.buffer.write(b"bytes")
+            sys.printed.set()
+
         threading.Thread(target=late).start()
         time.sleep(0.1)
 
@@ -306,4 +313,27 @@ def test_a_thread_that_outlives_its_call_stays_out_of_later_results(client):
     with pytest.warns(RuntimeWarning, match="a thread prints after its call has ended"):
         list(job)
     assert job.output(1).stdout == b"own\n"
-    assert b"late\nheld" in job.output(1).stderr
+    assert b"late\nheldbytes" in job.output(1).stderr
+
+
+@pytest.mark.parametrize("writes", [True, False])
+def test_a_left_thread_that_writes_past_python_gets_a_warning(client, writes, recwarn):
+    def leave():
+        sys.go, sys.printed = threading.Event(), threading.Event()
+
+        def late():
+            sys.go.wait()
+            writes and os.write(1, b"late")
+            sys.printed.set()
+            threading.Event().wait()
+
+        threading.Thread(target=late, daemon=True).start()
+        time.sleep(0.1)
+
+    def later():
+        sys.go.set()
+        sys.printed.wait(30)
+        os.write(1, b"own")
+
+    list(client.options(cpus="all", env={"OWN": f"raw{writes}"}).map(lambda it: it(), [leave, later]))
+    assert any("may have that text" in str(it.message) for it in recwarn) == writes

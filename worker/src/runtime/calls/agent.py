@@ -40,37 +40,65 @@ WAITS_FOR_WORK = {("thread.py", "_worker"), ("pool.py", "worker"), ("queue.py", 
 
 
 class Strays:
-    """Keeps the threads that calls have left at work out of the standard output of later calls."""
+    """Keeps the threads that calls have left at work out of the standard output of later calls.
+
+    What they write past Python's stream cannot be told apart, so that gets a warning.
+    """
 
     def __init__(self) -> None:
-        self.threads: set[threading.Thread] = set()
+        # Each with the number of bytes that it had written when the last call ended.
+        self.threads: dict[threading.Thread, int] = {}
+        # True if one has written anywhere during the last call.
+        self.have_written = False
+        # The bytes that other threads have printed through Python's stream since the last hand-over.
+        self.own_bytes = 0
         self._stream: Any = sys.stdout
-        self._write = self._stream.write
+        self._buffer = self._stream.buffer
+        self._write = self._buffer.write
         self._has_warned = False
 
     def look(self) -> None:
         """Finds them at the end of a call."""
-        frames, own = sys._current_frames(), threading.current_thread()
+        before, own = self.threads, threading.current_thread()
+        self.have_written = any(written_bytes(it) != count for it, count in before.items())
+        frames = sys._current_frames()
         self.threads = {
-            it
+            it: written_bytes(it)
             for it in threading.enumerate()
             if it is not own and is_at_work(frames.get(it.ident or 0))
         }
         self._has_warned = False
         # Handlers of `logging` hold the stream itself, so another object in its place would not do.
-        self._stream.write = self._divert if self.threads else self._write
+        with contextlib.suppress(OSError, ValueError):
+            self._stream.reconfigure(write_through=bool(self.threads))
+        self._buffer.write = self._divert if self.threads else self._write
 
-    def _divert(self, text: str) -> int:
+    def _divert(self, data: bytes) -> int:
         if threading.current_thread() not in self.threads:
-            return int(self._write(text))
+            count = int(self._write(data))
+            self.own_bytes += count
+            return count
         if not self._has_warned:
             self._has_warned = True
-            warning = RuntimeWarning(
-                "a thread prints after its call has ended, so that text goes to the standard error "
-                "of a later call. Join the thread, or end it with options(fresh=True)"
-            )
-            warnings.showwarning(warning, RuntimeWarning, "remuda", 0)
-        return sys.stderr.write(text)
+            self._warn("so that text goes to the standard error of a later call")
+        return os.write(2, data)
+
+    def check(self, printed_bytes: int) -> None:
+        """Warns if a call's standard output has bytes that may be theirs."""
+        if printed_bytes > self.own_bytes:
+            self._warn("it seems, so a later call's standard output may have that text")
+
+    def _warn(self, effect: str) -> None:
+        advice = "Join the thread, or end it with options(fresh=True)"
+        text = f"a thread prints after its call has ended, {effect}. {advice}"
+        warnings.showwarning(RuntimeWarning(text), RuntimeWarning, "remuda", 0)
+
+
+def written_bytes(thread: threading.Thread) -> int:
+    """Returns a new number if the thread has ended, or if the kernel does not count."""
+    with contextlib.suppress(OSError), open(f"/proc/self/task/{thread.native_id}/io") as file:
+        return int(file.read().split()[3])
+    return -monotonic_ns()
 
 
 def is_at_work(frame: Any) -> bool:
@@ -309,9 +337,9 @@ class Agent:
         if os.getpid() != self._pid:
             # A forked child returned from the call.
             os._exit(0)
-        sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
-        if self._strays.threads or threading.active_count() > 1:
-            self._strays.look()
+        sys.stdout, sys.stderr, strays = sys.__stdout__, sys.__stderr__, self._strays
+        if strays.threads or strays.have_written or threading.active_count() > 1:
+            strays.look()
         now = cpu_ns()
         cpu, self._cpu = max(now - self._cpu, 0), now
         peak = peak_bytes()
@@ -344,6 +372,9 @@ class Agent:
     def _hand_over(self, runner: Any, result: Any, times: tuple[int, int], is_spent: bool) -> None:
         """Has the worker collect streams and files. `result` is bytes or (failed, files)."""
         has_failed, files = (False, {"result.pickle": result}) if type(result) is bytes else result
+        if self._strays.have_written:
+            self._empty_pipes(is_spent)
+            self._strays.check(os.fstat(self._files[0]).st_size)
         files.update(getattr(runner, "last_files", dict)())
         try:
             os.makedirs(self.outputs, exist_ok=True)
@@ -352,9 +383,7 @@ class Agent:
                     file.write(content)
         except OSError as error:
             sys.exit(f"remuda: cannot write the result of the call: {error}")
-        self._restore_streams()
-        while not is_spent and any(it[1] & select.POLLIN for it in self._unwritten.poll(0)):
-            sleep(0.00002)
+        self._empty_pipes(is_spent)
         with self._lock:
             self._serial += 1
             self._loans = 0
@@ -363,9 +392,15 @@ class Agent:
             self._receive()
         self._clean()
 
+    def _empty_pipes(self, is_spent: bool) -> None:
+        """Waits until the streams are in their files. A child of a spent call may write for ever."""
+        self._restore_streams()
+        while not is_spent and any(it[1] & select.POLLIN for it in self._unwritten.poll(0)):
+            sleep(0.00002)
+
     def _clean(self) -> None:
         """Empties the streams and the working folder."""
-        self.has_outputs = False
+        self.has_outputs, self._strays.own_bytes = False, 0
         if self._printed[0]:
             os.pwrite(self._mark, b"\0", 0)
         for file in self._files:
