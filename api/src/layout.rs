@@ -6,7 +6,7 @@
 mod fetch;
 mod record;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -81,7 +81,8 @@ impl Layout {
         if filled.starts_with(b"/") || parts.contains(&&b".."[..]) {
             return Err(wrong("leads out of its folder"));
         } else if parts.contains(&&b""[..]) || parts.last() == Some(&&b"."[..]) {
-            return Err(wrong("lacks a name"));
+            let hint = "fill in the row's empty cell, or remove the row, such as one of units";
+            return Err(wrong("lacks a name").with_hint(hint));
         } else if parts.iter().any(|it| it.len() > 255) {
             return Err(wrong("is too long"));
         }
@@ -149,16 +150,19 @@ fn name_of(output: &Output) -> &Path {
 impl<'a> Places<'a> {
     /// Fails if a layout has a placeholder that the tasks lack.
     fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Places<'a>> {
-        let named =
-            |header: &[String]| (0..).zip(header.to_vec()).filter(|it| !it.1.is_empty()).collect();
-        let places = Places { tasks, columns: tasks.header().map(named) };
+        let texts = layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest]));
+        let texts = Vec::from_iter(texts.map(Vec::as_slice));
+        let places = Places { tasks, columns: tasks.columns_in(&texts)? };
         let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start));
         let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
-        for text in layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest])) {
+        for text in texts {
             let rest = proto::description::substitute(text, &known, usize::MAX).unwrap_or_default();
             let rest = String::from_utf8_lossy(&rest);
             if let Some((name, _)) = rest.split_once('{').and_then(|it| it.1.split_once('}')) {
-                let known = Vec::from_iter(known.iter().map(|it| it.0)).join(" ");
+                let columns =
+                    tasks.header().unwrap_or_default().iter().map(|it| format!("{{{it}}}"));
+                let known = BTreeSet::from_iter(columns.chain(known.iter().map(|it| it.0.into())));
+                let known = Vec::from_iter(known).join(" ");
                 return Err(Error::invalid(format!(
                     "the tasks have no {{{name}}} for the path of their outputs"
                 ))
@@ -245,6 +249,7 @@ mod tests {
             ("out/{sample}", &["a/b", "a-b", "a"], "tasks 0 and 2 would both write \"out/a\""),
             ("out/{sample}", &["a", "a-b", "a/b"], "tasks 0 and 2 would both write \"out/a\""),
             ("out/x", &["a", "b"], "tasks 0 and 1"),
+            ("{SAMPLE}", &["a", "b"], ""),
             ("{smaple}", &["a"], "no {smaple}"),
             ("{sample}", &["x".repeat(256).as_str()], "too long"),
         ] {

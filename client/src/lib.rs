@@ -65,6 +65,7 @@ mod local_blocks;
 mod lock;
 pub mod logic;
 pub(crate) mod modes;
+mod named_files;
 mod names;
 mod nodes;
 mod notes;

@@ -20,7 +20,8 @@ use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
-use crate::whole::{named_scripts, program_in_place};
+use crate::named_files::NamedFiles;
+use crate::whole::program_in_place;
 
 /// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
 /// file.
@@ -62,9 +63,9 @@ impl RetryDraft {
     /// Without that, the retry expects the program of the newest part, and workers give a notice if they
     /// find another.
     pub fn look_in_place(&mut self) {
-        let JobDescription { environment, runtime, .. } = &mut self.description;
-        if environment.extract_if(.., |it| it.0 == SCRIPTS_VARIABLE).count() > 0 {
-            environment.extend(named_scripts(runtime));
+        let job = &mut self.description;
+        if job.environment.extract_if(.., |it| it.0 == SCRIPTS_VARIABLE).count() > 0 {
+            job.environment.extend(NamedFiles::of(job, &self.script).variable());
         }
         self.labels.program_in_place =
             program_in_place(&self.description.runtime, &self.options.start);

@@ -1,5 +1,7 @@
 //! Sets and lists the user's secrets, and gives the user's tasks their key.
 
+use std::collections::BTreeSet;
+
 use node::keys::KeyPair;
 use proto::messages::secret::{SecretList, SecretSet};
 use proto::secret::TASK_KEY;
@@ -7,6 +9,7 @@ use proto::time::Duration;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
 
 impl Client {
     /// Sets a secret, or removes it if `value` is empty. See [`proto::secret`] for the rules.
@@ -23,6 +26,25 @@ impl Client {
         }
         secrets.retain(|(name, _)| name != TASK_KEY);
         Ok(secrets)
+    }
+
+    /// Names the `used` secrets that may have had other values in a job whose results are reused.
+    #[must_use]
+    pub fn note_of_newer_secrets(
+        &self,
+        used: &BTreeSet<String>,
+        old: &JobSummary,
+    ) -> Option<String> {
+        let all = if used.is_empty() { Vec::new() } else { self.secrets().ok()? };
+        let newer = all.into_iter().filter(|(name, age)| used.contains(name) && *age < old.age);
+        let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "the secret {names} was set again since job {} began, but values are not compared; \
+                 if the results depend on it, compute them again",
+                old.job
+            )
+        })
     }
 
     /// Draws a key for the user's tasks. The masters keep a valid one that they have.

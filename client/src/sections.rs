@@ -18,7 +18,7 @@ use node::logic::ranges::{add, within};
 use proto::ids::{FileId, JobId};
 use proto::limits::{SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
 use proto::segment::{
-    AccountingEntry, MAGIC, Section, SegmentError, SegmentSection, TAIL_BYTES, TaskOutputs,
+    AccountingEntry, MAGIC, Output, Section, SegmentError, SegmentSection, TAIL_BYTES, TaskOutputs,
     read_index, read_tail,
 };
 
@@ -174,6 +174,16 @@ impl JobSection {
         let mut found = accepted(&self.read()?, |task| self.counts(task));
         found.iter_mut().for_each(|it| it.task_index = self.number(it.task_index));
         Ok(found)
+    }
+
+    /// Returns each of [`JobSection::entries`] with its outputs.
+    pub fn entries_with_outputs(&self) -> Result<Vec<(AccountingEntry, Vec<Output>)>, ClientError> {
+        let mut outputs = self.outputs()?.into_iter().peekable();
+        let with_outputs = |entry: AccountingEntry| {
+            let own = outputs.next_if(|it| it.task_index == { entry.task_index });
+            (entry, own.map(|it| it.outputs).unwrap_or_default())
+        };
+        Ok(self.entries()?.into_iter().map(with_outputs).collect())
     }
 }
 

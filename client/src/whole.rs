@@ -19,7 +19,6 @@ use proto::record::Records;
 use proto::status::ErrorCode;
 use proto::wire::{bytes_of, items_of};
 
-pub(crate) use self::versions::named_scripts;
 pub use self::versions::program_in_place;
 use crate::blocking::Client;
 use crate::error::ClientError;

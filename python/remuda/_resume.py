@@ -173,6 +173,7 @@ class NamedMap:
         while not (parts := self._go_on(calls, history, mark, record, name_of(function))):
             # Another process took this counter first.
             history = _history(self._connection, history.key, known=history.counter)
+        warn_of_newer_secrets(self._connection, parts[0].job, options)
         return parts, history.key
 
     def _go_on(
@@ -288,6 +289,13 @@ class NamedMap:
                 f"the map {self._name!r} keeps results from before a change of: "
                 f"{listed(changes, function)}. If that matters to them, start anew with resume=False"
             )
+
+
+def warn_of_newer_secrets(connection: Connection, old: str | None, options: Options) -> None:
+    """`old` is a job whose results are kept."""
+    used = options.secrets
+    if old and used and (note := connection.jobs.note_of_newer_secrets(old, used)):
+        warn(note)
 
 
 def listed(changes: list[str], function: str) -> str:

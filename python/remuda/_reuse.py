@@ -19,7 +19,7 @@ from ._errors import ClusterError, JobNotFound, say, warn
 from ._fingerprint import Fingerprint, Record
 from ._options import Options
 from ._parts import Part, whole
-from ._resume import Mark, listed
+from ._resume import Mark, listed, warn_of_newer_secrets
 from ._stored import Stored, read_whole, store_bytes
 from ._submission import Arguments, Calls, name_of, prepare_map
 
@@ -134,6 +134,7 @@ class ReusingMap:
         is_lost = any(self._connection.jobs.has_lost_results(it.job) for it in parts)
         if is_lost or not (goes_on or summary.state == "done"):
             return []
+        warn_of_newer_secrets(self._connection, job, self._options)
         self.ended = [it.job for it in parts if it.job not in active]
         rest = f"; {summary.total - summary.done} still to come" if goes_on else ""
         say(f"{self._name}: {summary.done} of {summary.total} calls reused{rest}")
@@ -157,6 +158,7 @@ class ReusingMap:
             except ClusterError as error:
                 if error.code != "lapsed":
                     raise
+        warn_of_newer_secrets(self._connection, reused.oldest_source(), self._options)
         count, *others = reused.counts()
         changes, edits = remarks
         new = f"again because {changes}" if changes else "new or changed" if old else "new"

@@ -167,6 +167,16 @@ impl Jobs {
         self.0.run(py, move |client| client.has_lost_results(job))
     }
 
+    fn note_of_newer_secrets(
+        &self,
+        py: Python<'_>,
+        job: &str,
+        used: Vec<String>,
+    ) -> PyResult<Option<String>> {
+        let (job, used) = (JobSelector::Id(id(job)?), used.into_iter().collect());
+        self.0.run(py, move |client| Ok(client.note_of_newer_secrets(&used, &client.status(job)?)))
+    }
+
     fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {
         let job = id(job)?;
         self.0.run(py, move |client| client.record_reuse(job, &name))

@@ -31,9 +31,7 @@ impl Reuse {
     }
 
     fn namesakes(&self, py: Python<'_>, name: String, owner: String) -> PyResult<Vec<String>> {
-        let is_open = self.0.run(py, |client| Ok(client.credentials().is_none()))?;
-        let owner =
-            if is_open { owner } else { self.0.call(py, remuda::blocking::Cluster::own_name)? };
+        let owner = self.0.call(py, move |cluster| cluster.owner_of(&owner))?;
         let jobs = self.0.run(py, move |client| client.earlier_namesakes(&name, &owner))?;
         Ok(jobs.iter().map(ToString::to_string).collect())
     }
@@ -70,6 +68,10 @@ impl Reuse {
 impl Reused {
     fn tokens<'a>(&self, py: Python<'a>) -> Bound<'a, PyBytes> {
         PyBytes::new(py, &self.0.tokens)
+    }
+
+    fn oldest_source(&self) -> Option<String> {
+        self.0.oldest_source.map(|it| it.to_string())
     }
 
     /// Returns the numbers of calls that are reused, have failed, were not finished, and are lost.

@@ -119,3 +119,17 @@ def test_commands_give_files_and_a_table_by_sample(client, cli, tmp_path):
     assert (frame.result.sum(), frame.k.sum(), frame.reused.dtype) == (-4, 2, bool)
     frame = pandas.read_json(io.StringIO(cli("results", first.id, "--json")), lines=True)
     assert list(frame.stem) == list("aabb")
+
+
+@pytest.mark.parametrize("how", [{"reuse": "rows"}, {}])
+def test_kept_results_name_a_secret_that_was_set_again(client, how, tmp_path):
+    def run(*items):
+        keeps = client.options(secrets="KEPT", **how)
+        return list(keeps.map(abs, items, name=str(tmp_path), **({} if how else {"resume": True})))
+
+    client.set_secret("KEPT", "first")
+    run(-1)
+    client.set_secret("KEPT", "second")
+    for items in [(-1,), (-1, -2)][: 2 if how else 1]:
+        with pytest.warns(Warning, match="the secret KEPT was set again"):
+            assert run(*items) == [-it for it in items]

@@ -70,9 +70,7 @@ impl Cluster {
             let accepted = match *identity {
                 Identity::OfContent => client.submit_once_with(&submission, &mut of_reuse),
                 Identity::OfTasks(by) => {
-                    let is_open = client.credentials().is_none();
-                    let owner =
-                        if is_open { draft.settings().owner.clone() } else { self.own_name()? };
+                    let owner = self.owner_of(&draft.settings().owner)?;
                     client.submit_reusing(&submission, (by, &owner), earlier, &mut of_reuse)
                 }
                 Identity::Random | Identity::Given(_) => {
@@ -83,6 +81,11 @@ impl Cluster {
                 Ok((job, equal)) => {
                     if client.stores() {
                         of_reuse.extend(self.label(job, equal.as_ref(), draft));
+                    }
+                    if let Some(old) = equal.clone().or_else(|| earlier.oldest_source(job)) {
+                        of_reuse
+                            .extend(client.note_of_newer_secrets(&draft.options().secrets, &old));
+                        of_reuse.extend(draft.note_of_changed_data(&old));
                     }
                     match equal {
                         Some(equal) => of_reuse.extend(self.notes_of_equal(&equal, draft)),
@@ -133,21 +136,7 @@ impl Cluster {
         let (job, age, state) = (equal.job, span(equal.age), JobStatus::of(equal).label());
         let same = format!("job {job} of {age} ago is the same, nothing new runs; it is {state}");
         let kept = (!equal.state.is_final()).then(|| self.kept_options(job, draft)).flatten();
-        [self.newer_secrets(equal, draft), Some(same), kept].into_iter().flatten().collect()
-    }
-
-    /// Names the secrets that may have had other values in an equal job.
-    fn newer_secrets(&self, equal: &JobSummary, draft: &CheckedDraft) -> Option<String> {
-        let used = Some(&draft.options().secrets).filter(|it| !it.is_empty())?;
-        let all = self.client().secrets().ok()?.into_iter();
-        let newer = all.filter(|(name, age)| used.contains(name) && *age < equal.age);
-        let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
-        (!names.is_empty()).then(|| {
-            format!(
-                "the secret {names} was set again since that job began, and --reuse compares no values; \
-                 if the results depend on it, submit without --reuse"
-            )
-        })
+        [same].into_iter().chain(kept).collect()
     }
 
     /// Names the options in which an unfinished equal job differs from the wanted one.

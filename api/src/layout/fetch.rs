@@ -73,12 +73,14 @@ impl Job {
                 return Err(nothing_fits(layout, &plan.example));
             }
         }
+        // Without its record, the next fetch compares the files.
+        let save = |records: &[Record]| records.iter().for_each(|it| _ = it.save());
+        save(&records);
         let written = fetch.write(&plan, &mut records, progress);
         let leftovers =
             records.iter_mut().flat_map(|it| it.leftovers(|path| plan.claims.0.contains_key(path)));
         let leftovers = Vec::from_iter(leftovers);
-        // Without its record, the next fetch compares the files.
-        records.iter().for_each(|it| _ = it.save());
+        save(&records);
         written?;
         let (new, all) = (plan.wanted.len(), plan.claims.0.len());
         let replaced = match plan.replaced_count {
@@ -177,6 +179,7 @@ impl Fetch<'_> {
                     Standing::Foreign | Standing::Older => plan.replaced_count += 1,
                     Standing::Absent => {}
                 }
+                records[layout].plan(&path, content_id(&output)?);
                 plan.wanted.insert(path);
             }
             Ok(())

@@ -2,6 +2,7 @@
 //! not be read to know their content. The record is a cache: without it, files are compared.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -23,6 +24,8 @@ pub(super) struct Record {
     here: PathBuf,
     /// For each path, the UUID of the content that it was given.
     files: BTreeMap<Vec<u8>, (u128, Stamp)>,
+    /// The content that paths are about to get. A fetch that is killed leaves only this.
+    planned: BTreeMap<Vec<u8>, u128>,
 }
 
 fn stamp_of(it: &Metadata) -> Stamp {
@@ -37,21 +40,36 @@ impl Record {
         let name = Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string();
         let place = crate::home::cache_folder("fetched").map(|it| it.join(name));
         let stored = place.as_ref().and_then(|it| std::fs::read(it).ok()).unwrap_or_default();
-        Record { place, here, files: postcard::from_bytes(&stored).unwrap_or_default() }
+        let (files, planned): (_, BTreeMap<Vec<u8>, u128>) =
+            postcard::from_bytes(&stored).unwrap_or_default();
+        let mut record = Record { place, here, files, planned: BTreeMap::new() };
+        for (path, content) in planned {
+            let path = Path::new(OsStr::from_bytes(&path));
+            if path.is_file() && client::local_id(path).is_ok_and(|it| it.0 == content) {
+                record.set(path, FileId(content));
+            }
+        }
+        record
+    }
+
+    fn key(&self, path: &Path) -> Vec<u8> {
+        self.here.join(path).into_os_string().into_encoded_bytes()
+    }
+
+    pub(super) fn plan(&mut self, path: &Path, content: FileId) {
+        self.planned.insert(self.key(path), content.0);
     }
 
     /// Returns the content that a path was given, and true if the file certainly still has it.
     pub(super) fn content(&self, path: &Path, now: &Metadata) -> Option<(FileId, bool)> {
-        let (file, stamp) = self.files.get(self.here.join(path).as_os_str().as_bytes())?;
+        let (file, stamp) = self.files.get(&self.key(path))?;
         Some((FileId(*file), *stamp == stamp_of(now)))
     }
 
     pub(super) fn set(&mut self, path: &Path, content: FileId) {
         if let Ok(now) = path.symlink_metadata() {
-            self.files.insert(
-                self.here.join(path).as_os_str().as_bytes().to_vec(),
-                (content.0, stamp_of(&now)),
-            );
+            self.planned.remove(&self.key(path));
+            self.files.insert(self.key(path), (content.0, stamp_of(&now)));
         }
     }
 
@@ -59,7 +77,7 @@ impl Record {
     pub(super) fn leftovers(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Vec<String> {
         let mut left = Vec::new();
         self.files.retain(|path, _| {
-            let path = Path::new(std::ffi::OsStr::from_bytes(path));
+            let path = Path::new(OsStr::from_bytes(path));
             let short = path.strip_prefix(&self.here).unwrap_or(path);
             let is_wanted = is_wanted(path) || is_wanted(short);
             left.extend((!is_wanted && path.exists()).then(|| short.display().to_string()));
@@ -72,7 +90,8 @@ impl Record {
         let place = self.place.as_ref()?;
         std::fs::create_dir_all(place.parent()?).ok()?;
         let mut file = tempfile::NamedTempFile::new_in(place.parent()?).ok()?;
-        std::io::Write::write_all(&mut file, &postcard::to_stdvec(&self.files).ok()?).ok()?;
+        let bytes = postcard::to_stdvec(&(&self.files, &self.planned)).ok()?;
+        std::io::Write::write_all(&mut file, &bytes).ok()?;
         file.persist(place).ok().map(drop)
     }
 }

@@ -76,9 +76,7 @@ impl Job {
         }
         let mut sections = client.sections_in(&whole, &runs);
         while let Some(section) = sections.next_section()? {
-            let mut outputs = section.outputs()?.into_iter().peekable();
-            for entry in section.entries()? {
-                let outputs = outputs.next_if(|it| it.task_index == { entry.task_index });
+            for (entry, outputs) in section.entries_with_outputs()? {
                 let Ok(at) = found.binary_search_by_key(&{ entry.task_index }, |it| it.task) else {
                     continue;
                 };
@@ -86,8 +84,7 @@ impl Job {
                 task.reused = entry.attempt == REUSED_ATTEMPT;
                 task.wall_us = is_known.then_some(entry.wall_us);
                 task.peak_memory_bytes = is_known.then_some(entry.peak_memory_bytes);
-                let mut outputs = outputs.iter().flat_map(|it| &it.outputs);
-                if let Some(it) = outputs.find(|it| {
+                if let Some(it) = outputs.iter().find(|it| {
                     it.kind == OutputKind::Stdout && client::output_length(it) <= READ_BYTES
                 }) {
                     let printed = client.read_output(it)?;

@@ -68,6 +68,12 @@ impl Cluster {
             .collect::<Result<_, _>>()?)
     }
 
+    /// Returns the owner of a job that claims to belong to `claimed`. A closed cluster goes by the key.
+    #[doc(hidden)]
+    pub fn owner_of(&self, claimed: &str) -> Result<String> {
+        if self.client().credentials().is_none() { Ok(claimed.to_owned()) } else { self.own_name() }
+    }
+
     /// Returns the name under which this connection's jobs are listed.
     pub fn own_name(&self) -> Result<String> {
         let Some(own) = self.client().credentials() else {

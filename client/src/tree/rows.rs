@@ -1,6 +1,6 @@
 //! Stores the files that rows name as one tree. See `row_inputs` of the options for its form.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -39,14 +39,13 @@ impl Client {
         let (mut known, mut folders) = (BTreeMap::new(), Vec::new());
         for (index, file) in rows {
             let entry = match file {
-                Some(RowFile::Local(path)) if known.contains_key(&path) => {
-                    known.get(&path).cloned()
-                }
-                Some(RowFile::Local(path)) => {
-                    let entry = local_entry(&path, options, &mut storing, &mut notes)?;
-                    known.insert(path, entry.clone());
-                    Some(entry)
-                }
+                Some(RowFile::Local(path)) => Some(match known.entry(path) {
+                    btree_map::Entry::Occupied(known) => Entry::clone(known.get()),
+                    btree_map::Entry::Vacant(new) => {
+                        let entry = local_entry(new.key(), options, &mut storing, &mut notes)?;
+                        new.insert(entry).clone()
+                    }
+                }),
                 Some(RowFile::Stored(entry)) => Some(entry),
                 None => None,
             };

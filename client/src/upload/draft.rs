@@ -4,7 +4,7 @@
 //! `upload.rs` for storing.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use proto::description::{
     Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
@@ -18,9 +18,11 @@ use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
 use super::{list, old_outputs, placeholders, table};
+use crate::logic::answers::JobSummary;
+use crate::named_files::{NamedFiles, script_at};
 use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
-use crate::whole::{named_scripts, program_in_place};
+use crate::whole::program_in_place;
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.
@@ -158,6 +160,8 @@ pub struct CheckedDraft {
     task_count: u64,
     pub(super) extras: Extras,
     notes: Notes,
+    tasks: OnceLock<JobTasks>,
+    named_files: NamedFiles,
 }
 
 impl CheckedDraft {
@@ -199,6 +203,9 @@ impl CheckedDraft {
 
     /// Returns the tasks with their lines.
     pub fn tasks(&self) -> Result<JobTasks, DraftError> {
+        if let Some(tasks) = self.tasks.get() {
+            return Ok(tasks.clone());
+        }
         let mut list = None;
         if let (Tasks::EachLine(from), Some(index)) = (&self.draft.tasks, &self.lines) {
             let header = self.options().columns.as_ref().map(|_| self.labels().header.clone());
@@ -208,7 +215,10 @@ impl CheckedDraft {
             };
             list = Some(TaskList { header, text, offsets: index.offsets.clone() });
         }
-        Ok(JobTasks::of(&self.draft.trial(), self.task_count, list))
+        Ok(self
+            .tasks
+            .get_or_init(|| JobTasks::of(&self.draft.trial(), self.task_count, list))
+            .clone())
     }
 
     /// Replaces the UUID of each job that this one waits for or reads.
@@ -243,11 +253,23 @@ impl CheckedDraft {
 
     /// Makes the content of local scripts that the command names by absolute paths a part of the job.
     pub fn count_named_scripts(&mut self) {
-        let variable = named_scripts(&self.draft.trial().runtime);
-        let is_in_place = matches!(self.extras.options.start, Start::InPlace(_));
         // An image has files of its own at those paths.
-        let are_seen = is_in_place || !self.extras.options.has_image;
-        self.draft.settings.environment.extend(variable.filter(|_| are_seen));
+        if self.options().has_image && !matches!(self.options().start, Start::InPlace(_)) {
+            return;
+        }
+        let script = match &self.draft.work {
+            Work::Command { program: DraftProgram::Local(path), .. } => script_at(path),
+            Work::Command { program: DraftProgram::Script(text), .. } => text.clone(),
+            _ => Vec::new(),
+        };
+        self.named_files = NamedFiles::of(&self.draft.trial(), &script);
+        self.draft.settings.environment.extend(self.named_files.variable());
+    }
+
+    /// Names the data that the command reads by absolute paths, and that has changed since `old` ended.
+    #[must_use]
+    pub fn note_of_changed_data(&self, old: &JobSummary) -> Option<String> {
+        self.named_files.note_of_changes(old)
     }
 
     /// Removes a variable from the environment. Returns true if it was set.
@@ -374,7 +396,8 @@ impl Draft {
             )
             .into());
         }
-        Ok(CheckedDraft { draft: self, lines, task_count, extras, notes })
+        let (tasks, named_files) = Default::default();
+        Ok(CheckedDraft { draft: self, lines, task_count, extras, notes, tasks, named_files })
     }
 
     /// Reads the list or table and replaces it with its normalized form. Adds its placeholders to

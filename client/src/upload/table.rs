@@ -118,6 +118,14 @@ pub(super) fn take(
     Ok((List::of(given.lines(), notes)?, columns))
 }
 
+/// Returns the position and the placeholder of each column that `texts` use.
+pub(super) fn columns_in(
+    names: &[String],
+    texts: &[&[u8]],
+) -> Result<Vec<(u32, String)>, DraftError> {
+    Ok(Placeholders::of(texts).columns(names, &mut Vec::new())?)
+}
+
 /// Returns the columns that a repaired command uses. `used` are those of the job before, and
 /// `header` is empty for a job of a release before 0.4.0.
 pub(super) fn columns_again(

@@ -1,14 +1,11 @@
 //! Tells which parts of a whole job ran the same program.
 
 use std::ffi::OsStr;
-use std::fs::File;
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use proto::description::{
-    IN_START_FOLDER, Input, PROGRAM_VARIABLE, Program, Runtime, SCRIPTS_VARIABLE, Start,
-    THREADS_VARIABLE,
+    IN_START_FOLDER, Input, PROGRAM_VARIABLE, Program, Runtime, Start, THREADS_VARIABLE,
 };
 use proto::ids::{FileId, JobId};
 
@@ -17,8 +14,6 @@ use crate::error::ClientError;
 use crate::logic::files::FilePlanner;
 use crate::logic::whole::Lineage;
 use crate::source::plan_file;
-
-const SCRIPT_EXTENSIONS: [&str; 9] = ["py", "sh", "R", "r", "pl", "rb", "jl", "js", "awk"];
 
 /// All that a retry can repair.
 #[derive(PartialEq)]
@@ -111,26 +106,4 @@ pub fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
     let file = OsStr::from_bytes(path.strip_prefix(IN_START_FOLDER).unwrap_or(path));
     let file = Path::new(OsStr::from_bytes(folder)).join(file);
     Some((path.contains(&b'/') && file.is_file()).then(|| plan_file(&file))?.ok()?.file)
-}
-
-/// Reads the program and the scripts that a command names by absolute paths, as far as this machine
-/// has them, and returns their variable. Those of the system differ from machine to machine.
-pub(crate) fn named_scripts(runtime: &Runtime) -> Option<(String, String)> {
-    let Runtime::Command { program, arguments } = runtime else { return None };
-    let own_file = |word: &[u8]| {
-        let path = Path::new(OsStr::from_bytes(word));
-        let is_of_system = ["/usr", "/bin", "/sbin", "/proc"].iter().any(|it| path.starts_with(it));
-        (path.is_absolute() && !is_of_system && path.is_file()).then(|| path.to_owned())
-    };
-    let is_script = |path: &Path| {
-        let mut start = [0; 2];
-        path.extension().is_some_and(|it| SCRIPT_EXTENSIONS.iter().any(|known| it == *known))
-            || File::open(path).and_then(|mut it| it.read_exact(&mut start)).is_ok()
-                && start == *b"#!"
-    };
-    let program = if let Program::Path(path) = program { own_file(path) } else { None };
-    let scripts = arguments.iter().filter_map(|it| own_file(it)).filter(|it| is_script(it));
-    let files = program.into_iter().chain(scripts).filter_map(|it| plan_file(&it).ok());
-    let files = Vec::from_iter(files.map(|it| it.file.to_string()));
-    (!files.is_empty()).then(|| (SCRIPTS_VARIABLE.to_owned(), files.join(" ")))
 }

@@ -22,6 +22,10 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     cluster.prints("remuda results | cut -d, -f3", "state\ndone\nfailed\n");
     cluster.says("submit --table t.csv --input reads={fastq} -- true", 2, "fastq");
     cluster.prints("run --input reads=a/x.fq -- echo {input:reads} 2>/dev/null", "{input:reads}\n");
+    cluster.prints(
+        r#"run --writable-inputs --each-file 'a/*.fq' -- sh -c 'echo 2 >>$0; echo ${0##*/} $(cat $0)' {file}"#,
+        "x.fq 1 2\n",
+    );
     cluster.prints("run --input-paths --input reads=a/x.fq -- cat {input:reads}", "1\n");
 }
 

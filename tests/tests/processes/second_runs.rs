@@ -332,14 +332,22 @@ fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
     let cluster = Cluster::small();
     cluster.prints(
         r#"for it in A B A; do
-             printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; chmod +x one
-             run --reuse -- $PWD/one; run --reuse -- sh $PWD/two.sh
+             printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; printf '#!/bin/sh\n%s\n' $PWD/one >sent
+             chmod +x one sent; run --reuse -- $PWD/one; run --reuse -- sh $PWD/two.sh
+             run --reuse -- sh -c "cd $PWD && sh two.sh|cat"; run --reuse -- ./sent
            done 2>said | xargs; grep -c 'nothing new runs' said"#,
-        "A A B B A A\n2\n",
+        "A A A A B B B B A A A A\n4\n",
     );
     cluster.prints(
-        "again() { submit --reuse --secret S -- true 2>&1 | grep -c 'S was set again' || true; }
-         echo 1 | remuda secret set S >&2; again; again; echo 2 | remuda secret set S >&2; again",
-        "0\n0\n1\n",
+        r#"again() { submit "$@" -- sh -c "cat <$PWD/data" 2>&1 | grep -c 'data has changed' || true; }
+           echo 1 >data; again --reuse; again --reuse; again --name n --reuse=tasks
+           sleep 0.2; echo 2 >data; again --reuse; again --name n --reuse=tasks --array 0-1"#,
+        "0\n0\n0\n1\n1\n",
+    );
+    cluster.prints(
+        "again() { submit $@ --secret S -- true 2>&1 | grep -c 'S was set again' || true; }
+         echo 1 | remuda secret set S >&2; again --reuse; again --reuse; again --name s --reuse=tasks
+         echo 2 | remuda secret set S >&2; again --reuse; again --name s --reuse=tasks --array 0-1",
+        "0\n0\n0\n1\n1\n",
     );
 }

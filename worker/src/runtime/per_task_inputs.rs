@@ -25,11 +25,14 @@ const READABLE_FOLDER: u32 = 0o555;
 
 /// The per-task inputs of one task.
 #[derive(Debug, Default)]
-pub(super) struct PerTaskInputs {
-    /// The name and local path of each.
-    own: Vec<(String, PathBuf)>,
-    /// The paths that placeholders give for the entries of trees.
-    shown: Vec<(String, PathBuf)>,
+pub(super) struct PerTaskInputs(Vec<Own>);
+
+#[derive(Debug)]
+struct Own {
+    name: String,
+    path: PathBuf,
+    /// The path for its placeholder. It keeps the file's name, because programs look at the extension.
+    shown: PathBuf,
 }
 
 impl PerTaskInputs {
@@ -44,12 +47,11 @@ impl PerTaskInputs {
         notes: &mut Vec<String>,
     ) -> Result<PerTaskInputs, InputError> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
-        let (mut found, mut shown) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
         for (number, input) in inputs.enumerate() {
             let at = folder.path().join(format!("input-{number}"));
-            if let Some((own, named)) = entry(view, input, places, at, cancel)? {
-                found.push((input.name.clone(), own));
-                shown.push((input.name.clone(), named));
+            if let Some((path, shown)) = entry(view, input, places, at, cancel)? {
+                found.push(Own { name: input.name.clone(), path, shown });
             }
         }
         let results = view.results.iter().enumerate().map(|(number, results)| {
@@ -68,19 +70,31 @@ impl PerTaskInputs {
                 }
             }
         });
-        let own = found.into_iter().map(Ok).chain(results).collect::<Result<_, _>>()?;
-        Ok(PerTaskInputs { own, shown })
+        for result in results {
+            let (name, path) = result?;
+            found.push(Own { name, shown: path.clone(), path });
+        }
+        if view.spec.description.writable_inputs && view.spec.options.fills_inputs {
+            for (number, own) in found.iter_mut().enumerate() {
+                let around = folder.path().join(format!("named-{number}"));
+                own.shown = around.join(own.shown.file_name().unwrap_or_default());
+                make_open_folder(&around)
+                    .and_then(|()| symlink(folder.inputs().join(&own.name), &own.shown))
+                    .map_err(|it| InputError::Trouble(format!("the input {:?}: {it}", own.name)))?;
+            }
+        }
+        Ok(PerTaskInputs(found))
     }
 
-    /// Adds the path of each input to a task's placeholders. That of its own file keeps the file's name,
-    /// because programs look at the extension. An input that its row does not name has an empty path.
+    /// Adds the path of each input to a task's placeholders. An input that its row does not name has an
+    /// empty path.
     pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
         let results = spec.options.results.iter().map(|it| &it.name);
         for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
-            let path = match self.shown.iter().chain(&self.own).find(|it| it.0 == *name) {
-                Some((_, own)) if !spec.description.writable_inputs => own.clone(),
+            let path = match self.0.iter().find(|it| it.name == *name) {
+                Some(own) => own.shown.clone(),
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
-                _ => inputs.join(name),
+                None => inputs.join(name),
             };
             places.add(input_placeholder(name), path.into_os_string().into_vec());
         }
@@ -88,13 +102,13 @@ impl PerTaskInputs {
 
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.own.iter().map(|(name, at)| (Path::new(name), at.as_path()))
+        self.0.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
     }
 
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
     /// this is the common folder, and otherwise a new folder of links.
     pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
-        if self.own.is_empty() {
+        if self.0.is_empty() {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
@@ -103,7 +117,8 @@ impl PerTaskInputs {
             let at = view.inputs.join(&name);
             (name, at)
         });
-        let all: Vec<(String, PathBuf)> = common.chain(self.own.iter().cloned()).collect();
+        let own = self.0.iter().map(|it| (it.name.clone(), it.path.clone()));
+        let all: Vec<(String, PathBuf)> = common.chain(own).collect();
         for (name, at) in &all {
             let link = links.join(name);
             fs::create_dir_all(link.parent().unwrap_or(&links))?;
@@ -142,8 +157,7 @@ fn entry(
     let Some(name) = name.filter(|_| view.spec.options.fills_inputs) else {
         return view.entry(input, &path, at, cancel).map(|it| Some((it.clone(), it)));
     };
-    let mode = Permissions::from_mode(0o755);
-    fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, mode)).map_err(trouble)?;
+    make_open_folder(&at).map_err(trouble)?;
     at.push(name);
     let found = view.entry(input, &path, at.clone(), cancel)?;
     if found != at {
@@ -151,4 +165,8 @@ fn entry(
         symlink(&found, &at).map_err(trouble)?;
     }
     Ok(Some((found, at)))
+}
+
+fn make_open_folder(at: &Path) -> io::Result<()> {
+    fs::create_dir(at).and_then(|()| fs::set_permissions(at, Permissions::from_mode(0o755)))
 }

@@ -5,11 +5,10 @@
 
 use proto::ids::{FileId, JobId};
 use proto::messages::part::ReusedRun;
-use proto::status::TaskState;
 
-use super::comparison::{has_task, paired};
+use super::comparison::paired;
 use super::copy::drop_shortest;
-use super::origins::{Fate, Origins, ReuseBy, Why};
+use super::origins::{Fate, OldOutcomes, Origins, ReuseBy, Why};
 use super::version::{Print, print_of};
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -36,6 +35,8 @@ pub struct ReusedCalls {
     pub failed_count: u64,
     pub unfinished_count: u64,
     pub lost_count: u64,
+    /// The oldest job from which a result is taken.
+    pub oldest_source: Option<JobId>,
 }
 
 fn numbers(bytes: &[u8]) -> Vec<Print> {
@@ -138,23 +139,19 @@ impl Client {
                 }
                 read => read?,
             };
-            let [done, failed] = [TaskState::Done, TaskState::Failed]
-                .map(|state| self.tasks_in(&whole, &|run| run.state == state));
-            let (done, failed, source) = (done?, failed?, origins.sources.len() as u8);
+            let (outcomes, source) = (OldOutcomes::of(self, &whole)?, origins.sources.len() as u8);
             let is_lost = whole.parts().iter().try_fold(false, |is_lost, it| {
                 Ok::<_, ClientError>(is_lost || self.has_lost_results(it.id())?)
             })?;
             for (task, old) in paired(&new, &before) {
                 let fate = &mut origins.fates[task as usize];
-                *fate = match *fate {
-                    Fate::Runs(_) if has_task(&done, old) && !is_lost => {
+                *fate = match (*fate, outcomes.lack_of(old)) {
+                    (Fate::Runs(_), None) if !is_lost => {
                         tokens[task as usize] = of_results.get(old as usize);
                         Fate::Reused { source, task: old }
                     }
-                    Fate::Runs(Why::New) if has_task(&done, old) => Fate::Runs(Why::Lost),
-                    Fate::Runs(Why::New) if has_task(&failed, old) => Fate::Runs(Why::Failed),
-                    Fate::Runs(Why::New) => Fate::Runs(Why::Unfinished),
-                    known => known,
+                    (Fate::Runs(Why::New), why) => Fate::Runs(why.unwrap_or(Why::Lost)),
+                    (known, _) => known,
                 };
             }
             origins.sources.push(whole);
@@ -176,6 +173,7 @@ impl Client {
             failed_count: count(Why::Failed),
             unfinished_count: count(Why::Unfinished),
             lost_count: count(Why::Lost) + count(Why::Scattered),
+            oldest_source: origins.oldest_source().map(|it| it.job),
             runs,
             round,
         })

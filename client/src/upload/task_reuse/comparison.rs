@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput, Runtime};
 use proto::messages::part::ReusedRun;
-use proto::status::TaskState;
 
 use super::copy::drop_shortest;
-use super::origins::{EarlierJobs, Fate, Origins, ReuseBy, Why};
+use super::origins::{EarlierJobs, Fate, OldOutcomes, Origins, ReuseBy, Why};
 use super::version::{Print, Trees, Version, print_of};
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -105,15 +104,12 @@ impl Comparison {
         pairs: Vec<Pair>,
     ) -> Result<(), ClientError> {
         let client = new.client;
-        let [done, failed] = [TaskState::Done, TaskState::Failed]
-            .map(|state| client.tasks_in(whole, &|run| run.state == state));
-        let (done, failed) = (done?, failed?);
+        let outcomes = OldOutcomes::of(client, whole)?;
         let mut of_parts = vec![Vec::new(); whole.parts().len()];
         for (task, old) in pairs {
-            match (has_task(&done, old), has_task(&failed, old)) {
-                (true, _) => of_parts[whole.part_of(old.into())].push((task, old)),
-                (_, true) => self.refuse(task, Why::Failed, String::new),
-                _ => self.refuse(task, Why::Unfinished, String::new),
+            match outcomes.lack_of(old) {
+                None => of_parts[whole.part_of(old.into())].push((task, old)),
+                Some(why) => self.refuse(task, why, String::new),
             }
         }
         if source == 0 && !whole.summary().state.is_final() {
@@ -310,9 +306,4 @@ pub(super) fn paired(new: &[(Print, u32)], old: &[(Print, u32)]) -> Vec<Pair> {
     }
     pairs.sort_unstable();
     pairs
-}
-
-pub(super) fn has_task(runs: &[std::ops::Range<u64>], task: u32) -> bool {
-    let behind = runs.partition_point(|run| run.end <= task.into());
-    runs.get(behind).is_some_and(|run| run.contains(&task.into()))
 }

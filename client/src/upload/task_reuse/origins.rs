@@ -10,6 +10,7 @@ use proto::status::TaskState;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
 use crate::logic::whole::Lineage;
 
 /// What makes a task the same as one of an earlier job, besides all that it runs and reads.
@@ -52,6 +53,25 @@ pub(super) enum Why {
     Scattered,
 }
 
+/// The tasks of an old job that are done, and those that have failed.
+pub(super) struct OldOutcomes([Vec<Range<u64>>; 2]);
+
+impl OldOutcomes {
+    pub(super) fn of(client: &Client, whole: &Lineage) -> Result<OldOutcomes, ClientError> {
+        let tasks = |state| client.tasks_in(whole, &|run| run.state == state);
+        Ok(OldOutcomes([tasks(TaskState::Done)?, tasks(TaskState::Failed)?]))
+    }
+
+    /// Returns the reason for which a task has no result, or `None` if it is done.
+    pub(super) fn lack_of(&self, task: u32) -> Option<Why> {
+        let [is_done, has_failed] = self.0.each_ref().map(|runs| {
+            let behind = runs.partition_point(|run| run.end <= task.into());
+            runs.get(behind).is_some_and(|run| run.contains(&task.into()))
+        });
+        (!is_done).then_some(if has_failed { Why::Failed } else { Why::Unfinished })
+    }
+}
+
 /// The fate of each task of a job. Tasks beyond the list run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origins {
@@ -68,6 +88,12 @@ impl EarlierJobs {
     /// Adds a job that is new, unless it reuses tasks and is known for that.
     pub fn add_new(&mut self, job: JobId) {
         self.0.entry(job).or_default();
+    }
+
+    /// Returns the oldest job from which `job` has taken a result.
+    #[must_use]
+    pub fn oldest_source(&self, job: JobId) -> Option<JobSummary> {
+        self.0.get(&job)?.oldest_source()
     }
 
     pub(super) fn add(&mut self, job: JobId, origins: Origins) {
@@ -91,6 +117,13 @@ impl Origins {
             fates[task as usize] = Fate::Reused { source: 0, task: task as u32 };
         }
         Ok(Origins { fates, sources: vec![whole] })
+    }
+
+    /// Returns the oldest job from which a task has its result.
+    pub(super) fn oldest_source(&self) -> Option<JobSummary> {
+        let source =
+            |it: &Fate| if let Fate::Reused { source, .. } = it { Some(*source) } else { None };
+        Some(self.sources[usize::from(self.fates.iter().filter_map(source).max()?)].summary())
     }
 
     /// Iterates over the tasks that have a result.
@@ -122,11 +155,9 @@ impl Origins {
             unread.keys().for_each(|old| push(&mut runs, *old..old + 1));
             let mut sections = client.sections_in(whole, &runs);
             while let Some(section) = sections.next_section()? {
-                let mut outputs = section.outputs()?.into_iter().peekable();
-                for entry in section.entries()? {
-                    let own = outputs.next_if(|it| it.task_index == { entry.task_index });
+                for (entry, outputs) in section.entries_with_outputs()? {
                     if let Some(new) = unread.remove(&{ entry.task_index }) {
-                        visit(new, (entry, own.map(|it| it.outputs).unwrap_or_default()))?;
+                        visit(new, (entry, outputs))?;
                     }
                 }
             }
