@@ -76,6 +76,10 @@ mistakes! {
     PassedFailure = "passed-failure" Pipeline "before its own task",
     /// A submission loses the last run of its reused tasks.
     LostReuse = "lost-reuse" Pipeline "a reused task never runs",
+    /// A follower reaches the masters as a job that waits for the whole, which keeps its grants.
+    KeptGrants = "kept-grants" Pipeline "keeps only open grants",
+    /// A client reuses a stored output without stamping it.
+    NoStamp = "no-stamp" Folders "invariant 16",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

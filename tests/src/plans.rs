@@ -127,7 +127,8 @@ impl JobPlan {
         JobPlan {
             retry_of: self.retry_of.clone().map(|(job, tasks)| (job, shifted(tasks))),
             awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
-            follows: self.follows && planted != Some(InjectedBug::LostDependency),
+            follows: self.follows
+                && !matches!(planted, Some(InjectedBug::LostDependency | InjectedBug::KeptGrants)),
             needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),
             at_most: self
                 .at_most

@@ -13,6 +13,7 @@ pub(crate) mod files;
 mod folders;
 mod follower;
 mod gather;
+mod heirloom;
 pub(crate) mod id;
 pub(crate) mod jobs;
 pub(crate) mod keys;

@@ -88,6 +88,8 @@ struct ReceivedStatus {
 /// The jobs of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
+    /// The jobs that run no task, and so have no plan.
+    pub(crate) unplanned: BTreeSet<JobId>,
     jobs: BTreeMap<JobId, Known>,
     digests: BTreeMap<u64, [u8; 32]>,
     /// The numbers stored in the keyspace, by key and applied index.
@@ -149,7 +151,9 @@ impl Jobs {
         check(known == digest, "invariant 10: equal applied index, equal state", || {
             format!("the state of master {master} at {applied} differs from that of others")
         })?;
-        let is_asked = |job: &JobId| self.jobs.contains_key(job) || cluster.is_internal(*job);
+        let is_asked = |job: &JobId| {
+            self.jobs.contains_key(job) || self.unplanned.contains(job) || cluster.is_internal(*job)
+        };
         check(
             cluster.jobs.keys().all(is_asked),
             "the masters have only jobs that were submitted",

@@ -1,9 +1,9 @@
-//! Checks that garbage collection deletes no block of a named folder (invariant 16).
+//! Checks that garbage collection deletes no block of a named folder or of a reused result (invariant 16).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use master::logic::replicated::cluster::Cluster;
-use proto::ids::{BlockId, FileId, LogIndex};
+use proto::ids::{BlockId, FileId, JobId, LogIndex};
 use proto::name::{PREFIX, Pointer};
 
 use super::violation::{Violation, check};
@@ -12,25 +12,28 @@ use super::violation::{Violation, check};
 pub(crate) struct Names {
     /// The blocks of each folder that a client has stored.
     pub(crate) folders: BTreeMap<FileId, Vec<BlockId>>,
-    /// The targets of the names in the newest state, and its index.
-    named: (Vec<FileId>, LogIndex),
+    /// The blocks of each job's reused result.
+    pub(crate) reusing: BTreeMap<JobId, Vec<BlockId>>,
+    /// The blocks that the newest state needs, and its index.
+    needed: (BTreeSet<BlockId>, LogIndex),
     /// The blocks that garbage collection has deleted on some node.
     pub(crate) garbage: BTreeSet<BlockId>,
 }
 
 impl Names {
     pub(crate) fn state(&mut self, cluster: &Cluster) {
-        if !self.folders.is_empty() && cluster.applied > self.named.1 {
+        if !self.folders.is_empty() && cluster.applied > self.needed.1 {
             let values = cluster.keyspace.range(PREFIX, &[]);
             let targets = values.filter_map(|(_, it)| Some(Pointer::decode(&it.bytes).ok()?.file));
-            self.named = (targets.collect(), cluster.applied);
+            let named = targets.filter_map(|tree| self.folders.get(&tree));
+            let reused = cluster.jobs.keys().filter_map(|job| self.reusing.get(job));
+            self.needed = (named.chain(reused).flatten().copied().collect(), cluster.applied);
         }
     }
 
     pub(crate) fn collected(&mut self, block: BlockId) -> Result<(), Violation> {
         self.garbage.insert(block);
-        let mut named = self.named.0.iter().filter_map(|tree| self.folders.get(tree));
-        let promise = "invariant 16: garbage collection deletes nothing that a name needs";
-        check(!named.any(|blocks| blocks.contains(&block)), promise, || format!("block {block}"))
+        let promise = "invariant 16: garbage collection deletes nothing that a name or a job needs";
+        check(!self.needed.0.contains(&block), promise, || format!("block {block}"))
     }
 }

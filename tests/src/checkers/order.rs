@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use master::logic::replicated::cluster::Cluster;
+use master::logic::replicated::grants::OPEN_GRANTS;
 use master::logic::replicated::jobs::Job;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
@@ -66,6 +67,22 @@ impl Order {
                 );
             }
         }
+    }
+
+    /// Checks that the grants of jobs that follow or reuse tasks do not pile up.
+    pub(crate) fn check_grants(&self, cluster: &Cluster) -> Result<(), Violation> {
+        for plan in self.plans.values().filter(|it| it.follows || it.reuses) {
+            let Some(job) = cluster.jobs.get(&plan.job).filter(|it| !it.state.is_final()) else {
+                continue;
+            };
+            let ended = job.grants.iter().find(|it| job.unfinished_count(it.tasks.clone()) == 0);
+            check(
+                ended.is_none() && job.grants.len() <= OPEN_GRANTS,
+                "a job that is granted from a set keeps only open grants, up to their limit",
+                || format!("job {} has {} grants, with {ended:?}", plan.job, job.grants.len()),
+            )?;
+        }
+        Ok(())
     }
 
     fn has_passed_on(&self, job: JobId, task: u64, needs_success: bool) -> bool {

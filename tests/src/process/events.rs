@@ -70,6 +70,8 @@ pub(crate) enum Request {
 pub(crate) enum Observation {
     /// A client has stored a folder with these blocks, and is about to name it.
     Folder { tree: FileId, blocks: Vec<BlockId> },
+    /// A client is about to submit a job whose reused result has these blocks.
+    Reusing { job: JobId, blocks: Vec<BlockId> },
     /// A member applied an entry.
     Applied(Applied),
     /// A member restored its state from a snapshot.

@@ -1,12 +1,13 @@
-//! A client that changes a named folder again and again, and asks for garbage collection.
+//! A client that changes a named folder again and again, passes a result from job to job,
+//! and asks for garbage collection.
 
 use client::logic::client::Client;
 use fastrand::Rng;
 use proto::ids::{BlockId, JobId, TaskIndex};
 use proto::messages::keyspace::{KeyTransaction, KeyWrite};
-use proto::messages::node::{RingChange, RingQuery};
+use proto::messages::node::RingChange;
 use proto::name::Pointer;
-use proto::record::{Record, encode};
+use proto::record::encode;
 use proto::status::RingAction;
 use proto::time::{Duration, Instant};
 use proto::tree::{Entry, Folder, Node};
@@ -14,6 +15,7 @@ use proto::wire::bytes_of;
 
 use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
+use super::heirloom::Heirloom;
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::script::{Driver, Script, Steps, Stop};
@@ -27,6 +29,15 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// The files that every version of the folder has.
 const LASTING_FILES: u64 = 3;
 
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    /// Names a folder whose changing file has this content.
+    Change(u64),
+    Sweep,
+    /// Takes the next step with the result, for a new job with this UUID.
+    PassOn(JobId),
+}
+
 pub(crate) struct FolderClient {
     edge: Edge,
     logic: Client,
@@ -34,9 +45,9 @@ pub(crate) struct FolderClient {
     script: Script,
     /// The start of the next action, or `None` at the end of the run.
     due: Option<Instant>,
-    /// The content of the changing file, or `None` if the action is a sweep.
-    version: Option<u64>,
+    action: Action,
     has_name: bool,
+    heirloom: Heirloom,
     now: Instant,
 }
 
@@ -48,7 +59,8 @@ impl FolderClient {
             logic: Client::new(LINKS, masters(start.member_count), rng.fork()),
             script: Script::default(),
             due: Some(start.now + PAUSE),
-            version: Some(rng.u64(LASTING_FILES..)),
+            action: Action::Change(rng.u64(LASTING_FILES..)),
+            heirloom: Heirloom::new(start.planted),
             has_name: false,
             now: start.now,
             rng,
@@ -57,8 +69,7 @@ impl FolderClient {
 }
 
 fn change(steps: &mut Steps<'_>, version: u64, requests: &mut Vec<Request>) -> Result<(), Stop> {
-    let ring = steps.ask(encode(&RingQuery::default(), &[]))?;
-    let stored_round = Record::first(&ring).expect("a reply").number("sweep_round");
+    let stored_round = steps.sweep_round()?;
     let (mut entries, mut blocks) = (Vec::new(), Vec::new());
     for name in (0..LASTING_FILES).chain([version]).map(|it| format!("file {it}").into_bytes()) {
         let (file, length) = (steps.put(&name)?, name.len() as u64);
@@ -98,14 +109,18 @@ impl Tier for FolderClient {
         loop {
             if self.due.is_some_and(|due| now >= due) {
                 let result =
-                    self.script.run(Driver { now, logic, effects }, |steps| match self.version {
-                        Some(version) => change(steps, version, requests),
-                        None => sweep(steps),
+                    self.script.run(Driver { now, logic, effects }, |steps| match self.action {
+                        Action::Change(version) => change(steps, version, requests),
+                        Action::Sweep => sweep(steps),
+                        Action::PassOn(job) => self.heirloom.pass_on(steps, job, requests),
                     });
                 if result != Err(Stop::Waits) {
                     self.has_name |= result.is_ok();
-                    let changes = !self.has_name || self.rng.u8(..4) == 0;
-                    self.version = changes.then(|| self.rng.u64(LASTING_FILES..));
+                    self.action = match self.rng.u8(..6) {
+                        1 | 2 if self.has_name => Action::PassOn(JobId(self.rng.u128(1..))),
+                        3.. if self.has_name => Action::Sweep,
+                        _ => Action::Change(self.rng.u64(LASTING_FILES..)),
+                    };
                     self.due = Some(now + interval(&mut self.rng, PAUSE));
                     self.script = Script::default();
                 }
@@ -134,7 +149,7 @@ impl Tier for FolderClient {
     }
 
     fn describe(&self) -> String {
-        format!("version {:?}", self.version)
+        format!("{:?}", self.action)
     }
 
     fn explain(&self, _job: JobId, _task: TaskIndex) -> String {

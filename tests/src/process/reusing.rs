@@ -85,9 +85,7 @@ impl Reusing {
                 self.stage = Stage::Storing(put.expect("a client has few transfers"));
             }
             Stage::Stored { stamp } => {
-                let submit = Request::Submit(plan.submission().with_files_of(stamp));
-                let submit = submit.encode(LogIndex(0), LogIndex(0)).expect("a request");
-                let record = encode(&ReuseSubmit::default(), &[&submit, bytes_of(&self.runs)]);
+                let record = submission_with(plan, stamp, &self.runs);
                 let exchange = Exchange::new(record, None).expect("a request");
                 self.stage = client
                     .session_mut()
@@ -130,4 +128,11 @@ impl Reusing {
         }
         is_own
     }
+}
+
+/// Encodes the submission of a job whose reused results were stamped in `round`.
+pub(super) fn submission_with(plan: &JobPlan, round: u64, runs: &[ReusedRun]) -> Vec<u8> {
+    let submit = Request::Submit(plan.submission().with_files_of(round));
+    let submit = submit.encode(LogIndex(0), LogIndex(0)).expect("a request");
+    encode(&ReuseSubmit::default(), &[&submit, bytes_of(runs)])
 }

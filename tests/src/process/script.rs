@@ -10,6 +10,8 @@ use client::logic::session::{CallId, Exchange};
 use client::logic::transfer::{GetId, Output, PutId, PutTerms};
 use node::logic::network::NetworkEffect;
 use proto::ids::{BlockId, FileId};
+use proto::messages::node::RingQuery;
+use proto::record::{Record, encode};
 use proto::time::{Duration, Instant};
 
 /// The timeout of a request to the masters.
@@ -105,6 +107,12 @@ impl Steps<'_> {
             let exchange = Exchange::new(record, None).ok()?;
             it.logic.session_mut().ask(it.now, exchange, TIMEOUT, it.effects).ok().map(Open::Ask)
         })
+    }
+
+    /// Returns the stamp that blocks get from now on.
+    pub(super) fn sweep_round(&mut self) -> Result<u64, Stop> {
+        let ring = self.ask(encode(&RingQuery::default(), &[]))?;
+        Ok(Record::first(&ring).expect("a reply").number("sweep_round"))
     }
 
     pub(super) fn read(&mut self, block: BlockId) -> Result<Vec<u8>, Stop> {

@@ -172,6 +172,7 @@ impl World {
                 });
                 self.report.add(Counter::States, 1);
                 self.order.state(&cluster);
+                self.order.check_grants(&cluster)?;
                 self.names.state(&cluster);
                 self.events.state(&cluster)?;
                 self.follow_rings(&cluster);
@@ -199,8 +200,12 @@ impl World {
             Observation::Segments(segments) => {
                 let is_down = |it: &ProcessId| !self.network.is_open_to_all(*it);
                 let is_short = self.swarm.fewer_after.is_some() && self.storage.iter().any(is_down);
-                self.blocks.allow_one_replica(is_short);
                 for segment in segments {
+                    // In the world of reused outputs nodes are away in turn, and a writer skips one for
+                    // up to 30 s after its return.
+                    let is_reused =
+                        self.names.reusing.values().flatten().any(|it| it.0 == segment.0);
+                    self.blocks.allow_one_replica(is_short || is_reused);
                     if self.blocks.committed(segment)? {
                         self.report.add(Counter::Segments, 1);
                     }
@@ -221,6 +226,10 @@ impl World {
                 self.revocation.saw(index, is_revocation)?;
             }
             Observation::Folder { tree, blocks } => _ = self.names.folders.insert(tree, blocks),
+            Observation::Reusing { job, blocks } => {
+                self.jobs.iter_mut().for_each(|it| _ = it.unplanned.insert(job));
+                self.names.reusing.insert(job, blocks);
+            }
             Observation::Broken(violation) => return Err(violation),
             Observation::Asked { file } => self.blocks.asked(file),
             Observation::NotFound { file } => self.blocks.not_found(file)?,

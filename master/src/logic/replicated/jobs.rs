@@ -237,7 +237,8 @@ impl Job {
     }
 
     /// Counts the tasks that [`Job::unfinished`] returns, without visiting each run.
-    pub(crate) fn unfinished_count(&self, range: Range<u64>) -> u64 {
+    #[must_use]
+    pub fn unfinished_count(&self, range: Range<u64>) -> u64 {
         let range = range.start..range.end.min(self.task_count);
         if self.state.is_final() || range.is_empty() {
             return 0;
