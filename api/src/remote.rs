@@ -4,7 +4,7 @@
 //! `order.rs`, run them through `jobs.rs`, and build trees from the results. Crate `transfer` carries
 //! out the orders on workers, and uses the public modules here.
 //!
-//! See `docs/decisions/storage/transfers.md` for the reasons.
+//! See `docs/internals/decisions/storage/transfers.md` for the reasons.
 
 mod conda;
 pub mod credentials;

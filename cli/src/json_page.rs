@@ -1,4 +1,4 @@
-//! Generates `docs/json.md` from the structs that the commands print. `UPDATE_EXPECT=1` rewrites the page.
+//! Generates `docs/reference/json.md` from the structs that the commands print. `UPDATE_EXPECT=1` rewrites the page.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ fn page() -> String {
     page.add::<view::Accounting>("accounting", "One object.");
     page.add::<TableLine>(
         "results",
-        "One object a line, for each task. In place of `index`, it may have `line` or [the columns of its row](samples.md#results-by-sample).",
+        "One object a line, for each task. In place of `index`, it may have `line` or [the columns of its row](../guides/samples.md#results-by-sample).",
     );
     page.add::<view::Report>("report", "One object.");
     page.add::<view::Name>("ls", "An array of objects, one for each name.");
@@ -204,5 +204,5 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 
 #[test]
 fn the_page_is_up_to_date() {
-    expect_test::expect_file!["../../docs/json.md"].assert_eq(&page());
+    expect_test::expect_file!["../../docs/reference/json.md"].assert_eq(&page());
 }

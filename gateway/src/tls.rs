@@ -54,7 +54,7 @@ pub(crate) fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, String> 
     .into())
 }
 
-#[expect(deprecated, reason = "see docs/decisions/cluster/gateway.md")]
+#[expect(deprecated, reason = "see docs/internals/decisions/cluster/gateway.md")]
 fn provider() -> CryptoProvider {
     ring::default_provider()
 }

@@ -2,7 +2,7 @@
 //!
 //! `zmq-sys` asks `zeromq-src` 0.2 for a libzmq without libsodium. This package replaces that
 //! crate and has the three functions that `zmq-sys` calls. See
-//! `docs/decisions/cluster/transport.md`.
+//! `docs/internals/decisions/cluster/transport.md`.
 
 use std::env;
 

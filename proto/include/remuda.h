@@ -1,6 +1,6 @@
 /* Remuda's wire protocol, version 1. Made from the catalogue in proto/: do not edit.
  *
- * Packed little-endian structs, framed as docs/protocol.md says. A struct that was given has two
+ * Packed little-endian structs, framed as docs/reference/protocol.md says. A struct that was given has two
  * forms: as given, and `_extended` with the fields appended since; both are valid on the wire.
  * Needs C11 on a little-endian machine. */
 #ifndef REMUDA_H

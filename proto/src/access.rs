@@ -1,7 +1,7 @@
 //! Public keys, their roles, and the rule for who may send which message.
 //!
 //! The `from` column of the [catalogue](crate::catalogue) is the table of rights. See
-//! `docs/security.md`.
+//! `docs/concepts/security.md`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,6 @@
 //! The message catalogue: the one table of all messages.
 //!
-//! Message numbers, names and layouts, the C header and `docs/protocol.md` are derived from it. A
+//! Message numbers, names and layouts, the C header and `docs/reference/protocol.md` are derived from it. A
 //! message number is never reused. [`crate::access`] defines the words for senders.
 
 use crate::layout::{Layout, Message};

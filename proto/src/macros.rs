@@ -1,7 +1,7 @@
 //! Macros that declare wire structs.
 //!
 //! One declaration yields the packed struct and a table of its fields' names, offsets and doc
-//! comments. The C header, `docs/protocol.md` and the layout test are generated from these tables.
+//! comments. The C header, `docs/reference/protocol.md` and the layout test are generated from these tables.
 
 /// Describes one field of a packed struct.
 macro_rules! field {

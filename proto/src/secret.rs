@@ -1,4 +1,4 @@
-//! The rules for the names and values of secrets. See `docs/secrets.md`.
+//! The rules for the names and values of secrets. See `docs/guides/secrets.md`.
 
 /// The secret, and the variable, that holds the key of a person's tasks.
 pub const TASK_KEY: &str = "_REMUDA_KEY";

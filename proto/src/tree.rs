@@ -2,7 +2,7 @@
 //!
 //! The encoding is canonical, so equal folders have the same UUID: entries are sorted, each value
 //! has one form, and decoding refuses any other form. Small subfolders are inlined in their
-//! parent's encoding (see `docs/decisions/storage/trees.md`). Symbolic links are stored as data;
+//! parent's encoding (see `docs/internals/decisions/storage/trees.md`). Symbolic links are stored as data;
 //! code that follows them must stay inside the tree.
 //!
 //! See the `client` and `mount` crates for fetching, storing and mounting trees.

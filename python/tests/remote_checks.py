@@ -191,7 +191,7 @@ class TestS3:
         site.run(
             "mkdir run; for n in $(seq 500); do seq $n >run/$n.txt; done; rclone copy run :s3:lab/run7"
         )
-        page = (Path(__file__).parents[2] / "docs/remote-data.md").read_text()
+        page = (Path(__file__).parents[2] / "docs/guides/remote-data.md").read_text()
         script = re.search("```sh\n(.*?)```", page, re.S)[1]
         process = site.start(script.replace("debian:12", "127.0.0.1:5000/tools:1"))
         kill_worker_in(site, until, "count")

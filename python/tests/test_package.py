@@ -17,7 +17,8 @@ PYTHON = Path(__file__).parents[1]
 PAGES = [
     PYTHON / "README.md",
     PYTHON.parent / "README.md",
-    *sorted(PYTHON.parent.glob("docs/python/*.md")),
+    PYTHON.parent / "docs/start/python.md",
+    *sorted(PYTHON.parent.glob("docs/guides/python/*.md")),
 ]
 
 
@@ -67,7 +68,7 @@ def test_the_code_blocks_of_a_page_run(page, tmp_path):
     of `text` is the output of the block before it.
     """
     blocks = re.findall(r"^```(\w*)\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
-    if page.parent.name != "python":
+    if "python" not in (page.parent.name, page.stem):
         blocks = [block for block in blocks if block[0] == "python"]
     assert blocks or page.name == "comparison.md"
     lines = ["set -eu", "trap 'remuda dev stop >/dev/null 2>&1 || true' EXIT"]

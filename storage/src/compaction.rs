@@ -6,7 +6,7 @@
 //! - a crash within a step can duplicate a block, but cannot lose one.
 //!
 //! An empty file remains, which shows that the volume was removed and is not missing. Files of
-//! large blocks do not move. See `docs/decisions/storage/compaction.md` for why this is correct.
+//! large blocks do not move. See `docs/internals/decisions/storage/compaction.md` for why this is correct.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -5,7 +5,7 @@
 //! [`Files`].
 //!
 //! More methods of [`Disk`] are in `own_files.rs`, `append.rs`, `forget.rs` and `compaction.rs`.
-//! See `docs/decisions/storage/storage-disk.md` for the order of writes and syncs, and `logic/` for
+//! See `docs/internals/decisions/storage/storage-disk.md` for the order of writes and syncs, and `logic/` for
 //! request handling.
 
 use std::collections::{BTreeMap, BTreeSet};

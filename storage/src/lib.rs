@@ -9,7 +9,7 @@
 //! - [`registers`] stores replicas of registers, with a separate log and thread.
 //! - [`config`] holds the settings, and `service.rs` the event loop that [`run`] starts.
 //!
-//! See `docs/decisions/storage/storage-disk.md` for the order of writes and syncs.
+//! See `docs/internals/decisions/storage/storage-disk.md` for the order of writes and syncs.
 
 mod append;
 mod compaction;

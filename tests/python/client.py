@@ -1,4 +1,4 @@
-"""Submits a job and fetches a file using only pyzmq and `struct`, following docs/protocol.md.
+"""Submits a job and fetches a file using only pyzmq and `struct`, following docs/reference/protocol.md.
 
 Usage: client.py MASTER STORAGE JOB_UUID TASKS DESCRIPTION FILE_UUID
 UUIDs and the description are hexadecimal digits. Prints "accepted", then the file's bytes.

@@ -10,7 +10,7 @@ HEADER = ["message_type", "node_uuid_upper", "node_uuid_lower", "header_length"]
 JOB = ["job_uuid_upper", "job_uuid_lower"]
 FILE = ["file_uuid_upper", "file_uuid_lower"]
 
-# Packed and little-endian ("<"), as specified in docs/protocol.md.
+# Packed and little-endian ("<"), as specified in docs/reference/protocol.md.
 RECORDS = {
     "generic_message": ("<BQQQ", HEADER),
     "worker_request": ("<BQQQQQQQ", HEADER + JOB + ["program_length", "num_input_files"]),

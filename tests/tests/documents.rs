@@ -1,7 +1,7 @@
 //! Checks the documentation and examples against the code.
 //!
 //! The configurations under `deploy/` must load and mention every setting. Every guarantee in
-//! `docs/semantics.md` must name a test.
+//! `docs/concepts/semantics.md` must name a test.
 
 use std::path::{Path, PathBuf};
 
@@ -115,7 +115,7 @@ fn sources(folder: &Path, found: &mut String) {
 #[test]
 fn every_promise_names_a_test_that_exists() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = std::fs::read_to_string(top.join("docs/semantics.md")).expect("a page");
+    let page = std::fs::read_to_string(top.join("docs/concepts/semantics.md")).expect("a page");
     let mut code = String::new();
     PACKAGES.iter().for_each(|package| sources(&top.join(package), &mut code));
     let promises =
@@ -197,7 +197,7 @@ fn defaults() -> Vec<(&'static str, String)> {
 
 #[test]
 fn the_documented_defaults_match_the_code() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/by-hand.md");
     let page = std::fs::read_to_string(page).expect("a page");
     let (_, table) = page.split_once("\n## Defaults\n").expect("a chapter on defaults");
     let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));

@@ -4,7 +4,7 @@
 //! `registry.rs` and `layer.rs`. All make their requests with `http.rs`, and repeat them as
 //! `patience.rs` says.
 //!
-//! See `docs/decisions/storage/transfers.md` for the reasons.
+//! See `docs/internals/decisions/storage/transfers.md` for the reasons.
 
 pub mod backup;
 mod http;

@@ -6,7 +6,7 @@
 //! `root.rs` puts a helper into an image.
 //! `processes.rs` finds the processes that an earlier incarnation left running.
 //!
-//! See `docs/decisions/tasks/spawn-helper.md` for the reasons.
+//! See `docs/internals/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
 mod home;

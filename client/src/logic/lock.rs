@@ -1,7 +1,7 @@
 //! One claim on a named lock: when to ask the masters, and how long to rely on their answer.
 //!
 //! The caller sends each record of [`Claim::next_request`] and reports its end. See
-//! `docs/decisions/cluster/locks.md` for why two holders never overlap.
+//! `docs/internals/decisions/cluster/locks.md` for why two holders never overlap.
 
 use proto::ids::NodeId;
 use proto::messages::lock::{LockRelease, LockRenew, LockState, LockTake};

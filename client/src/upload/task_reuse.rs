@@ -1,4 +1,4 @@
-//! Implements `--reuse=tasks` and `rows`. See `docs/decisions/tasks/reuse.md` for the reasons.
+//! Implements `--reuse=tasks` and `rows`. See `docs/internals/decisions/tasks/reuse.md` for the reasons.
 //!
 //! - `version.rs` says what the tasks of one job share, and what each reads.
 //! - `origins.rs` holds for each task the old one whose result it takes.

@@ -1,4 +1,4 @@
-//! Calls the script that starts, lists and cancels allocations. See `docs/pools.md` for its verbs.
+//! Calls the script that starts, lists and cancels allocations. See `docs/operate/pools.md` for its verbs.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -2,7 +2,7 @@
 //!
 //! Only the job's own code reads functions, arguments and results. The submission's `program` holds
 //! the function, and the description's `lines` hold one item for each task unless `program` has
-//! them too. See `docs/decisions/tasks/calls.md`.
+//! them too. See `docs/internals/decisions/tasks/calls.md`.
 
 use serde::{Deserialize, Serialize};
 

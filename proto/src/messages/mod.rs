@@ -6,7 +6,7 @@
 //! [`raft`] and [`sweep`] cover consensus and garbage collection, and [`telemetry`] and [`history`]
 //! monitoring.
 //!
-//! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
+//! The doc comments of the structs are copied into `docs/reference/protocol.md` and the C header. After
 //! changing one, run `UPDATE_EXPECT=1 cargo test --workspace --test protocol`.
 
 pub mod access;

@@ -22,5 +22,5 @@ fn the_c_header_is_up_to_date() {
 
 #[test]
 fn the_protocol_description_is_up_to_date() {
-    check("docs/protocol.md", &markdown::protocol());
+    check("docs/reference/protocol.md", &markdown::protocol());
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/protocol.md` by filling the placeholders of a template with tables from the
+//! Generates `docs/reference/protocol.md` by filling the placeholders of a template with tables from the
 //! catalogue.
 
 use std::fmt::Write;

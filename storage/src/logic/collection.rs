@@ -6,7 +6,7 @@
 //! rounds old. It then deletes as many as the [`Brake`] allows.
 //!
 //! The disk checks each stamp again, in order with puts, so a block survives if it was stored or
-//! queried in the meantime. See `docs/decisions/storage/garbage-collection.md`.
+//! queried in the meantime. See `docs/internals/decisions/storage/garbage-collection.md`.
 
 mod brake;
 

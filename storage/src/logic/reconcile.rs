@@ -6,7 +6,7 @@
 //! once all of its owners have confirmed it. A confirmation counts only between two nodes at the
 //! same version, and only within one check; a newer version restarts the check.
 //!
-//! See `docs/decisions/storage/ring-changes.md` for why this suffices for joining, draining and
+//! See `docs/internals/decisions/storage/ring-changes.md` for why this suffices for joining, draining and
 //! repair, and `offers.rs` for the receiving side.
 
 mod context;

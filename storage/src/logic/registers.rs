@@ -5,7 +5,7 @@
 //! - `shards.rs` maps shards to nodes for each ring version.
 //!
 //! A replica returns only durable values. It serves a shard only under the shard's active version,
-//! and only until it has sealed that version. See `docs/decisions/storage/registers.md` for the
+//! and only until it has sealed that version. See `docs/internals/decisions/storage/registers.md` for the
 //! protocol.
 
 mod copies;

@@ -8,7 +8,7 @@
 //!
 //! All I/O goes through [`node::files::Files`]. [`crate::logic`] decides which changes are allowed,
 //! and answers reads from its own copy of the durable state. See
-//! `docs/decisions/storage/registers.md` for the protocol.
+//! `docs/internals/decisions/storage/registers.md` for the protocol.
 
 mod log;
 mod record;

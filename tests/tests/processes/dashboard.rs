@@ -131,7 +131,7 @@ fn views_equal_the_commands_and_filters_come_before_the_limit() {
 fn the_example_of_the_page_on_http_runs() {
     let cluster = Cluster::start(SMALL);
     let dashboard = Dashboard::of(&cluster, &[]);
-    let example = crate::manual::block("docs/dashboard.md", "sh", 0);
+    let example = crate::manual::block("docs/guides/dashboard.md", "sh", 0);
     let said = cluster.shell(&format!("LINK='{}'\n{example}", dashboard.link())).ok();
     assert!(said.starts_with("[]\n") && said.matches("\"text\":\"text\"").count() == 2, "{said}");
 }

@@ -35,7 +35,7 @@ printf '#!/bin/sh\ncat "$REMUDA_PARTS"/parts\n' >merge.sh
 chmod +x *.sh
 "#;
     // The test machine may be smaller than the example needs.
-    let example = block("docs/jobs.md", "sh", 0).replace("8G", "8M").replace("32G", "320M");
+    let example = block("docs/guides/jobs.md", "sh", 0).replace("8G", "8M").replace("32G", "320M");
     let lines: Vec<&str> = example.lines().collect();
     let hungry = "[ $1 = a ] || python3 -c 'x = b\"x\" * (100 << 20); import time; time.sleep(1)'";
     std::fs::write(cluster.place().join("hungry"), hungry).expect("a file");
@@ -45,7 +45,7 @@ chmod +x *.sh
          remuda logs merge --stdout"
     );
     cluster.prints(&script, "0\n1\n");
-    let flow = block("docs/jobs.md", "toml", 0);
+    let flow = block("docs/guides/jobs.md", "toml", 0);
     std::fs::write(cluster.place().join("flow.toml"), &flow).expect("a file");
     let command = flow.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a command");
     cluster.prints(&format!("{files}{command} >&2; remuda logs merge --stdout"), "0\n1\n");
@@ -55,13 +55,13 @@ chmod +x *.sh
 fn the_example_of_the_page_on_second_runs_runs() {
     let first = r"printf 'sample\na\nb\n' >sheet; printf '#!/bin/sh -e\ntest $1 = b\necho $1\n' >fit.sh; chmod +x fit.sh
                   submit --name fit --table sheet -- ./fit.sh {sample} || sed -i 2d fit.sh";
-    let example = block("docs/second-runs.md", "sh", 0);
+    let example = block("docs/guides/second-runs.md", "sh", 0);
     Cluster::small().prints(&format!("{first}\n({example}) | tail -2"), "a\nb\n");
 }
 
 #[test]
 fn the_example_of_the_page_on_samples_runs() {
-    let (cluster, page) = (Cluster::small(), "docs/samples.md");
+    let (cluster, page) = (Cluster::small(), "docs/guides/samples.md");
     std::fs::write(cluster.place().join("flow.toml"), block(page, "toml", 0)).unwrap();
     let files = r"mkdir reads; for n in 1 2 3; do yes @ | head -$n >reads/s$n.fq; done
                   printf 'sample,fastq\ns1,reads/s1.fq\ns2,reads/s2.fq\n' >samples.csv";
@@ -70,12 +70,12 @@ fn the_example_of_the_page_on_samples_runs() {
 
 #[test]
 fn the_example_of_the_page_on_locks_runs() {
-    Cluster::small().prints(&block("docs/coordination.md", "sh", 0), "one line\nb");
+    Cluster::small().prints(&block("docs/guides/coordination.md", "sh", 0), "one line\nb");
 }
 
 #[test]
 fn the_example_of_the_page_on_secrets_runs() {
-    let script = format!("{{\n{}}} | grep got", block("docs/secrets.md", "sh", 0));
+    let script = format!("{{\n{}}} | grep got", block("docs/guides/secrets.md", "sh", 0));
     Cluster::small().prints(&script, "got *******\n");
 }
 

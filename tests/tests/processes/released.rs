@@ -52,7 +52,9 @@ fn calls() -> Submission {
 /// Returns every flag in the help and every JSON field with its type and its possible words, each
 /// prefixed with its command. Other tests check that the program matches these two files.
 fn flags_and_fields(root: &Path) -> BTreeSet<String> {
-    let files = ["tests/tests/processes/cli/snapshots/help.txt", "docs/json.md"];
+    // Releases before 0.4.0 had the page in another folder.
+    let page = ["docs/reference/json.md", "docs/json.md"].into_iter().find(|it| root.join(it).exists());
+    let files = ["tests/tests/processes/cli/snapshots/help.txt", page.expect("the page on JSON")];
     let text = files.map(|it| fs::read_to_string(root.join(it)).expect("a file")).concat();
     let (mut found, mut command) = (BTreeSet::new(), "");
     for line in text.lines().map(str::trim) {

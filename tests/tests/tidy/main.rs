@@ -359,12 +359,12 @@ fn every_decision_is_linked() {
     let files = tree();
     let indexes: String = files
         .iter()
-        .filter(|f| ["docs/architecture.md", "docs/decisions/README.md"].contains(&f.path.as_str()))
+        .filter(|f| ["docs/internals/architecture.md", "docs/internals/decisions/README.md"].contains(&f.path.as_str()))
         .map(|file| file.text.as_str())
         .collect();
     let found = files
         .iter()
-        .filter_map(|file| file.path.strip_prefix("docs/decisions/"))
+        .filter_map(|file| file.path.strip_prefix("docs/internals/decisions/"))
         .filter(|name| *name != "README.md" && !indexes.contains(&format!("{name})")))
         .map(str::to_owned)
         .collect();

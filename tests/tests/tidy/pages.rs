@@ -6,7 +6,7 @@ use crate::source::{Source, tree};
 #[test]
 fn cited_invariants_exist() {
     let files = tree();
-    let page = files.iter().find(|file| file.path == "docs/invariants.md").expect("the page");
+    let page = files.iter().find(|file| file.path == "docs/internals/invariants.md").expect("the page");
     let mut found = Vec::new();
     for file in &files {
         for cited in file.text.split("nvariant ").skip(1) {
@@ -16,7 +16,7 @@ fn cited_invariants_exist() {
             }
         }
     }
-    none("an invariant that docs/invariants.md does not have", found);
+    none("an invariant that docs/internals/invariants.md does not have", found);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn files_that_comments_and_pages_name_exist() {
 #[test]
 fn decisions_are_short_and_have_three_sections() {
     let mut found = Vec::new();
-    for page in tree().iter().filter(|file| file.path.starts_with("docs/decisions/")) {
+    for page in tree().iter().filter(|file| file.path.starts_with("docs/internals/decisions/")) {
         let sections: Vec<&str> = page.text.lines().filter(|it| it.starts_with("## ")).collect();
         let is_short = page.text.split_whitespace().count() <= 750;
         let has_form = is_short && sections == ["## Problem", "## Choice", "## Price"];
@@ -60,7 +60,7 @@ fn every_block_of_commands_names_its_test_or_says_why_it_has_none() {
     };
     let mut found = Vec::new();
     // `python/tests/test_package.py` runs every block of the Python manual.
-    let is_page = |file: &&Source| file.path.ends_with(".md") && !file.path.contains("python/");
+    let is_page = |file: &&Source| file.path.ends_with(".md") && !file.path.contains("python");
     for page in files.iter().filter(is_page) {
         let lines: Vec<&str> = page.text.lines().collect();
         let fences = (0..lines.len()).filter(|&at| lines[at].starts_with("```"));

@@ -15,7 +15,7 @@ use rustls::{
 const BUNDLES: [&str; 3] = ["AWS_CA_BUNDLE", "CURL_CA_BUNDLE", "REQUESTS_CA_BUNDLE"];
 
 pub(super) static SETTINGS: LazyLock<ClientConfig> = LazyLock::new(|| {
-    #[expect(deprecated, reason = "see docs/decisions/cluster/gateway.md")]
+    #[expect(deprecated, reason = "see docs/internals/decisions/cluster/gateway.md")]
     let provider = rustls::crypto::ring::default_provider();
     let trust = Arc::new(Trust(provider.signature_verification_algorithms));
     let builder =

@@ -33,7 +33,7 @@ use super::results::Outcome;
 use super::storing::NewSegment;
 
 /// The interval between the segments of a busy worker. It keeps the number of segments low even if
-/// a thousand tasks per second each print a line. See `docs/decisions/tasks/segments.md`.
+/// a thousand tasks per second each print a line. See `docs/internals/decisions/tasks/segments.md`.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest interval between the segments of a busy worker that runs calls.

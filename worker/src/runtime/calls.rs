@@ -6,7 +6,7 @@
 //! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task results.
 //! - `upstream.rs` fetches the results of an earlier job for them.
 //!
-//! See `docs/decisions/tasks/calls.md` for the reasons.
+//! See `docs/internals/decisions/tasks/calls.md` for the reasons.
 
 mod environment;
 mod interpreter;

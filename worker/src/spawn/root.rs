@@ -1,7 +1,7 @@
 //! Gives a spawn helper another root folder, for all processes that it starts.
 //!
 //! The root is a small read-only tmpfs, into which the entries of the image and some folders of the
-//! machine are bound. See `docs/decisions/tasks/images.md` for the reasons.
+//! machine are bound. See `docs/internals/decisions/tasks/images.md` for the reasons.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -6,7 +6,7 @@
 //!
 //! A request that refers to files states their lowest stamp, and is refused if that stamp is too
 //! old. A block is therefore never deleted after an entry has started to refer to it. See
-//! `docs/decisions/storage/garbage-collection.md` for the full argument, `keepers.rs` for the roots,
+//! `docs/internals/decisions/storage/garbage-collection.md` for the full argument, `keepers.rs` for the roots,
 //! and `storage_watch.rs` for which nodes a round waits for.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The replicated queues of named locks. See `docs/decisions/cluster/locks.md`.
+//! The replicated queues of named locks. See `docs/internals/decisions/cluster/locks.md`.
 //!
 //! Claims are served in log order, so a waiting writer holds back later readers. See
 //! `lock_watch.rs` for renewals and expiry.

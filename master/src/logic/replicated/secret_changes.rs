@@ -1,4 +1,4 @@
-//! Sets secrets, and decides who gets them. See `docs/decisions/tasks/secrets.md` for the reasons.
+//! Sets secrets, and decides who gets them. See `docs/internals/decisions/tasks/secrets.md` for the reasons.
 
 use proto::access::{OwnerId, PublicKey};
 use proto::description::Options;

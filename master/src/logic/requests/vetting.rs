@@ -1,7 +1,7 @@
 //! Checks a node before its registration is proposed, and a storage node at each report.
 //!
 //! These checks need soft state, so they are not part of `apply`. They apply only to nodes that give
-//! an introduction. See `docs/decisions/cluster/identities.md` for the reasons.
+//! an introduction. See `docs/internals/decisions/cluster/identities.md` for the reasons.
 
 use node::logic::network::{Introduction, Sender};
 use proto::access::without_key;

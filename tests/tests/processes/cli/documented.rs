@@ -1,4 +1,4 @@
-//! Parses `docs/json.md`, so that the real `--json` output of each command can be compared with it.
+//! Parses `docs/reference/json.md`, so that the real `--json` output of each command can be compared with it.
 //!
 //! Each section has these parts:
 //! - a heading with the command in backticks
@@ -36,8 +36,8 @@ struct Field {
 
 /// Returns all sections by command, such as `remuda jobs`.
 pub(crate) fn read() -> BTreeMap<String, Documented> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/json.md");
-    let text = std::fs::read_to_string(path).expect("docs/json.md is there");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/json.md");
+    let text = std::fs::read_to_string(path).expect("docs/reference/json.md is there");
     parse(&text)
 }
 

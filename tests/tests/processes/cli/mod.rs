@@ -1,7 +1,7 @@
 //! Tests the command line as a whole: output, exit codes, JSON, signals, pipes and colours.
 //!
 //! `session` compares output and exit codes with snapshots, and `documented` compares JSON with
-//! `docs/json.md`. `departures`, `groups` and `rings` test the commands that manage nodes.
+//! `docs/reference/json.md`. `departures`, `groups` and `rings` test the commands that manage nodes.
 
 mod departures;
 pub(crate) mod documented;
@@ -361,7 +361,7 @@ fn nodes(cluster: &Cluster) {
     session.end();
 }
 
-/// The commands with JSON output: each one's section in `docs/json.md` and its arguments.
+/// The commands with JSON output: each one's section in `docs/reference/json.md` and its arguments.
 const JSON: &[(&str, &[&str])] = &[
     ("remuda secret list", &["secret", "list", "--json"]),
     ("remuda jobs", &["jobs", "--json"]),
@@ -457,7 +457,7 @@ fn json_is_as_documented() {
         let command = [&["remuda".to_owned()], words.as_slice()].concat().join(" ");
         let has_json = help(&cluster, &words).ok().contains(" --json");
         if has_json && !documented.contains_key(&command) {
-            found.push(format!("{command} has --json, and docs/json.md says nothing of it"));
+            found.push(format!("{command} has --json, and docs/reference/json.md says nothing of it"));
         }
     }
     assert!(found.is_empty(), "{found:#?}");
@@ -719,7 +719,7 @@ fn the_installation_and_the_release_archive_are_complete() {
         "README.md",
         "CHANGELOG.md",
         "LICENSE",
-        "docs/operations.md",
+        "docs/operate/by-hand.md",
         "deploy/worker.toml",
         "deploy/systemd/remuda-master.service",
         "deploy/systemd/remuda-balancer.service",
