@@ -19,3 +19,4 @@ pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};
 pub use self::check::CheckedCommand;
 pub use self::flow::Flow;
 pub use self::input::Input;
+pub(crate) use self::rows::name_inputs;

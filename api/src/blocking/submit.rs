@@ -11,7 +11,7 @@ use proto::status::{ErrorCode, Reason};
 
 use super::cluster::Cluster;
 use super::job::Job;
-use crate::command::{CheckedCommand, Identity};
+use crate::command::{CheckedCommand, Identity, name_inputs};
 use crate::error::{Error, ErrorKind, Result};
 use crate::front_end::FrontEnd;
 use crate::options::Settings;
@@ -248,7 +248,11 @@ impl Job {
             name.clone_into(&mut settings.name);
         }
         notes.extend(self.renaming_note(&settings.name)?);
-        notes.extend(client.repair::<Error>(&mut draft, &retry.repair)?);
+        let mut repair = retry.repair.clone();
+        if let Some((_, arguments)) = &mut repair.command {
+            name_inputs(arguments, &mut draft, &client.labels(whole.id())?.header)?;
+        }
+        notes.extend(client.repair::<Error>(&mut draft, &repair)?);
         notes.extend(retry.note_of_directives());
         if retry.front_end != FrontEnd::Http {
             draft.look_in_place();

@@ -19,6 +19,7 @@ use proto::ids::JobId;
 
 use super::builder::{Command, Identity, Program, Start, Tasks};
 use super::input::{Braces, Drafted, Imports, Input};
+use super::rows::input_placeholders;
 use crate::error::{Error, Result};
 use crate::flags::Numbers;
 use crate::front_end::{FrontEnd, local_file};
@@ -178,15 +179,13 @@ impl Command {
         let names =
             draft.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
         let known = Vec::from_iter(names.map(|it| input_placeholder(it)));
-        let words = Vec::from_iter(self.arguments.iter().map(|it| it.to_string_lossy()));
-        let used = words.iter().flat_map(|it| it.match_indices("{input:").map(|(at, _)| &it[at..]));
-        let used = Vec::from_iter(used.filter_map(|it| it.get(..=it.find('}')?)));
+        let used = input_placeholders(self.arguments.iter().map(|it| it.as_encoded_bytes()));
         let may_fill = options.fills_inputs
             || reuses_tasks
             || self.makes_rows()
             || !self.after_each.is_empty()
             || !options.row_inputs.is_empty();
-        match used.iter().find(|it| known.iter().any(|known| known == *it) != may_fill) {
+        match used.iter().find(|it| known.contains(it) != may_fill) {
             Some(unknown) if may_fill => {
                 return Err(
                     Error::invalid(format!("{unknown} names no input of the job")).about("inputs")

@@ -5,7 +5,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{JobTasks, NoteKind, TaskList};
+use client::{JobTasks, NoteKind, RetryDraft, TaskList};
 use proto::description::{input_placeholder, substitute};
 
 use super::builder::{Command, Tasks};
@@ -14,9 +14,47 @@ use crate::error::{Error, Result};
 /// The input of a task of `--each-file`, and the column that names it.
 pub(super) const FILE_INPUT: &str = "file";
 const PATH_TEMPLATE: &str = "{path}";
+const FILE_COLUMNS: [&str; 3] = ["stem", "name", "path"];
 
 /// The most rows of such a table, which is made in memory.
 const ROWS: usize = 10_000_000;
+
+fn with_path_of_file(argument: &[u8]) -> Vec<u8> {
+    let path = input_placeholder(FILE_INPUT);
+    substitute(argument, &[("{file}", path.as_bytes())], usize::MAX).unwrap_or_default()
+}
+
+/// Lets the arguments of a repair name inputs as those of a submission do. `header` is that of the job.
+pub(crate) fn name_inputs(
+    arguments: &mut [Vec<u8>],
+    draft: &mut RetryDraft,
+    header: &[String],
+) -> Result<()> {
+    let is_of_files = header.iter().take(3).eq(FILE_COLUMNS)
+        && draft.options.row_inputs.iter().any(|it| it == FILE_INPUT);
+    if is_of_files {
+        arguments.iter_mut().for_each(|it| *it = with_path_of_file(it));
+    }
+    let results = draft.options.results.iter().map(|it| &it.name);
+    let names = Vec::from_iter(draft.description.inputs.iter().map(|it| &it.name).chain(results));
+    for used in input_placeholders(arguments.iter().map(Vec::as_slice)) {
+        if !names.iter().any(|it| input_placeholder(it) == used) {
+            return Err(Error::invalid(format!("{used} names no input of the job")));
+        }
+        draft.options.fills_inputs = true;
+    }
+    Ok(())
+}
+
+/// Returns each `{input:NAME}` in the arguments.
+pub(super) fn input_placeholders<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
+    let mut found = Vec::new();
+    for word in arguments.map(String::from_utf8_lossy) {
+        let opened = word.match_indices("{input:").map(|(at, _)| &word[at..]);
+        found.extend(opened.filter_map(|it| Some(it[..=it.find('}')?].to_owned())));
+    }
+    found
+}
 
 impl Command {
     /// Returns true if the command has patterns of files or parameters.
@@ -42,15 +80,12 @@ impl Command {
         // Each factor has the fields that it may add to a row.
         let (mut header, mut factors) = (Vec::new(), Vec::new());
         if !self.file_patterns.is_empty() {
-            header.extend(["stem", "name", "path"].map(String::from));
+            header.extend(FILE_COLUMNS.map(String::from));
             factors
                 .push(Vec::from_iter(self.matching_files()?.iter().map(|it| fields_of_file(it))));
             self.inputs.push((FILE_INPUT.into(), PATH_TEMPLATE.into()));
-            let path = input_placeholder(FILE_INPUT);
             for argument in &mut self.arguments {
-                let places = [("{file}", path.as_bytes())];
-                let filled = substitute(argument.as_bytes(), &places, usize::MAX);
-                *argument = OsString::from_vec(filled.unwrap_or_default());
+                *argument = OsString::from_vec(with_path_of_file(argument.as_bytes()));
             }
         }
         for (name, values) in &self.parameters {

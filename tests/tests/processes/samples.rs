@@ -44,6 +44,17 @@ fn files_and_parameters_make_a_table() {
         "remuda results | cut -d, -f1-4 | sed -n '1p;5p'",
         "lr,seed,task,state\n1e-3,2,3,done\n",
     );
+    cluster.prints(
+        "submit --name f --each-file 'in/*.txt' -- false || remuda retry f --failed --wait -- cat {file} >&2
+         submit --name g --input in -- false || remuda retry g --failed --wait -- cat {input:in}/d.png >&2
+         remuda logs f; remuda logs g",
+        "a\nd\n",
+    );
+    cluster.says(
+        "submit -- false || remuda retry last --failed -- cat {input:x}",
+        2,
+        "names no input",
+    );
     cluster.says("ln -s .. in/deep/up; submit --each-file 'in/**/*.txt' -- true", 2, "in a circle");
     cluster.says("submit --each-file 'in/*.jpg' -- true", 2, "matches no file");
     cluster.says("submit --param a=1..100000 --param b=1..100000 -- true", 2, "combinations");

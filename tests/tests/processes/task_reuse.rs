@@ -78,6 +78,15 @@ fn reused_results_outlive_their_first_job_and_a_fresh_run_ends_them() {
 }
 
 #[test]
+fn reused_outputs_get_the_replicas_of_their_new_job() {
+    let cluster = Cluster::start(&["--masters", "1", "--storage", "3", "--workers", "1"]);
+    let job = "submit --name j --reuse=tasks $@ -- seq 10000{index}";
+    let jobs = format!("job() {{ {job}; }}; job --replicas 2; job --replicas 3 --array 0-1");
+    cluster.says(&jobs, 0, "further replicas");
+    cluster.prints("remuda ring rebalance --wait >&2; remuda check >&2", "");
+}
+
+#[test]
 fn each_task_is_compared_with_the_version_that_made_it() {
     let cluster = Cluster::small();
     let job =
@@ -91,6 +100,12 @@ fn each_task_is_compared_with_the_version_that_made_it() {
     );
     cluster
         .prints("remuda results j | cut -d, -f1,5,9", "s,reused,result\na,false,new\nb,true,new\n");
+    cluster.says(
+        "touch a.txt; submit --name f --each-file '*.txt' -- false || remuda retry f --failed --wait -- cat {file}
+         submit --name f --each-file '*.txt' --reuse=rows -- cat {file}",
+        0,
+        "1 of 1 tasks reused",
+    );
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::logic::files::FilePlanner;
 use crate::logic::jobs::JobSelector;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
+use crate::upload::placeholders;
 use crate::upload::task_list::JobTasks;
 
 /// The variable with a task's number, and the bytes of a script in which it is looked for.
@@ -69,6 +70,10 @@ impl<'a> Version<'a> {
         job.environment.retain(|(name, value)| {
             name != UMASK_VARIABLE && (&**name, &**value) != (THREADS_VARIABLE, "1")
         });
+        // The columns that name files count through those files, and a repair does not list them.
+        let texts = placeholders::texts(&job, &options).join(&0);
+        let is_used = |it: &(u32, String)| has(&texts, &format!("{{{}}}", it.1));
+        options.columns.iter_mut().for_each(|columns| columns.retain(is_used));
         job.environment.sort();
         job.inputs.sort_by(|one, other| one.name.cmp(&other.name));
         options.byte_variables.sort();
@@ -149,8 +154,6 @@ impl<'a> Version<'a> {
         trees: &mut Trees<'_>,
     ) -> Result<bool, ClientError> {
         let Runtime::Command { program, arguments } = &self.job.runtime else { return Ok(true) };
-        let has =
-            |text: &[u8], word: &str| text.windows(word.len()).any(|it| it == word.as_bytes());
         let outputs = self.job.outputs.iter().map(String::as_bytes);
         let mut texts = arguments.iter().map(Vec::as_slice).chain(outputs);
         if has(script, INDEX) || texts.any(|it| has(it, "{index}") || has(it, INDEX)) {
@@ -255,6 +258,10 @@ impl<'a> Version<'a> {
         )?;
         Ok(prints)
     }
+}
+
+fn has(text: &[u8], word: &str) -> bool {
+    text.windows(word.len()).any(|it| it == word.as_bytes())
 }
 
 fn named_variable(name: &str) -> String {
