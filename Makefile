@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -89,7 +89,7 @@ test: setup ## run setup, all checks and all tests, then list the skipped tests
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
+FURTHER := docs test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -135,6 +135,15 @@ test-libraries: setup-tests ## run the tests of joblib, fsspec and CPython, and 
 test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, rclone, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
+
+# Where the site finds the files of the repository that are not pages of the manual.
+FILES_URL := file://$(CURDIR)
+
+docs: ## build the manual as a site into target/site; a broken link is an error
+	@[ -x target/zensical/bin/pip ] || python3 -m venv target/zensical
+	@timeout 600 target/zensical/bin/pip install --quiet --disable-pip-version-check 'zensical>=0.1.8,<0.2'
+	@timeout 60 python3 scripts/copy_manual.py "$(FILES_URL)"
+	timeout 300 target/zensical/bin/zensical build --clean --strict --config-file mkdocs.yml
 
 pictures: setup-tests ## photograph each page of the dashboard into target/pictures, and renew the README's picture
 	@timeout $(BUILD_TIMEOUT) $(build_program)

@@ -293,7 +293,7 @@ def test_a_thread_that_outlives_its_call_stays_out_of_later_results(client):
         go, sys.printed = threading.Event(), threading.Event()
         stream, sys.go, sys.pool = sys.stdout, go, futures.ThreadPoolExecutor(1)
         sys.pool.submit(int).result()
-        
+
         def late():
             go.wait()
             print("late")
@@ -335,5 +335,7 @@ def test_a_left_thread_that_writes_past_python_gets_a_warning(client, writes, re
         sys.printed.wait(30)
         os.write(1, b"own")
 
-    list(client.options(cpus="all", env={"OWN": f"raw{writes}"}).map(lambda it: it(), [leave, later]))
+    list(
+        client.options(cpus="all", env={"OWN": f"raw{writes}"}).map(lambda it: it(), [leave, later])
+    )
     assert any("may have that text" in str(it.message) for it in recwarn) == writes

@@ -70,7 +70,7 @@ def test_the_code_blocks_of_a_page_run(page, tmp_path):
     blocks = re.findall(r"^```(\w*)\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
     if "python" not in (page.parent.name, page.stem):
         blocks = [block for block in blocks if block[0] == "python"]
-    assert blocks or page.name == "comparison.md"
+    assert blocks
     lines = ["set -eu", "trap 'remuda dev stop >/dev/null 2>&1 || true' EXIT"]
     for number, (language, code) in enumerate(blocks):
         if language == "python":

@@ -150,7 +150,9 @@ def test_each_alert_fires_for_its_trouble_and_for_no_other(tmp_path):
 
 def test_prometheus_scrapes_a_gateway_and_alerts_when_a_worker_is_killed(tmp_path, until):
     inner, outer = free_port(), free_port()
-    example = (ROOT / "docs/operate/monitoring.md").read_text().split("```yaml\n")[1].split("```")[0]
+    example = (
+        (ROOT / "docs/operate/monitoring.md").read_text().split("```yaml\n")[1].split("```")[0]
+    )
     example = example.replace("7410", str(inner)).replace("[prom", f"[{ROOT}/deploy/prom")
     intervals = "global: {scrape_interval: 10s, evaluation_interval: 2s}\n"
     (tmp_path / "prometheus.yml").write_text(intervals + example)

@@ -197,9 +197,9 @@ fn defaults() -> Vec<(&'static str, String)> {
 
 #[test]
 fn the_documented_defaults_match_the_code() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/by-hand.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/defaults.md");
     let page = std::fs::read_to_string(page).expect("a page");
-    let (_, table) = page.split_once("\n## Defaults\n").expect("a chapter on defaults");
+    let (_, table) = page.split_once("# Defaults\n").expect("the heading");
     let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
     let rows = rows.filter_map(|row| row.split_once(" | ")).skip(2);
     let written: Vec<(&str, String)> =

@@ -354,7 +354,7 @@ impl Run {
                 self.files.key.display()
             ))
             .hint(format!(
-                "get back in as docs/operate/by-hand.md says, or delete all its data: remuda down \
+                "get back in as docs/operate/people.md says, or delete all its data: remuda down \
                  --purge --cluster {}",
                 self.files.name
             )));

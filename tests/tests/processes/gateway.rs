@@ -36,7 +36,7 @@ impl Site {
 fn the_examples_of_the_page_on_the_gateway_run() {
     let mut site = Site::closed();
     with_gateway(&mut site, "");
-    let example = crate::manual::block("docs/guides/http.md", "sh", 1);
+    let example = crate::manual::block("docs/guides/http.md", "sh", 0);
     let said = site.ok(&format!(
         "{CURL}TOKEN=$(cat bob); printf 'b\\na\\n' >words.txt\n{example}\ncat sorted.txt"
     ));

@@ -1,5 +1,4 @@
-//! Runs the commands of the README and of the manual. `python/tests/test_package.py` runs those of
-//! the Python pages.
+//! Runs the commands of the manual that need files of a test. `python/tests/test_manual.py` runs the others.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,14 +14,9 @@ pub(crate) fn block(page: &str, language: &str, number: usize) -> String {
 }
 
 #[test]
-fn the_first_job_of_the_readme_runs() {
-    Cluster::home().prints(&block("README.md", "sh", 0), &block("README.md", "text", 0));
-}
-
-#[test]
-fn the_rust_program_of_the_readme_is_an_example() {
+fn the_rust_program_of_the_guide_is_an_example() {
     let example = std::fs::read_to_string(repository("api/examples/hello.rs")).expect("a file");
-    assert!(example.ends_with(&block("README.md", "rust", 0)));
+    assert!(example.ends_with(&block("docs/guides/rust.md", "rust", 0)));
 }
 
 #[test]
@@ -35,7 +29,7 @@ printf '#!/bin/sh\ncat "$REMUDA_PARTS"/parts\n' >merge.sh
 chmod +x *.sh
 "#;
     // The test machine may be smaller than the example needs.
-    let example = block("docs/guides/jobs.md", "sh", 0).replace("8G", "8M").replace("32G", "320M");
+    let example = block("docs/guides/jobs.md", "sh", 1).replace("8G", "8M").replace("32G", "320M");
     let lines: Vec<&str> = example.lines().collect();
     let hungry = "[ $1 = a ] || python3 -c 'x = b\"x\" * (100 << 20); import time; time.sleep(1)'";
     std::fs::write(cluster.place().join("hungry"), hungry).expect("a file");
@@ -52,31 +46,12 @@ chmod +x *.sh
 }
 
 #[test]
-fn the_example_of_the_page_on_second_runs_runs() {
-    let first = r"printf 'sample\na\nb\n' >sheet; printf '#!/bin/sh -e\ntest $1 = b\necho $1\n' >fit.sh; chmod +x fit.sh
-                  submit --name fit --table sheet -- ./fit.sh {sample} || sed -i 2d fit.sh";
-    let example = block("docs/guides/second-runs.md", "sh", 0);
-    Cluster::small().prints(&format!("{first}\n({example}) | tail -2"), "a\nb\n");
-}
-
-#[test]
 fn the_example_of_the_page_on_samples_runs() {
     let (cluster, page) = (Cluster::small(), "docs/guides/samples.md");
     std::fs::write(cluster.place().join("flow.toml"), block(page, "toml", 0)).unwrap();
     let files = r"mkdir reads; for n in 1 2 3; do yes @ | head -$n >reads/s$n.fq; done
                   printf 'sample,fastq\ns1,reads/s1.fq\ns2,reads/s2.fq\n' >samples.csv";
     cluster.prints(&format!("{files}\n{}", block(page, "sh", 0)), &block(page, "text", 0));
-}
-
-#[test]
-fn the_example_of_the_page_on_locks_runs() {
-    Cluster::small().prints(&block("docs/guides/coordination.md", "sh", 0), "one line\nb");
-}
-
-#[test]
-fn the_example_of_the_page_on_secrets_runs() {
-    let script = format!("{{\n{}}} | grep got", block("docs/guides/secrets.md", "sh", 0));
-    Cluster::small().prints(&script, "got *******\n");
 }
 
 #[test]

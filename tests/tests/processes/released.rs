@@ -53,7 +53,8 @@ fn calls() -> Submission {
 /// prefixed with its command. Other tests check that the program matches these two files.
 fn flags_and_fields(root: &Path) -> BTreeSet<String> {
     // Releases before 0.4.0 had the page in another folder.
-    let page = ["docs/reference/json.md", "docs/json.md"].into_iter().find(|it| root.join(it).exists());
+    let page =
+        ["docs/reference/json.md", "docs/json.md"].into_iter().find(|it| root.join(it).exists());
     let files = ["tests/tests/processes/cli/snapshots/help.txt", page.expect("the page on JSON")];
     let text = files.map(|it| fs::read_to_string(root.join(it)).expect("a file")).concat();
     let (mut found, mut command) = (BTreeSet::new(), "");

@@ -359,7 +359,10 @@ fn every_decision_is_linked() {
     let files = tree();
     let indexes: String = files
         .iter()
-        .filter(|f| ["docs/internals/architecture.md", "docs/internals/decisions/README.md"].contains(&f.path.as_str()))
+        .filter(|f| {
+            ["docs/internals/architecture.md", "docs/internals/decisions/README.md"]
+                .contains(&f.path.as_str())
+        })
         .map(|file| file.text.as_str())
         .collect();
     let found = files

@@ -6,7 +6,8 @@ use crate::source::{Source, tree};
 #[test]
 fn cited_invariants_exist() {
     let files = tree();
-    let page = files.iter().find(|file| file.path == "docs/internals/invariants.md").expect("the page");
+    let page =
+        files.iter().find(|file| file.path == "docs/internals/invariants.md").expect("the page");
     let mut found = Vec::new();
     for file in &files {
         for cited in file.text.split("nvariant ").skip(1) {

@@ -457,7 +457,9 @@ fn json_is_as_documented() {
         let command = [&["remuda".to_owned()], words.as_slice()].concat().join(" ");
         let has_json = help(&cluster, &words).ok().contains(" --json");
         if has_json && !documented.contains_key(&command) {
-            found.push(format!("{command} has --json, and docs/reference/json.md says nothing of it"));
+            found.push(format!(
+                "{command} has --json, and docs/reference/json.md says nothing of it"
+            ));
         }
     }
     assert!(found.is_empty(), "{found:#?}");
