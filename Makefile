@@ -136,12 +136,13 @@ test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed,
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
 
-# Where the site finds the files of the repository that are not pages of the manual.
-FILES_URL := file://$(CURDIR)
+# Where the site finds the files of the repository that are not pages of the manual. The default suits
+# `python3 -m http.server --bind 127.0.0.1`, which then has the site under /target/site/.
+FILES_URL := http://localhost:8000
 
 docs: ## build the manual as a site into target/site; a broken link is an error
 	@[ -x target/zensical/bin/pip ] || python3 -m venv target/zensical
-	@timeout 600 target/zensical/bin/pip install --quiet --disable-pip-version-check 'zensical>=0.1.8,<0.2'
+	@timeout 600 target/zensical/bin/pip install --quiet --disable-pip-version-check 'zensical>=0.1.6,<0.2'
 	@timeout 60 python3 scripts/copy_manual.py "$(FILES_URL)"
 	timeout 300 target/zensical/bin/zensical build --clean --strict --config-file mkdocs.yml
 

@@ -8,13 +8,17 @@ from __future__ import annotations
 import contextlib
 import csv
 import importlib.metadata
+import io
 import json
 import os
 import pathlib
+import re
+import shutil
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -123,6 +127,44 @@ def one_more_sample(count: int, has_peer: bool) -> None:
                 print(f"  {name}: {median.seconds:.2f} s, {median.peak_mib:.0f} MiB")
 
 
+def one_changed_object() -> None:
+    if not shutil.which("minio"):
+        print("One changed object in S3: not measured, because minio is missing")
+        return
+    count, server = 10_000, "127.0.0.1:9000"
+    keys = {"AWS_ACCESS_KEY_ID": "compare", "AWS_SECRET_ACCESS_KEY": "compare-secret"}
+    os.environ.update(keys, AWS_ENDPOINT_URL=f"http://{server}", MINIO_UPDATE="off")
+    os.environ.update(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), keys.values()))
+    os.environ["MINIO_PROMETHEUS_AUTH_TYPE"] = "public"
+
+    def fetched_count() -> int:
+        # The server renews its figures every ten seconds.
+        time.sleep(11)
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        text = direct.open(f"http://{server}/minio/v2/metrics/cluster", timeout=30).read().decode()
+        return sum(int(float(it)) for it in re.findall(r'_requests_total{api="getobject".* (.+)', text))
+
+    with cluster(CPUS):
+        os.makedirs("served/lab")
+        add_samples(range(count), "in")
+        command = ["minio", "server", "--quiet", "--address", server, "served"]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as minio:
+            try:
+                time.sleep(5)
+                run("remuda", "secret", "set", "s3://lab", "--from-environment")
+                run("remuda", "get", run("remuda", "put", "in").stdout.strip(), "s3://lab/in/")
+                first, before = run("remuda", "put", "s3://lab/in/"), fetched_count()
+                pathlib.Path("in/s7").write_text("changed")
+                changed = run("remuda", "put", "in/s7").stdout.strip()
+                run("remuda", "get", changed, "s3://lab/in/s7", "--overwrite")
+                second, after = run("remuda", "put", "s3://lab/in/"), fetched_count()
+                assert second.stdout == run("remuda", "put", "in").stdout
+            finally:
+                minio.terminate()
+    print(f"{count:,} objects in MinIO: {before:,} fetched in {first.seconds:.1f} s")
+    print(f"  one changed: {after - before} fetched in {second.seconds:.1f} s")
+
+
 def square(item: int) -> int:
     return item * item
 
@@ -173,7 +215,9 @@ def slow_samples() -> None:
                     ]
             time.sleep(1)
             start = time.perf_counter()
-            client.wait_for_jobs([client.submit(job)])
+            # It draws a progress bar.
+            with contextlib.redirect_stderr(io.StringIO()):
+                client.wait_for_jobs([client.submit(job)])
             peer_seconds = time.perf_counter() - start
     print("16 samples, 3 stages, 8 slots; 0.5 s each, but 6 s for one task of each stage:")
     print(f"  Remuda: {seconds:.1f} s\n  HyperQueue: {peer_seconds:.1f} s")
@@ -204,6 +248,7 @@ def long_stages() -> None:
 CASES = {
     "samples": lambda: one_more_sample(10_000, True),
     "many-samples": lambda: one_more_sample(100_000, False),
+    "objects": one_changed_object,
     "items": one_more_item,
     "slow": slow_samples,
     "stages": long_stages,

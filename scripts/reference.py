@@ -176,16 +176,18 @@ def main(folder: Path) -> None:
         "commands": ("Commands", "This is what `--help` prints for each command.", commands()),
         "options": (
             "Options of a job",
-            "Each row is one option: a flag of `remuda submit`, a keyword of `Client.submit_command`, a field\n"
-            "of `POST /api/v1/jobs`, and a method of `Command`. In a job file, the key is the flag without its\n"
-            "dashes. An empty cell means that this front end lacks the option; HTTP never names local files.",
+            "Each row is one option: a flag of `remuda submit`, a keyword of `Client.submit_command`,\n"
+            "a field of `POST /api/v1/jobs`, and a method of `Command`. In a job file, the key is the\n"
+            "flag without its dashes. An empty cell means that this front end lacks the option; HTTP\n"
+            "never names local files.",
             options(api),
         ),
         "settings": (
             "Settings of nodes",
-            "`remuda serve TIER --config FILE` reads these from TOML, where `worker.slots` is the key `slots`\n"
-            "in the table `[worker]`. The variable `REMUDA_WORKER_SLOTS` overrides it, and so on. `--show-config`\n"
-            "prints the values in effect. [`deploy/`](../../deploy) has a complete file for each tier.",
+            "`remuda serve TIER --config FILE` reads these from TOML, where `worker.slots` is the key\n"
+            "`slots` in the table `[worker]`. The variable `REMUDA_WORKER_SLOTS` overrides it, and so\n"
+            "on. `--show-config` prints the values in effect. [`deploy/`](../../deploy) has a complete\n"
+            "file for each tier.",
             settings(),
         ),
         "routes": (
