@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Iterator
 from glob import has_magic
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any, Union
 
 import fsspec
@@ -246,9 +246,34 @@ class RemudaFileSystem(AbstractFileSystem):
         maxdepth: int | None = None,
         **kwargs: Any,
     ) -> None:
-        # Otherwise a file that is moved to another spelling of its own path is deleted.
-        if self._strip_protocol(path1) != self._strip_protocol(path2):
-            super().mv(path1, path2, recursive, maxdepth, **kwargs)
+        """Moves all at once. fsspec's own would list the sources again, and remove the new copies too."""
+        plan = _PlannedCopy(client=self._client)
+        plan.copy(path1, path2, recursive, maxdepth, on_error="raise", **kwargs)
+        if not recursive and not isinstance(path1, list) and self.isdir(path1):
+            raise _error(errno.EISDIR, path1)
+        if not isinstance(path1, list) and _tidy(path1) == _tidy(path2):
+            return
+        changes: dict[str, _Change] = {}
+        removed = []
+        for source, target in (it for it in plan.pairs if it[0] != it[1]):
+            if target.startswith(f"{source}/"):
+                raise _error(errno.EINVAL, target)
+            if self.isdir(source):
+                # With a depth, deeper files stay, and so do their folders.
+                removed += [source] if recursive and maxdepth is None else []
+                if self.isfile(target):
+                    raise _error(errno.ENOTDIR, target)
+                if not self.exists(target):
+                    changes[target] = (target, True, None)
+                continue
+            if target in changes:
+                raise _error(errno.EEXIST, target)
+            self._refuse_folder(target)
+            changes[target] = (target, *self._files.keep(self._pointer(source)))
+            removed.append(source)
+        kept = {str(it) for _, to in plan.pairs for it in (to, *PurePosixPath(to).parents)}
+        removals = [(it, False, None) for it in sorted(removed, reverse=True) if it not in kept]
+        self._apply([*changes.values(), *removals])
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         own, entries = self._look(path)
@@ -374,6 +399,21 @@ class RemudaFileSystem(AbstractFileSystem):
             data: bytes = super().cat_file(path, start, end)
             return data
         return read_whole(self._client._connection(), self._pointer(path))
+
+
+class _PlannedCopy(RemudaFileSystem):
+    """Lists what `copy` would copy, and where to."""
+
+    def __init__(self, client: Client) -> None:
+        super().__init__(client=client)
+        self.pairs: list[tuple[str, str]] = []
+
+    def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
+        self.pairs.append((_tidy(path1), _tidy(path2)))
+
+
+def _tidy(path: Any) -> str:
+    return os.path.normpath(str(RemudaFileSystem._strip_protocol(path)))
 
 
 class _File(AbstractBufferedFile):

@@ -1,4 +1,5 @@
 import concurrent.futures
+import contextlib
 import gc
 import itertools
 import os
@@ -189,3 +190,33 @@ def test_no_upload_takes_the_folder_of_a_cluster(client, tmp_path):
     assert fs.find("project") == ["project/kept.py"]
     assert client.options(workdir=tmp_path).submit(os.listdir).result() == ["kept.py"]
     assert list(dict(remuda._layout._walk(str(tmp_path), "code", ()))) == ["code/kept.py"]
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "options", "wanted"),
+    [
+        ("**/*.csv", "old/", {}, "old/a/s/y.csv old/a/x.csv old/z.csv"),
+        ("*", "old/", {"recursive": True}, "old/a/s/y.csv old/a/x.csv old/z.csv"),
+        ("a", "b", {"recursive": True}, "b/s/y.csv b/x.csv z.csv"),
+        ("*", "b/", {"recursive": True, "maxdepth": 1}, "a/s/y.csv a/x.csv b/z.csv"),
+        ("a/x.csv", "a", {}, None),
+        ("a/x.csv", "a//x.csv", {}, None),
+        ("a/s", "a", {"recursive": True}, None),
+        (["a/x.csv", "z.csv"], ["a/x.csv", "w.csv"], {}, "a/s/y.csv a/x.csv w.csv"),
+        (["a/x.csv", "z.csv"], ["z.csv", "a/x.csv"], {}, None),
+        ("a", "a/old", {"recursive": True}, OSError),
+        ("a", "b", {}, OSError),
+        (["a/x.csv", "z.csv"], ["w", "w"], {}, OSError),
+    ],
+)
+def test_a_move_loses_no_file(client, source, target, options, wanted):
+    def full(path):
+        return [*map(full, path)] if isinstance(path, list) else f"{name}/{path}"
+
+    fs, name = fsspec.filesystem("remuda", client=client), f"fsspec-{next(NUMBERS)}"
+    paths = ["a/s/y.csv", "a/x.csv", "z.csv"]
+    fs.pipe({full(it): it.encode() for it in paths})
+    with pytest.raises(OSError) if wanted is OSError else contextlib.nullcontext():
+        fs.mv(full(source), full(target), **options)
+    assert fs.find(name) == full(wanted.split() if isinstance(wanted, str) else paths)
+    assert sorted(map(fs.cat_file, fs.find(name))) == [it.encode() for it in paths]
