@@ -15,6 +15,7 @@ import functools
 import hashlib
 import os
 import pathlib
+import re
 import sys
 import types
 from concurrent import futures
@@ -23,7 +24,6 @@ from typing import Any
 from . import (
     _accessors,
     _bytecode,
-    _essence,
     _layout,
     _local_state,
     _modules,
@@ -32,11 +32,13 @@ from . import (
     _source,
 )
 from ._code import Code
+from ._connection import Connection
 from ._constant import ATOMS
 from ._digest import Digester, code_form, encoded
 from ._errors import ClusterError, ClusterNotFound
 from ._options import Options
 from ._reducers import CACHED, DEFINITIONS
+from ._stamps import STORED, Stamps
 from ._stored import File, Ref
 
 FUNCTION = "the function"
@@ -53,13 +55,12 @@ _DOCSTRING = "the docstring of "
 _SCRIPT = "the script"
 _RESOURCES = ("the option cpus", "the option resources")
 
+_URL = re.compile(r"(?!remuda:)[a-z0-9]+://")
+
 _LISTS_FOLDERS = ("listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 
 # The most texts and paths to look up as files.
 _INPUTS = 100_000
-
-# The most files to look at in the folders among those.
-_FOLDER_FILES = 20_000
 
 
 class _Walk(Digester):
@@ -210,7 +211,7 @@ class _Walk(Digester):
                     self.paths.add(str(path))
                 path = os.path.abspath(str(path))
                 self.only_writes[path] = self.only_writes.get(path, True) and writes
-        self.paths.update(it for it in uses.texts if it.startswith("/") and len(it) < 400)
+        self.paths.update(it for it in uses.texts if it.startswith(("/", STORED)) and len(it) < 400)
         used: list[object] = []
         for name, *attributes in sorted(uses.chains):
             value = cells[name] if name in cells else namespace.get(name)
@@ -349,8 +350,10 @@ def of_function(function: object) -> dict[str, str]:
 class Fingerprint:
     """Takes the items of a map as they are read, and then its function."""
 
-    def __init__(self) -> None:
-        self._walk = _Walk()
+    def __init__(self, connection: Connection) -> None:
+        self._walk, self._stamps = _Walk(), Stamps(connection)
+        # An example of the URLs that items name. Nothing tells if their content has changed.
+        self.url = ""
         self._walk.is_ordered = False
         self._items = hashlib.blake2b(digest_size=16)
         # The first items as a range, as long as they are single numbers at equal distances.
@@ -371,11 +374,11 @@ class Fingerprint:
         walk.is_ordered = True
         form, paths = walk.form_of_part("an item", item), sorted(walk.paths)
         walk.paths.clear()
-        for files in (
-            _essence.listings(paths, [os.getcwd()], _FOLDER_FILES).values() if paths else ()
-        ):
-            paths += files
-        return encoded((form, [(it, stamp) for it in paths if (stamp := _essence.stamp(it))]))
+        if paths:
+            self.url = next((it for it in paths if _URL.match(it)), self.url)
+            for files in self._stamps.listings(paths, [os.getcwd()]).values():
+                paths += files
+        return encoded((form, [(it, stamp) for it in paths if (stamp := self._stamps.of(it))]))
 
     def _extend_range(self, item: Any) -> bool:
         if type(item) is range:
@@ -425,13 +428,13 @@ class Fingerprint:
         script = _modules.attributes(sys.modules.get(_scope.MAIN)).get("__file__")
         own = {os.path.abspath(it) for it in (script, *code.files.values()) if isinstance(it, str)}
         paths = sorted(it for it in walk.paths if not walk.only_writes.get(os.path.abspath(it)))
-        for folder, files in _essence.listings(paths, [os.getcwd(), *own], _FOLDER_FILES).items():
+        for folder, files in self._stamps.listings(paths, [os.getcwd(), *own]).items():
             paths += files
             # Otherwise a new file is more likely an output.
             if not walk.words.isdisjoint(_LISTS_FOLDERS):
                 around[_LISTING + folder] = walk.digest(files)
         for path in paths:
-            if (stamp := _essence.stamp(path)) and os.path.abspath(path) not in own:
+            if (stamp := self._stamps.of(path)) and os.path.abspath(path) not in own:
                 around[_INPUT + path] = stamp
         return Record(parts, around)
 

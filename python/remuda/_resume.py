@@ -139,7 +139,10 @@ class NamedMap:
 
         `upstream` has the key and the first job of each source.
         """
-        fingerprint, released = _fingerprint.Fingerprint(), _released_digests.Items()
+        fingerprint, released = (
+            _fingerprint.Fingerprint(self._connection),
+            _released_digests.Items(),
+        )
         looks_back = self._resume and self._has_released and not arguments.sources
         digests = [fingerprint.add, released.add] if looks_back else [fingerprint.add]
         if upstream:

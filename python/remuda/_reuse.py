@@ -32,8 +32,8 @@ _CALLS = 10_000_000
 class _Prints:
     """Takes the items of a map as they are read."""
 
-    def __init__(self) -> None:
-        self.fingerprint = Fingerprint()
+    def __init__(self, connection: Connection) -> None:
+        self.fingerprint = Fingerprint(connection)
         self.all = bytearray()
 
     def add(self, items: tuple[Any, ...] | range) -> None:
@@ -74,7 +74,7 @@ class ReusingMap:
         self, function: Callable[..., Any], arguments: Arguments, sources: Sequence[str]
     ) -> list[Part]:
         """Returns the parts of the job. `sources` has the first job of each source."""
-        connection, taken = self._connection, _Prints()
+        connection, taken = self._connection, _Prints(self._connection)
         has_items = bool(arguments.iterables) or arguments.form == "reduce"
         digests = [taken.add] if has_items else []
         calls = prepare_map(connection, self._options, function, arguments, digests)
@@ -96,6 +96,10 @@ class ReusingMap:
         mark: Mark = {name: self._store(calls, it) for name, it in contents.items()}
         mark["after"] = list(calls.after)
         old, changes, edits = self._earlier(record, name_of(function))
+        if old and (url := taken.fingerprint.url):
+            say(
+                f"{self._name}: the content behind URLs such as {url.partition('?')[0]} is not compared"
+            )
         return self._same(old, mark) or self._submit(calls, prints, mark, old, (changes, edits))
 
     def _store(self, calls: Calls, content: bytes) -> object:

@@ -4,6 +4,7 @@ import io
 import os
 import time
 
+import fsspec
 import pandas
 import pytest
 
@@ -133,3 +134,24 @@ def test_kept_results_name_a_secret_that_was_set_again(client, how, tmp_path):
     for items in [(-1,), (-1, -2)][: 2 if how else 1]:
         with pytest.warns(Warning, match="the secret KEPT was set again"):
             assert run(*items) == [-it for it in items]
+
+
+def test_a_changed_file_of_the_cluster_counts(client, tmp_path, capsys):
+    def read(path):
+        files = fsspec.filesystem("remuda", client=client)
+        return [*map(files.cat_file, files.find(path))]
+
+    def run(*items, **keywords):
+        keeps = client if keywords else client.options(reuse="rows")
+        return list(keeps.map(read, items, name=f"{tmp_path}{len(keywords)}", **keywords))
+
+    fs, name = fsspec.filesystem("remuda", client=client), tmp_path.name
+    items = [f"remuda://{name}/a", f"remuda://{name}/s/"]
+    fs.pipe({f"{name}/a": b"1", f"{name}/s/t/b": b"1"})
+    run(*items), run(*items, resume=True)
+    fs.pipe({f"{name}/a": b"2", f"{name}/s/t/b": b"2"})
+    assert run(*items) == [*map(read, items)]
+    run(*items)
+    assert "2 of 2 calls reused" in capsys.readouterr().err
+    with pytest.warns(Warning, match="the input remuda://"):
+        run(*items, resume=True)
