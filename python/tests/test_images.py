@@ -269,7 +269,7 @@ def test_a_registry_with_tokens_and_redirects_serves_each_layer_once(site):
 
 
 def test_scripts_come_first_then_the_job_then_the_driver(site):
-    script = b"source /more; export SAW=$SEED SEED=1 LD_LIBRARY_PATH=${LD_LIBRARY_PATH:-/own}"
+    script = b"source /more; cd /; export SAW=$SEED SEED=1 LD_LIBRARY_PATH=${LD_LIBRARY_PATH:-/own}"
     site.save(
         "sif.tar",
         programs(),
@@ -277,6 +277,7 @@ def test_scripts_come_first_then_the_job_then_the_driver(site):
     )
     look = "-- sh -c 'echo $SEED $SAW $M ${LD_LIBRARY_PATH%:*}; cat ${LD_LIBRARY_PATH#*:}/libcuda*'"
     assert site.task(f"--image sif.tar --env SEED=42 {look}") == "42 42 m /own\ndriver"
+    assert site.task("--image sif.tar -- sh -c pwd") != "/"
     assert site.task(f"--image name:tools --env LD_LIBRARY_PATH=/job {look}") == "/job\ndriver"
 
 

@@ -61,7 +61,7 @@ impl Transfers<'_> {
             Some(digest) => (Some(digest), self.ask(remote, &Order::NameProcessor)?),
             None => match self.ask::<Identity>(remote, &Order::Identify(text.into())) {
                 // Workers of 0.3.0 do not know this order.
-                Err(Error::Failed(_)) => Default::default(),
+                Err(Error::Failed(_) | Error::Refused(_)) => Default::default(),
                 answer => answer?.map_err(Error::Failed)?,
             },
         };

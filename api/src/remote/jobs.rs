@@ -269,8 +269,8 @@ impl<'a> Transfers<'a> {
             if self.owner.as_ref().is_some_and(|owner| *owner != known.owner) {
                 continue;
             }
-            // An import of the same digest may wait for a mirror that is down.
-            let is_of_mirror = started.step.verb == "import"
+            // A job for the same digest may wait for a mirror that is down.
+            let is_of_mirror = ["import", "pull", "resolve"].contains(&started.step.verb)
                 && !known.state.is_final()
                 && known.name != started.step.name();
             if !is_new && (is_of_mirror || self.client.has_lost_results(id)?) {

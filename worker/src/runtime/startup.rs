@@ -29,9 +29,10 @@ const DEFAULTS: [(&str, &str); 2] = [("LANG", "C.UTF-8"), ("SHELL", "/bin/sh")];
 /// The folder of the scripts that set the variables of an Apptainer image.
 const SIF_SCRIPTS: &str = ".singularity.d/env";
 
-/// The start of the shell's script. Apptainer has `source` in every image, and dash lacks it.
+/// The start of the shell's script. Apptainer has `source` in every image, and dash lacks it. A script
+/// must not move the task to another folder.
 const PRELUDE: &str = r#"command -v source >/dev/null || eval 'source() { . "$@"; }'
-_run() { _folder=$1; shift; for _script in "$_folder"/*.sh; do if [ -f "$_script" ]; then . "$_script"; fi; done; }
+_run() { _start=$PWD _folder=$1; shift; for _script in "$_folder"/*.sh; do if [ -f "$_script" ]; then . "$_script"; fi; done; command cd "$_start" || exit; }
 "#;
 
 /// The most bytes of an image's variables. Linux starts no program with more.
