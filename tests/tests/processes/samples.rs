@@ -23,8 +23,12 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     cluster.says("submit --table t.csv --input reads={fastq} -- true", 2, "fastq");
     cluster.prints("run --input reads=a/x.fq -- echo {input:reads} 2>/dev/null", "{input:reads}\n");
     cluster.prints(
-        r#"run --writable-inputs --each-file 'a/*.fq' -- sh -c 'echo 2 >>$0; echo ${0##*/} $(cat $0)' {file}"#,
+        r#"run --writable-inputs --each-file 'a/*.fq' -- sh -c 'test ! -L $0 && sed -i a2 $0; echo ${0##*/} $(cat $REMUDA_INPUTS/file)' {file}"#,
         "x.fq 1 2\n",
+    );
+    cluster.prints(
+        "run --param f=x.fq --input r=a/{f} -- sh -c 'test ! -L $0 && cat $0' {input:r}",
+        "1\n",
     );
     cluster.prints("run --input-paths --input reads=a/x.fq -- cat {input:reads}", "1\n");
 }

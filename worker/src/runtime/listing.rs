@@ -50,7 +50,7 @@ pub(super) struct Sources<'a> {
     /// The folder in which the task started, if that is not its scratch folder.
     pub(super) start: Option<PathBuf>,
     /// The task's own copy of its inputs.
-    pub(super) written_inputs: Option<PathBuf>,
+    pub(super) written_inputs: Vec<PathBuf>,
     /// The inputs that links may lead to.
     pub(super) inputs: Vec<PathBuf>,
     /// True if even few and small outputs are stored as a tree.

@@ -15,7 +15,7 @@ use proto::ids::TaskIndex;
 use rustix::process::geteuid;
 
 use super::cancel::Cancel;
-use super::copy::copy;
+use super::copy::{copy, give};
 use super::folder::TaskFolder;
 use crate::inputs::{InputError, JobInputs, is_link};
 use crate::logic::job::JobSpec;
@@ -33,6 +33,8 @@ struct Own {
     path: PathBuf,
     /// The path for its placeholder. It keeps the file's name, because programs look at the extension.
     shown: PathBuf,
+    /// True if that path is the task's writable copy.
+    is_writable: bool,
 }
 
 impl PerTaskInputs {
@@ -51,7 +53,7 @@ impl PerTaskInputs {
         for (number, input) in inputs.enumerate() {
             let at = folder.path().join(format!("input-{number}"));
             if let Some((path, shown)) = entry(view, input, places, at, cancel)? {
-                found.push(Own { name: input.name.clone(), path, shown });
+                found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
         let results = view.results.iter().enumerate().map(|(number, results)| {
@@ -62,25 +64,23 @@ impl PerTaskInputs {
                 return Ok((name, at));
             }
             let private = own.join(at.file_name().unwrap_or_default());
-            match fs::create_dir(&own).and_then(|()| copy(&at, &private, None, cancel)) {
-                Ok(()) => Ok((name, private)),
-                Err(_) if cancel.is_cancelled() => Err(InputError::Cancelled),
-                Err(error) => {
-                    Err(InputError::Trouble(format!("cannot copy the input {name:?}: {error}")))
-                }
-            }
+            let copied = fs::create_dir(&own).and_then(|()| copy(&at, &private, None, cancel));
+            copied.map_err(|it| cannot_copy(&name, &it, cancel))?;
+            Ok::<_, InputError>((name, private))
         });
         for result in results {
             let (name, path) = result?;
-            found.push(Own { name, shown: path.clone(), path });
+            found.push(Own { name, shown: path.clone(), path, is_writable: false });
         }
         if view.spec.description.writable_inputs && view.spec.options.fills_inputs {
             for (number, own) in found.iter_mut().enumerate() {
-                let around = folder.path().join(format!("named-{number}"));
+                let around = folder.path().join(format!("writable-{number}"));
                 own.shown = around.join(own.shown.file_name().unwrap_or_default());
+                own.is_writable = true;
                 make_open_folder(&around)
-                    .and_then(|()| symlink(folder.inputs().join(&own.name), &own.shown))
-                    .map_err(|it| InputError::Trouble(format!("the input {:?}: {it}", own.name)))?;
+                    .and_then(|()| copy(&own.path, &own.shown, folder.user(), cancel))
+                    .and_then(|()| give(&around, folder.user()))
+                    .map_err(|it| cannot_copy(&own.name, &it, cancel))?;
             }
         }
         Ok(PerTaskInputs(found))
@@ -103,6 +103,19 @@ impl PerTaskInputs {
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
         self.0.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
+    }
+
+    /// Returns all paths under which a task may read these inputs.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().flat_map(|it| [&*it.path, &*it.shown])
+    }
+
+    /// Returns the name and path of each input that the task has a writable copy of already.
+    pub(super) fn writable(&self) -> impl Iterator<Item = (&Path, &Path)> {
+        self.0
+            .iter()
+            .filter(|it| it.is_writable)
+            .map(|it| (Path::new(&it.name), it.shown.as_path()))
     }
 
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
@@ -160,11 +173,21 @@ fn entry(
     make_open_folder(&at).map_err(trouble)?;
     at.push(name);
     let found = view.entry(input, &path, at.clone(), cancel)?;
-    if found != at {
-        // Beside a mounted entry are those of other tasks, which reuse does not compare.
-        symlink(&found, &at).map_err(trouble)?;
+    if found.is_dir() {
+        return Ok(Some((found.clone(), found)));
+    } else if found != at {
+        // Beside a mounted file are those of other tasks, which reuse does not compare. Programs such as
+        // tar would not follow a link.
+        copy(&found, &at, None, cancel).map_err(|it| cannot_copy(&input.name, &it, cancel))?;
     }
     Ok(Some((found, at)))
+}
+
+fn cannot_copy(name: &str, error: &io::Error, cancel: &Cancel) -> InputError {
+    match cancel.is_cancelled() {
+        true => InputError::Cancelled,
+        false => InputError::Trouble(format!("cannot copy the input {name:?}: {error}")),
+    }
 }
 
 fn make_open_folder(at: &Path) -> io::Result<()> {

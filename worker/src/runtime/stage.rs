@@ -77,7 +77,7 @@ impl<'a> Stage<'a> {
             Some(view) => {
                 inputs = own.beside(view, folder)?;
                 self.sources.inputs.push(view.inputs.clone());
-                self.sources.inputs.extend(own.iter().map(|(_, at)| at.to_owned()));
+                self.sources.inputs.extend(own.paths().map(PathBuf::from));
             }
             None => {}
         }
@@ -107,7 +107,8 @@ impl<'a> Stage<'a> {
             (Start::InPlace(path), _) => Some(folder_in_place(path, folder.user())?),
         };
         if spec.description.writable_inputs {
-            self.sources.written_inputs = Some(inputs.clone());
+            let copies = own.writable().filter_map(|it| it.1.parent());
+            self.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
         }
         Ok(inputs)
     }

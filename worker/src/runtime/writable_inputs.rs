@@ -6,7 +6,7 @@
 
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use mount::Overlay;
@@ -66,7 +66,10 @@ impl WritableInputs {
                 fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
                 give(&folder, user)?;
             }
-            copy(from, &upper.join(name), user, cancel)?;
+            match own.writable().find(|it| it.0 == name) {
+                Some((_, writable)) => symlink(writable, upper.join(name))?,
+                None => copy(from, &upper.join(name), user, cancel)?,
+            }
         }
         let owner = user.map_or(rustix::process::geteuid().as_raw(), |user| user.uid);
         if fs::metadata(inputs)?.uid() == owner {
@@ -84,8 +87,6 @@ impl WritableInputs {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
-
     use super::super::temporary::TemporaryFolders;
     use super::*;
     use crate::spawn::TaskUser;

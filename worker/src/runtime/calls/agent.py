@@ -53,7 +53,7 @@ class Strays:
         # The bytes that other threads have printed through Python's stream since the last hand-over.
         self.own_bytes = 0
         self._stream: Any = sys.stdout
-        self._buffer = self._stream.buffer
+        self._buffer: Any = self._stream.buffer
         self._write = self._buffer.write
         self._has_warned = False
 
