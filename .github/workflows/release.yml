@@ -45,3 +45,44 @@ jobs:
         run: |
           sha256sum remuda-* >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" --notes "See CHANGELOG.md." remuda-* SHA256SUMS
+
+  # Each job below runs only if the repository has its variable; see CONTRIBUTING.md.
+  pypi:
+    if: vars.PUBLISH_WHEELS == 'true'
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          merge-multiple: true
+          path: dist
+      - run: rm dist/*.tar.gz
+      - uses: pypa/gh-action-pypi-publish@release/v1
+
+  images:
+    if: vars.REGISTRY != ''
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      packages: write
+    env:
+      REGISTRY: ${{ vars.REGISTRY }}
+      TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: ubuntu-24.04
+      - run: |
+          tar -xzf remuda-*.tar.gz --strip-components 2 --wildcards '*/bin/remuda'
+          printf 'FROM debian:12-slim\nRUN apt-get update && apt-get install -y --no-install-recommends fuse3 ca-certificates\n' |
+            docker build --tag base -
+          DEBIAN=base deploy/images/build remuda "${GITHUB_REF_NAME#v}"
+          docker login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          deploy/images/publish "$REGISTRY" "${GITHUB_REF_NAME#v}"
