@@ -142,7 +142,9 @@ def one_changed_object() -> None:
         time.sleep(11)
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         text = direct.open(f"http://{server}/minio/v2/metrics/cluster", timeout=30).read().decode()
-        return sum(int(float(it)) for it in re.findall(r'_requests_total{api="getobject".* (.+)', text))
+        return sum(
+            int(float(it)) for it in re.findall(r'_requests_total{api="getobject".* (.+)', text)
+        )
 
     with cluster(CPUS):
         os.makedirs("served/lab")

@@ -28,7 +28,9 @@ ACTIONS = {"wait", "dry-run", "get", "file", "json", "cluster", "noop"}
 def text(words: str) -> str:
     """Escapes what Markdown would take for markup, except in `code`."""
     pieces = " ".join(words.split()).split("`")
-    pieces[::2] = (re.sub(r"[*[\]$]", r"\\\g<0>", it).replace("<", "&lt;") for it in pieces[::2])
+    for at in range(0, len(pieces), 2):
+        escaped = re.sub(r"[*[\]]", r"\\\g<0>", pieces[at]).replace("<", "&lt;")
+        pieces[at] = re.sub(r"\$\w+", r"`\g<0>`", escaped)
     return "`".join(pieces)
 
 
@@ -111,16 +113,23 @@ def routes(api: dict[str, Any]) -> Iterator[str]:
                 {"name": name, "in": "body", **it}
                 for name, it in properties(api, body.get("schema", {})).items()
             ]
-            if given:
-                rows = (
-                    [
-                        code(it["name"]),
-                        it["in"],
-                        text({**it.get("schema", {}), **it}.get("description") or ""),
-                    ]
-                    for it in given
-                )
-                yield table("field, in, meaning", rows)
+            rows = []
+            for it in given:
+                field = {**it.get("schema", {}), **it}
+                meaning = text(field.get("description") or "")
+                rows.append([code(field["name"]), field["in"], kind(field), meaning])
+            if rows:
+                yield table("field, in, type, meaning", rows)
+
+
+def kind(schema: dict[str, Any]) -> str:
+    names = schema.get("type", [])
+    kinds = [names] if isinstance(names, str) else list(names)
+    kinds += map(kind, schema.get("anyOf", []))
+    if "array" in kinds and (item := kind(schema.get("items", {}))):
+        count = f"{schema['maxItems']} " if "maxItems" in schema else ""
+        kinds[kinds.index("array")] = f"array of {count}{item}s"
+    return " or ".join(it for it in kinds if it and it != "null")
 
 
 def settings() -> Iterator[str]:
@@ -193,7 +202,7 @@ def main(folder: Path) -> None:
         "routes": (
             "Routes of HTTP",
             "A gateway and a dashboard have these routes; [the guide](../guides/http.md) shows their use.\n"
-            "`/openapi.json` also has the types of the fields and of the answers.",
+            "`/openapi.json` also describes the answers.",
             routes(api),
         ),
         "python": ("The Python package", "These are the names in the module `remuda`.", python()),

@@ -53,9 +53,15 @@ impl Job {
         self.call(blocking::Job::whole_job).await.map(Job)
     }
 
-    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks.
+    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks, or
+    /// else the remark of [`Job::owner_note`].
     pub async fn part_note(&self) -> Result<Option<String>> {
         self.call(blocking::Job::part_note).await
+    }
+
+    /// Returns a remark if `last`, or a name that one of your jobs has too, has led to another owner's job.
+    pub async fn owner_note(&self) -> Result<Option<String>> {
+        self.call(blocking::Job::owner_note).await
     }
 
     /// Returns the address of the job's outputs, to fetch them or to give them to another job.

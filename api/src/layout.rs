@@ -278,7 +278,8 @@ mod tests {
             };
             let (layout, outputs) =
                 (Layout::parse(pattern)?, Vec::from_iter(names.split(' ').map(file)));
-            let placed = layout.place((0, &Places::of(&tasks, &[])?.values(0, 0)), &outputs)?;
+            let places = Places::of(&tasks, std::slice::from_ref(&layout))?;
+            let placed = layout.place((0, &places.values(0, 0)), &outputs)?;
             let shown =
                 placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
             Ok::<_, Error>(Vec::from_iter(shown).join(" "))

@@ -111,7 +111,7 @@ fn page() -> String {
     page.add::<view::Diagnosis>(
         "doctor",
         "One object, also with `--local`. The exit code is 1 if `state` is `fault`, otherwise 0. See the\n\
-         [checks](machines.md#check).",
+         [checks](../operate/machines.md#check).",
     );
     page.add::<view::AccessKey>("access", "An array of objects, one for each key.");
     page.add::<view::Token>("token new", "One object.");

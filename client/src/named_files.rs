@@ -1,5 +1,5 @@
-//! Finds the local files that a command names by absolute paths. A job does not carry these, so reuse
-//! must look at them here.
+//! Finds the absolute paths that a command names. A job does not carry what is there, so reuse must look
+//! at it here, and say what it cannot compare.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -10,43 +10,66 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use node::text::first_few;
-use proto::description::{JobDescription, Program, Runtime, SCRIPTS_VARIABLE};
+use proto::description::{
+    IN_START_FOLDER, JobDescription, Labels, Options, Program, Runtime, SCRIPTS_VARIABLE, Start,
+    substitute,
+};
 
-use crate::logic::answers::JobSummary;
 use crate::source::plan_file;
 
-const SCRIPT_EXTENSIONS: [&str; 9] = ["py", "sh", "R", "r", "pl", "rb", "jl", "js", "awk"];
+const SCRIPT_EXTENSIONS: [&str; 10] = ["py", "sh", "bash", "R", "r", "pl", "rb", "jl", "js", "awk"];
 
 /// The files in these folders differ from machine to machine.
 const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys"];
 
-/// The bytes of a script in which further paths are looked for.
-const SCRIPT_BYTES: u64 = 1 << 20;
+/// The bytes of a script in which paths and variables are looked for.
+pub(crate) const SCRIPT_BYTES: u64 = 1 << 20;
 
-/// The files of this machine that a command names, itself or through its scripts.
+/// The variables with a task's number.
+const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
+
+/// The paths of this machine that a command names, itself or through its scripts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NamedFiles {
-    /// Programs and scripts, whose content counts.
-    programs: Vec<PathBuf>,
-    /// All others, which may be too large to read.
-    data: BTreeSet<PathBuf>,
+    /// The local folder of which tasks have a copy, or in which they run.
+    start: Option<PathBuf>,
+    /// The scripts that have been read.
+    read: BTreeSet<PathBuf>,
+    /// The programs and scripts at absolute paths, which count.
+    programs: BTreeSet<PathBuf>,
+    /// All absolute paths.
+    outside: BTreeSet<PathBuf>,
 }
 
 impl NamedFiles {
     /// `script` is the one that the job carries, if any.
-    pub(crate) fn of(job: &JobDescription, script: &[u8]) -> NamedFiles {
-        let mut all = NamedFiles::default();
+    pub(crate) fn of(job: &JobDescription, script: &[u8], start: Option<&[u8]>) -> NamedFiles {
+        let start = start.map(|it| path_of(it).to_owned());
+        let mut all = NamedFiles { start, ..NamedFiles::default() };
         let Runtime::Command { program, arguments } = &job.runtime else { return all };
         if let Program::Path(path) = program {
-            all.add(Path::new(OsStr::from_bytes(path)));
+            all.add(path_of(path.strip_prefix(IN_START_FOLDER).unwrap_or(path)));
         }
         let values = job.environment.iter().map(|it| it.1.as_bytes());
         for text in arguments.iter().map(Vec::as_slice).chain(values) {
-            all.add(Path::new(OsStr::from_bytes(text)));
             all.add_words(text);
         }
         all.add_script(script);
         all
+    }
+
+    /// Adds the paths that a local script names, although the job carries that script itself.
+    pub(crate) fn add_carried(&mut self, path: &Path) {
+        if is_script(path) && self.read.insert(path.to_owned()) {
+            self.add_script(&start_of(path, SCRIPT_BYTES));
+        }
+    }
+
+    /// Adds a path that only one task names. It does not count, because the others name others.
+    pub(crate) fn add_example(&mut self, argument: &[u8]) {
+        let mut found = NamedFiles::default();
+        found.add_words(argument);
+        self.outside.extend(found.outside);
     }
 
     /// Leaves out the line of the interpreter, which is a program of the workers.
@@ -57,78 +80,117 @@ impl NamedFiles {
 
     /// Reads a text roughly as a shell would.
     fn add_words(&mut self, text: &[u8]) {
-        let quoted = text.split(|it| b"'\"".contains(it)).filter(|it| it.contains(&b' '));
-        quoted.for_each(|it| self.add(Path::new(OsStr::from_bytes(it))));
-        let (mut folder, mut before, mut is_written) = (PathBuf::new(), &b""[..], false);
-        let ends_word = |it: &u8| it.is_ascii_whitespace() || b";|&()<>'\"`=,".contains(it);
+        let home = [std::env::var_os("HOME").unwrap_or_default().as_bytes(), b"/"].concat();
+        let homes = ["~/", "$HOME/", "${HOME}/"].map(|it| (it, &home[..]));
+        let text = substitute(text, &homes, usize::MAX).unwrap_or_default();
+        let quoted = text.split(|it| b"'\"".contains(it)).map(path_of);
+        quoted
+            .filter(|it| it.as_os_str().as_bytes().contains(&b' ') && it.exists())
+            .for_each(|it| self.add(it));
+        let (mut folder, mut is_entered, mut is_written) = (PathBuf::new(), false, false);
+        let ends_word = |it: &u8| it.is_ascii_whitespace() || b";|&()<>'\"`=,:{}*".contains(it);
         for piece in text.split_inclusive(ends_word) {
             let word = piece.split(ends_word).next().unwrap_or_default();
-            if !word.is_empty() {
-                let path = folder.join(OsStr::from_bytes(word));
-                if before == b"cd" {
-                    folder = path;
-                } else if !is_written {
+            // A path may follow a flag at once, as in `-I/opt/lib`.
+            let flag = word.iter().take_while(|it| word[0] == b'-' && **it != b'/').count();
+            if let word @ [_, ..] = &word[flag..] {
+                let path = folder.join(path_of(word));
+                if !is_written && (word[0] == b'/' || path.is_file() || path.is_relative()) {
                     self.add(&path);
                 }
-                (before, is_written) = (word, false);
+                folder = if is_entered { path } else { folder };
+                (is_entered, is_written) = (word == b"cd" || word == b"pushd", false);
             }
             is_written |= piece.ends_with(b">");
         }
     }
 
     fn add(&mut self, path: &Path) {
-        let is_own = path.is_absolute() && !OF_THE_SYSTEM.iter().any(|it| path.starts_with(it));
-        if !is_own || !path.is_file() || self.programs.iter().any(|it| it == path) {
+        if path.is_relative() {
+            if let Some(start) = &self.start {
+                self.add_carried(&start.join(path));
+            }
             return;
         }
-        let magic = start_of(path, 4);
-        if magic == b"\x7fELF" {
-            self.programs.push(path.to_owned());
-        } else if magic.starts_with(b"#!")
-            || path.extension().is_some_and(|it| SCRIPT_EXTENSIONS.iter().any(|known| it == *known))
-        {
-            self.programs.push(path.to_owned());
-            self.add_script(&start_of(path, SCRIPT_BYTES));
-        } else {
-            self.data.insert(path.to_owned());
+        // A word such as `/end/` is more often a pattern of sed or awk.
+        let is_known = |it: &Path| it.parent().is_some() && it != Path::new("/tmp") && it.exists();
+        if OF_THE_SYSTEM.iter().any(|it| path.starts_with(it)) || !path.ancestors().any(is_known) {
+            return;
+        }
+        self.outside.insert(path.to_owned());
+        if is_script(path) || start_of(path, 4) == b"\x7fELF" {
+            self.programs.insert(path.to_owned());
+            self.add_carried(path);
         }
     }
 
-    /// Returns the variable that makes the programs' content a part of a job.
+    /// Returns the variable that makes the programs a part of a job. The time of the last change counts
+    /// too: tasks may have run an edit that was taken back since.
     pub(crate) fn variable(&self) -> Option<(String, String)> {
-        let files = self.programs.iter().filter_map(|it| plan_file(it).ok());
-        let files = Vec::from_iter(files.map(|it| it.file.to_string()));
-        (!files.is_empty()).then(|| (SCRIPTS_VARIABLE.to_owned(), files.join(" ")))
+        let state = |path: &PathBuf| {
+            let (file, now) = (plan_file(path).ok()?.file, path.metadata().ok()?);
+            let number = number_in(&start_of(path, SCRIPT_BYTES)).unwrap_or_default();
+            Some(format!("{file},{}.{},{number}", now.ctime(), now.ctime_nsec()))
+        };
+        let states = Vec::from_iter(self.programs.iter().filter_map(state));
+        (!states.is_empty()).then(|| (SCRIPTS_VARIABLE.to_owned(), states.join(" ")))
     }
 
-    /// Names the data that has changed since a job ended. Earlier changes may be the job's own.
-    pub(crate) fn note_of_changes(&self, old: &JobSummary) -> Option<String> {
-        let ended_us = (old.age.0 + old.submitted.0).saturating_sub(old.finished?.0);
-        let ended = std::time::UNIX_EPOCH.elapsed().ok()?.as_micros() as i64 - ended_us as i64;
-        let is_newer = |path: &&PathBuf| {
-            path.metadata().is_ok_and(|it| it.ctime() * 1_000_000 + it.ctime_nsec() / 1_000 > ended)
-        };
-        let changed = self.data.iter().filter(is_newer).map(|it| it.display().to_string());
-        let changed = Some(Vec::from_iter(changed)).filter(|it| !it.is_empty())?;
-        Some(format!(
-            "{} has changed since job {} ended, but is not compared; if the results depend on it, \
-             give it with --input",
-            first_few(changed),
-            old.job
-        ))
+    /// Returns the note for a user who gets old results.
+    pub(crate) fn caveat(&self) -> Option<String> {
+        let paths = Vec::from_iter(self.outside.iter().map(|it| it.display().to_string()));
+        (!paths.is_empty()).then(|| {
+            format!(
+                "the tasks use {}, outside the job. Of such files, only the scripts and programs that the \
+                 command names are compared; --input and --workdir compare all",
+                first_few(paths)
+            )
+        })
     }
 }
 
-/// Returns the first bytes of a file, or none if it cannot be read.
-fn start_of(path: &Path, bytes: u64) -> Vec<u8> {
-    let mut start = Vec::new();
-    _ = File::open(path).and_then(|it| it.take(bytes).read_to_end(&mut start));
-    start
+/// Returns the local folder of `--workdir` or `--in-place`.
+pub(crate) fn local_start<'a>(options: &'a Options, labels: &'a Labels) -> Option<&'a [u8]> {
+    if let Start::InPlace(folder) = &options.start {
+        Some(folder)
+    } else {
+        labels.workdir.as_deref()
+    }
+}
+
+pub(crate) fn has(text: &[u8], word: &str) -> bool {
+    text.windows(word.len()).any(|it| it == word.as_bytes())
+}
+
+/// Returns the name of a variable with the task's number, if a text has one.
+pub(crate) fn number_in(text: &[u8]) -> Option<&'static str> {
+    NUMBERS.into_iter().find(|it| has(text, it))
+}
+
+pub(crate) fn has_name_of_script(path: &Path) -> bool {
+    path.extension().is_some_and(|it| SCRIPT_EXTENSIONS.iter().any(|known| it == *known))
 }
 
 /// Returns the text of a local program, if that is a script.
 pub(crate) fn script_at(path: &Path) -> Vec<u8> {
-    if start_of(path, 2) == b"#!" { start_of(path, SCRIPT_BYTES) } else { Vec::new() }
+    if is_script(path) { start_of(path, SCRIPT_BYTES) } else { Vec::new() }
+}
+
+pub(crate) fn path_of(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes))
+}
+
+fn is_script(path: &Path) -> bool {
+    path.is_file() && (has_name_of_script(path) || start_of(path, 2) == b"#!")
+}
+
+/// Returns the first bytes of a file, or none if it cannot be read. Opening a pipe would block.
+pub(crate) fn start_of(path: &Path, bytes: u64) -> Vec<u8> {
+    let mut start = Vec::new();
+    if path.is_file() {
+        _ = File::open(path).and_then(|it| it.take(bytes).read_to_end(&mut start));
+    }
+    start
 }
 
 #[cfg(test)]
@@ -136,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_text_names_programs_and_data() {
+    fn a_shell_text_names_programs_and_other_paths() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().display().to_string();
         let outer = format!("#!{root}/elf\n{root}/a.py {root}/outer");
@@ -145,25 +207,24 @@ mod tests {
         {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        for (text, wanted) in [
-            ("python3 @/a.py|sort;@/elf", "a.py elf /"),
-            ("python3 '@/a b.py' <@/data", "a b.py / data"),
-            ("x=$(@/elf --in=@/data)", "elf / data"),
-            ("cd @ && python3 a.py >> data", "a.py /"),
-            ("echo >\"@/gone\" 2>@/data; /bin/sh a.py", "/"),
-            ("@/outer", "outer a.py /"),
+        for (text, programs, others) in [
+            ("python3 @/a.py|sort;@/elf", "@/a.py @/elf", ""),
+            ("python3 '@/a b.py' <@/data", "@/a b.py", "@/a @/data"),
+            ("x=$(@/elf --in=@/data); ${S:-@/a.py}", "@/a.py @/elf", "@/data"),
+            ("cd -- @ && python3 a.py >> data", "@/a.py", "@"),
+            ("cat @/*.txt @/{m}.py", "", "@/"),
+            ("echo 2>@/data; /bin/sh a.py; sed /end/d /tmp/none-such", "", ""),
+            ("sh outer", "@/a.py @/outer", ""),
         ] {
-            let mut found = NamedFiles::default();
+            let mut found = NamedFiles { start: Some(folder.path().into()), ..Default::default() };
             found.add_words(text.replace('@', &root).as_bytes());
-            let names = found
-                .programs
-                .iter()
-                .chain([&PathBuf::from("/")])
-                .chain(&found.data)
-                .fold(String::new(), |all, it| {
-                    format!("{all} {}", it.strip_prefix(&root).unwrap_or(it).display())
-                });
-            assert_eq!(names.trim(), wanted, "{text}");
+            let shown = |paths: &BTreeSet<PathBuf>| {
+                Vec::from_iter(paths.iter().map(|it| it.to_str().unwrap()))
+                    .join(" ")
+                    .replace(&root, "@")
+            };
+            let rest = &found.outside - &found.programs;
+            assert_eq!([shown(&found.programs), shown(&rest)], [programs, others], "{text}");
         }
     }
 }

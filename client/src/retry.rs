@@ -20,7 +20,7 @@ use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
-use crate::named_files::NamedFiles;
+use crate::named_files::{NamedFiles, local_start};
 use crate::whole::program_in_place;
 
 /// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
@@ -65,7 +65,8 @@ impl RetryDraft {
     pub fn look_in_place(&mut self) {
         let job = &mut self.description;
         if job.environment.extract_if(.., |it| it.0 == SCRIPTS_VARIABLE).count() > 0 {
-            job.environment.extend(NamedFiles::of(job, &self.script).variable());
+            let start = local_start(&self.options, &self.labels);
+            job.environment.extend(NamedFiles::of(job, &self.script, start).variable());
         }
         self.labels.program_in_place =
             program_in_place(&self.description.runtime, &self.options.start);

@@ -52,7 +52,7 @@ def _unpickled(cluster: str | None, connect_timeout: float, options: Options) ->
 class Client:
     """A client of one cluster. It connects at its first request.
 
-    `cluster` is a `LocalCluster`, or a name, a file or addresses, as `remuda --cluster` takes them.
+    `cluster` is a `LocalCluster`, or a name, a file or addresses, as the flag `--cluster` takes them.
     Without it, the client uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster
     that `remuda` finds. A request raises `ClusterNotFound` after `connect_timeout` seconds without
     a master.
@@ -339,7 +339,8 @@ class Client:
         """Runs a program, as `remuda submit` does. The options of `options` are keywords too.
 
         There is one task for each of `count`, `array`, `lines`, the lines of the file `each_line`, or
-        the rows of `table`; or for each file of the pattern `each_file`, and each combination of `params`.
+        the rows of `table`, which is a path or a list of dicts; or for each file of the pattern
+        `each_file`, and each combination of `params`.
         "{index}", "{line}" and "{COLUMN}" in the arguments are replaced.
         "./program" is uploaded; `script` is the text of one. With `directives`, its #REMUDA lines count.
 
@@ -500,6 +501,8 @@ class Client:
         resumed, key = _resume.parts_of(connection, found.id, program)
         if not resumed and (note := connection.library.part_note(found.id)):
             say(note)
+        if note := connection.library.owner_note(str(job)):
+            warn(note)
         handle = Job[Any](self, resumed or parts, found.name, program is not None)
         handle.id = (
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)

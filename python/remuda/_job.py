@@ -493,7 +493,7 @@ class Job(Generic[T]):
     def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
         """Fetches outputs of the done tasks to paths such as "out/{sample}.bam", as `remuda get --as`.
 
-        It does not wait for tasks, and leaves the files that are there already.
+        It does not wait for tasks. It replaces files of an earlier fetch, and others only with `overwrite`.
         """
         if not paths:
             raise TypeError('lay_out() needs a path, such as "results/{sample}.bam"')

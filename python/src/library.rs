@@ -74,6 +74,10 @@ impl Library {
     }
 
     /// Returns a sentence if the job is only a retry.
+    fn owner_note(&self, py: Python<'_>, job: String) -> PyResult<Option<String>> {
+        self.0.call(py, move |cluster| cluster.job(&job)?.owner_note())
+    }
+
     fn part_note(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
         self.of_job(py, job, Job::part_note)
     }

@@ -56,6 +56,13 @@ impl<T> OrFail<T> for Result<T, ClientError> {
     }
 }
 
+/// Finds a job to change or wait for, and says so if it is somebody else's namesake.
+pub fn job_to_change(cluster: &Cluster, text: &str) -> remuda::Result<Job> {
+    let job = cluster.job(text)?;
+    crate::output::notes(job.owner_note()?);
+    Ok(job)
+}
+
 /// Finds a job whose tasks are to be shown, and says so if it is only a retry.
 pub fn job_to_read(cluster: &Cluster, text: &str) -> Result<Job, Failure> {
     let job = cluster.job(text)?;

@@ -18,6 +18,8 @@ pub struct Job {
     pub(crate) id: JobId,
     /// The name by which it was found.
     pub(crate) name: Option<Arc<str>>,
+    /// True if it was found as `last`.
+    pub(crate) is_last: bool,
     pub(crate) notes: Arc<Notes>,
 }
 
@@ -26,13 +28,23 @@ impl Cluster {
     /// Finds a job by its UUID, a prefix of that, its name, or `last`.
     pub fn job(&self, job: &str) -> Result<Job> {
         let (id, is_name) = self.client().find_job(job)?;
-        Ok(Job { name: is_name.then(|| job.into()), ..self.job_with_id(id.to_uuid()) })
+        Ok(Job {
+            name: is_name.then(|| job.into()),
+            is_last: job == "last",
+            ..self.job_with_id(id.to_uuid())
+        })
     }
 
     /// Returns the handle of the job with this UUID, without asking whether it exists.
     #[must_use]
     pub fn job_with_id(&self, job: Uuid) -> Job {
-        Job { cluster: self.clone(), id: JobId(job.as_u128()), name: None, notes: Arc::default() }
+        Job {
+            cluster: self.clone(),
+            id: JobId(job.as_u128()),
+            name: None,
+            is_last: false,
+            notes: Arc::default(),
+        }
     }
 }
 
@@ -85,9 +97,10 @@ impl Job {
         Ok(self.cluster.job_with_id(self.client().first_job(&self.summary()?)?.to_uuid()))
     }
 
-    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks.
+    /// Returns a remark that names the whole job, if this is only a retry of some of its tasks, or
+    /// else the remark of [`Job::owner_note`].
     pub fn part_note(&self) -> Result<Option<String>> {
-        let Some(first) = self.summary()?.retry_of else { return Ok(None) };
+        let Some(first) = self.summary()?.retry_of else { return self.owner_note() };
         let rest = match self.whole_job()? {
             whole if whole.id == first => {
                 let JobSummary { done_count, task_count, .. } = whole.summary()?;
@@ -102,6 +115,25 @@ impl Job {
             "job {} is a retry, and counts only its own tasks, from 0; {rest}",
             self.id
         )))
+    }
+
+    /// Returns a remark if `last`, or a name that one of your jobs has too, has led to another owner's job.
+    pub fn owner_note(&self) -> Result<Option<String>> {
+        if self.name.is_none() && !self.is_last {
+            return Ok(None);
+        }
+        let (client, owner) = (self.client(), self.summary()?.owner);
+        // Old masters cannot answer the further questions, and a remark must not stop a command.
+        let Ok(own) = self.cluster.own_name() else { return Ok(None) };
+        if client.user_of(&owner) == client.user_of(&own) {
+            return Ok(None);
+        }
+        let Some(name) = &self.name else {
+            return Ok(Some(format!("last is job {} of {owner}, who has submitted last", self.id)));
+        };
+        Ok(client.earlier_namesakes(name, &own).unwrap_or_default().first().map(|yours| {
+            format!("the name {name:?} now means job {} of {owner}; yours is job {yours}", self.id)
+        }))
     }
 
     /// Returns the job's shell-quoted name if that selects it, and otherwise its UUID.

@@ -85,7 +85,7 @@ impl Cluster {
                     if let Some(old) = equal.clone().or_else(|| earlier.oldest_source(job)) {
                         of_reuse
                             .extend(client.note_of_newer_secrets(&draft.options().secrets, &old));
-                        of_reuse.extend(draft.note_of_changed_data(&old));
+                        of_reuse.extend(draft.caveat());
                     }
                     match equal {
                         Some(equal) => of_reuse.extend(self.notes_of_equal(&equal, draft)),

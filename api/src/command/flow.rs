@@ -38,6 +38,7 @@ struct Needed {
     newest_retry: Option<Uuid>,
     /// True if a name has led to a retry whose first job is forgotten.
     is_orphan: bool,
+    owner_note: Option<String>,
 }
 
 impl Needed {
@@ -90,6 +91,7 @@ impl Flow {
         for text in std::mem::take(&mut command.named_after_each) {
             let needed = self.find(&text, connect)?;
             needed.refuse_orphan(&text)?;
+            command.notes.add(NoteKind::Dependency, needed.owner_note);
             let job = JobId(needed.original.as_u128());
             let mut waiting = self.waiting.iter().enumerate();
             let tasks = match waiting.find(|it| stand_in(it.0) == job) {
@@ -116,7 +118,9 @@ impl Flow {
     /// Replaces the texts by which a command names jobs by their UUIDs.
     fn find_jobs(&self, command: &mut Command, connect: Connect<'_>) -> Result<()> {
         for (text, is_any_end) in std::mem::take(&mut command.named_after) {
-            let Needed { job, original, newest_retry, .. } = self.find(&text, connect)?;
+            let Needed { job, original, newest_retry, owner_note, .. } =
+                self.find(&text, connect)?;
+            command.notes.add(NoteKind::Dependency, owner_note);
             if is_any_end {
                 command.read_partly(original);
                 // Masters before 0.4.0 do not wait for retries by themselves.
@@ -137,6 +141,7 @@ impl Flow {
             };
             let needed = self.find(text, connect)?;
             needed.refuse_orphan(text)?;
+            command.notes.add(NoteKind::Dependency, needed.owner_note);
             let job = Source::job(needed.original);
             *input = Source { path: path.to_vec(), ..job }.into();
         }
@@ -151,7 +156,13 @@ impl Flow {
         let (above, below) = self.names.split_at(self.waiting.len());
         if let Some(at) = above.iter().rposition(|name| name == text || text == "last") {
             let job = stand_in(at).to_uuid();
-            return Ok(Needed { job, original: job, newest_retry: None, is_orphan: false });
+            return Ok(Needed {
+                job,
+                original: job,
+                newest_retry: None,
+                is_orphan: false,
+                owner_note: None,
+            });
         }
         // A single command may read the last job of its own name.
         if self.is_written_in_order() && below.iter().any(|name| name == text) {
@@ -167,6 +178,7 @@ impl Flow {
             original,
             newest_retry: found.retries.last().copied(),
             is_orphan: found.name == text && found.retry_of.is_some() && original == found.job,
+            owner_note: job.owner_note()?,
         })
     }
 

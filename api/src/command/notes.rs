@@ -4,12 +4,13 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::{CheckedDraft, LinesFrom, NoteKind, Notes, Tasks};
+use client::{CheckedDraft, NoteKind, Notes, Tasks};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT};
 
 use super::builder::{self, Command, Program, Start};
 use super::input::Input;
+use super::rows::FILE_COLUMNS;
 use crate::error::Result;
 use crate::flags::start_of;
 use crate::front_end::FrontEnd;
@@ -57,7 +58,7 @@ impl Command {
             notes.add(NoteKind::Program, about_code(language, code, is_single, draft));
         }
         if has_lines && code.is_none_or(|(language, _)| language == "sh") {
-            notes.add(NoteKind::Program, about_parallel(&words.join(" ")));
+            notes.add(NoteKind::Program, about_parallel(&words.join(" "), &draft.labels().header));
         }
         if self.front_end != FrontEnd::Flags && !self.layouts.is_empty() {
             let text =
@@ -71,7 +72,8 @@ impl Command {
         notes.add(NoteKind::Files, missing_entries(draft)?);
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
-        let first_line = first_line(draft).filter(|_| words.iter().any(|it| it == "{line}"));
+        let first_line = draft.first_line().filter(|_| words.iter().any(|it| it == "{line}"));
+        let first_line = first_line.map(|it| String::from_utf8_lossy(&it).into_owned());
         let mut paths = arguments
             .chain(shell_code.flat_map(|it| read_words(it.1)))
             .chain(first_line.as_deref());
@@ -142,14 +144,18 @@ fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
 }
 
 /// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
-fn about_parallel(command: &str) -> Option<String> {
+fn about_parallel(command: &str, header: &[String]) -> Option<String> {
     let mut words = command.split(|it: char| !it.is_alphanumeric());
     let is_known = words.any(|it| ["parallel", "xargs", "find", "fd", "jq"].contains(&it));
     let found =
         ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
     let found = found.collect::<Vec<_>>().join(" and ");
     (!found.is_empty() && !is_known).then(|| {
-        format!("Remuda does not replace {found}: the line is {{line}}, and its number {{index}}")
+        let own = match header.iter().take(FILE_COLUMNS.len()).eq(FILE_COLUMNS) {
+            true => "the file is {file}, and its names are {name} and {stem}",
+            false => "the line is {line}, and its number {index}",
+        };
+        format!("Remuda does not replace {found}: {own}")
     })
 }
 
@@ -237,14 +243,4 @@ fn about_path(text: &str, workdir: Option<&Path>, draft: &CheckedDraft) -> Optio
             path.display()
         ),
     })
-}
-
-fn first_line(draft: &CheckedDraft) -> Option<String> {
-    let start = match &draft.draft().tasks {
-        Tasks::EachLine(LinesFrom::Local(path)) => start_of(path, 4_096).ok()?,
-        Tasks::EachLine(LinesFrom::Memory(text)) => text.iter().take(4_096).copied().collect(),
-        Tasks::Array { .. } => return None,
-    };
-    let line = start.split(|it| *it == b'\n').next()?;
-    Some(std::ffi::OsStr::from_bytes(line).to_string_lossy().into_owned())
 }

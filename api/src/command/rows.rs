@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 /// The input of a task of `--each-file`, and the column that names it.
 pub(super) const FILE_INPUT: &str = "file";
 const PATH_TEMPLATE: &str = "{path}";
-const FILE_COLUMNS: [&str; 3] = ["stem", "name", "path"];
+pub(super) const FILE_COLUMNS: [&str; 3] = ["stem", "name", "path"];
 
 /// The most rows of such a table, which is made in memory.
 const ROWS: usize = 10_000_000;

@@ -87,6 +87,11 @@ fn directives(
             })?,
         );
     }
+    if script.windows(7).any(|it| it == b"$SLURM_" || it == b"{SLURM_") {
+        note(format!(
+            "{name} reads variables of Slurm, which Remuda does not set; the task's number is $REMUDA_INDEX"
+        ));
+    }
     if has_slurm && all.is_empty() {
         note(format!(
             "Remuda ignores the #SBATCH lines of {name}: write `{DIRECTIVE} --cpus 4 --mem 8G` and the like"

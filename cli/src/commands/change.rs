@@ -5,7 +5,7 @@ use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
 use remuda::flags::OutputArgs;
 use remuda::view::{JobState, JobStatus};
-use terminal::connect::{OrFail, cluster};
+use terminal::connect::{OrFail, cluster, job_to_change};
 use terminal::failure::Failure;
 use terminal::output;
 
@@ -43,7 +43,7 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
 /// Runs `remuda forget`.
 pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
-    let job = cluster.job(&flags.job)?;
+    let job = job_to_change(&cluster, &flags.job)?;
     let before = job.whole_job()?.status()?;
     show(&job.forget()?, flags.listing.json)?;
     let parts = [before.job].into_iter().chain(before.retries);
@@ -66,7 +66,7 @@ fn change(
     change: impl FnOnce(&Job) -> remuda::Result<JobStatus>,
     flags: &OutputArgs,
 ) -> Result<(), Failure> {
-    let job = cluster(&flags.cluster_args)?.job(job)?;
+    let job = job_to_change(&cluster(&flags.cluster_args)?, job)?;
     let mut changed = change(&job)?;
     if !flags.json && changed.state == JobState::Queued {
         let now = job.status()?;

@@ -7,7 +7,7 @@ use remuda::ErrorKind;
 use remuda::blocking::Cluster;
 use remuda::flags::Numbers;
 use remuda::view::{JobFilter, JobStatus};
-use terminal::connect::{cluster, job_to_read};
+use terminal::connect::{cluster, job_to_change, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::human::Table;
 use terminal::output::style::Stream;
@@ -21,7 +21,7 @@ const LISTED_JOBS: u32 = 100;
 /// Runs `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;
-    super::waiting::wait_for(&cluster, &[cluster.job(&flags.job)?])
+    super::waiting::wait_for(&cluster, &[job_to_change(&cluster, &flags.job)?])
 }
 
 /// Runs `remuda status`.
@@ -42,7 +42,7 @@ pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
 fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
     let is_list = |it: &(&str, &str)| it.1.starts_with(|first: char| first.is_ascii_digit());
     let Some((job, tasks)) = text.rsplit_once('/').filter(is_list) else {
-        return Ok(cluster.job(text)?.cancel()?);
+        return Ok(job_to_change(cluster, text)?.cancel()?);
     };
     match (text.len() <= proto::limits::NAME_BYTES).then(|| cluster.job(text)) {
         Some(Ok(named)) => return Ok(named.cancel()?),

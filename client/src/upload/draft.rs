@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use proto::description::{
-    Array, FullDescription, Input, InputSource, Invalid, JobDescription, Labels, Lines, Noop,
-    Options, PROGRAM_VARIABLE, Program, Runtime, Start, WORKDIR_INPUT,
+    Array, FullDescription, IN_START_FOLDER, Input, InputSource, Invalid, JobDescription, Labels,
+    Lines, Noop, Options, PROGRAM_VARIABLE, PlaceholderValues, Program, Runtime, Start,
+    WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -18,8 +19,7 @@ use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
 use super::{list, old_outputs, placeholders, table};
-use crate::logic::answers::JobSummary;
-use crate::named_files::{NamedFiles, script_at};
+use crate::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
 use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
 use crate::whole::program_in_place;
@@ -27,6 +27,8 @@ use crate::whole::program_in_place;
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.
 const OPTIONS_BYTES: usize = 3_000;
+
+const PARTS: &str = "REMUDA_PARTS";
 
 /// A memory limit below this is probably a number of megabytes, as in Slurm.
 const TINY_MEMORY_BYTES: u64 = 1 << 20;
@@ -221,6 +223,17 @@ impl CheckedDraft {
             .clone())
     }
 
+    /// Returns the start of the first line, without reading the others.
+    #[must_use]
+    pub fn first_line(&self) -> Option<Vec<u8>> {
+        let start = match &self.draft.tasks {
+            Tasks::EachLine(LinesFrom::Local(path)) => start_of(path, 4_096),
+            Tasks::EachLine(LinesFrom::Memory(text)) => text.iter().take(4_096).copied().collect(),
+            Tasks::Array { .. } => return None,
+        };
+        start.split(|it| *it == b'\n').next().map(<[u8]>::to_vec)
+    }
+
     /// Replaces the UUID of each job that this one waits for or reads.
     pub fn rename_jobs(&mut self, new: impl Fn(JobId) -> JobId) {
         let options = &mut self.extras.options;
@@ -257,19 +270,27 @@ impl CheckedDraft {
         if self.options().has_image && !matches!(self.options().start, Start::InPlace(_)) {
             return;
         }
-        let script = match &self.draft.work {
-            Work::Command { program: DraftProgram::Local(path), .. } => script_at(path),
-            Work::Command { program: DraftProgram::Script(text), .. } => text.clone(),
-            _ => Vec::new(),
-        };
-        self.named_files = NamedFiles::of(&self.draft.trial(), &script);
-        self.draft.settings.environment.extend(self.named_files.variable());
+        let (job, start) = (self.draft.trial(), local_start(self.options(), self.labels()));
+        let mut named = NamedFiles::of(&job, &self.draft.script(start), start);
+        for input in &self.draft.inputs {
+            if let InputFrom::Local(path) = &input.from {
+                named.add_carried(path);
+            }
+        }
+        if let Runtime::Command { arguments, .. } = &job.runtime {
+            let values =
+                PlaceholderValues::new(self.options().columns.as_deref(), 0, self.first_line());
+            let filled = arguments.iter().filter_map(|it| values.fill(it, usize::MAX));
+            filled.for_each(|it| named.add_example(&it));
+        }
+        self.draft.settings.environment.extend(named.variable());
+        self.named_files = named;
     }
 
-    /// Names the data that the command reads by absolute paths, and that has changed since `old` ended.
+    /// Returns a note on what tasks read outside the job, for a user who gets old results.
     #[must_use]
-    pub fn note_of_changed_data(&self, old: &JobSummary) -> Option<String> {
-        self.named_files.note_of_changes(old)
+    pub fn caveat(&self) -> Option<String> {
+        self.named_files.caveat()
     }
 
     /// Removes a variable from the environment. Returns true if it was set.
@@ -291,6 +312,20 @@ impl Draft {
         let is_local = |program: &DraftProgram| matches!(program, DraftProgram::Local(_));
         let has_program = matches!(&self.work, Work::Command { program, .. } if is_local(program));
         has_program || !self.inputs.is_empty() || matches!(self.tasks, Tasks::EachLine(_))
+    }
+
+    /// Returns the text of its program, if that is a script which the job carries. `start` is the local
+    /// folder in which tasks start.
+    fn script(&self, start: Option<&[u8]>) -> Vec<u8> {
+        match &self.work {
+            Work::Command { program: DraftProgram::Local(path), .. } => script_at(path),
+            Work::Command { program: DraftProgram::Script(text), .. } => text.clone(),
+            Work::Command { program: DraftProgram::Installed(path), .. } => {
+                let inside = start.zip(path.strip_prefix(IN_START_FOLDER));
+                inside.map(|it| script_at(&path_of(it.0).join(path_of(it.1)))).unwrap_or_default()
+            }
+            Work::Noop(_) => Vec::new(),
+        }
     }
 
     /// Creates a single-task job with the default settings.
@@ -350,6 +385,13 @@ impl Draft {
         });
         notes.add(NoteKind::Files, old_outputs::note(&trial.outputs, &extras.options, workdir));
         extras.labels.workdir = workdir.and_then(full_path);
+        if !extras.options.results.is_empty() {
+            // Workers before 0.4.0 lack this variable. Any setting of that release keeps the job from them.
+            let script = self.script(local_start(&extras.options, &extras.labels));
+            let mut texts = placeholders::texts(&trial, &extras.options).into_iter();
+            let has_parts = has(&script, PARTS) || texts.any(|it| has(it, PARTS));
+            extras.options.fills_outputs |= has_parts;
+        }
         extras.labels.program_in_place = program_in_place(&trial.runtime, &extras.options.start);
         if let Work::Command { program: DraftProgram::Local(path), .. } = &self.work {
             extras.labels.program = path.display().to_string();

@@ -18,7 +18,7 @@ use self::placeholders::{Placeholders, RESERVED};
 use self::rows::Row;
 use super::error::{DraftError, LinesFrom};
 use super::list::{List, not_text};
-use super::task_list::TaskList;
+use super::task_list::{JobTasks, TaskList};
 
 /// A table as lines whose fields are separated by NUL bytes.
 #[derive(Debug)]
@@ -118,12 +118,12 @@ pub(super) fn take(
     Ok((List::of(given.lines(), notes)?, columns))
 }
 
-/// Returns the position and the placeholder of each column that `texts` use.
-pub(super) fn columns_in(
-    names: &[String],
-    texts: &[&[u8]],
-) -> Result<Vec<(u32, String)>, DraftError> {
-    Ok(Placeholders::of(texts).columns(names, &mut Vec::new())?)
+impl JobTasks {
+    /// Returns the position and the placeholder of each column that `texts` use, if the tasks are rows.
+    pub fn columns_in(&self, texts: &[&[u8]]) -> Result<Option<Vec<(u32, String)>>, DraftError> {
+        let columns = |names| Placeholders::of(texts).columns(names, &mut Vec::new());
+        Ok(self.header().map(columns).transpose()?)
+    }
 }
 
 /// Returns the columns that a repaired command uses. `used` are those of the job before, and

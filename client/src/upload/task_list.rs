@@ -89,11 +89,6 @@ impl JobTasks {
         PlaceholderValues::new(columns, index, line.map(<[u8]>::to_vec))
     }
 
-    /// Returns the columns that these texts name, with their spellings, if the tasks are rows.
-    pub fn columns_in(&self, texts: &[&[u8]]) -> Result<Option<Vec<(u32, String)>>, DraftError> {
-        self.header().map(|names| super::table::columns_in(names, texts)).transpose()
-    }
-
     /// Returns the names of the columns, if the tasks are rows.
     #[must_use]
     pub fn header(&self) -> Option<&[String]> {

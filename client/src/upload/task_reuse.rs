@@ -161,7 +161,8 @@ impl Client {
     }
 
     /// In an open cluster, a user keeps their results when they log in to another machine.
-    fn user_of<'a>(&self, owner: &'a str) -> &'a str {
+    #[must_use]
+    pub fn user_of<'a>(&self, owner: &'a str) -> &'a str {
         owner.split('@').next().filter(|_| self.credentials().is_none()).unwrap_or(owner)
     }
 }

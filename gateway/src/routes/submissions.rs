@@ -44,6 +44,7 @@ struct NewJob {
     table: Option<String>,
     /// One task for each combination of these values. The last name in the alphabet changes fastest.
     params: BTreeMap<String, Vec<ParameterValue>>,
+    /// Variables for the tasks.
     env: BTreeMap<String, String>,
     /// For each input: `name:NAME[/PATH]`, `file:UUID[/PATH]`, `job:JOB[/TASK[/PATH]]` or a URL. With
     /// `{COLUMN}`, each row has a URL or a stored file of its own, but never a path of the server.
@@ -60,6 +61,7 @@ struct NewJob {
     after_any: Vec<String>,
     /// The jobs whose tasks and rows it takes. Each task starts when its own one there is done.
     after_each: Vec<String>,
+    /// A name for the job.
     name: String,
     /// Submit nothing if an equal job is done, runs or waits, and answer with that job. With `tasks` or `rows`,
     /// run only the tasks that no earlier job of this name has done.

@@ -35,6 +35,18 @@ fn only_the_owner_and_admins_change_a_job_or_a_name() {
 }
 
 #[test]
+fn a_note_says_if_a_name_leads_to_the_job_of_somebody_else() {
+    let site = Site::closed();
+    site.welcome("anna");
+    site.ok("as anna submit --name j -- true; submit --name j -- true; submit --name k -- true");
+    for command in ["logs j", "wait j", "get job:j here", "submit --input job:j -- true"] {
+        site.says(&format!("as anna remuda {command}"), 0, "; yours is job");
+    }
+    site.says("remuda logs last", 0, "of anna, who has submitted last");
+    site.prints("as anna remuda logs k 2>&1; remuda logs j 2>&1", "");
+}
+
+#[test]
 fn slots_are_shared_among_owners_by_weight() {
     let site = Site::closed();
     site.welcome("anna");

@@ -331,18 +331,26 @@ fn a_retry_without_its_first_job_is_no_input() {
 fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
     let cluster = Cluster::small();
     cluster.prints(
-        r#"for it in A B A; do
-             printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; printf '#!/bin/sh\n%s\n' $PWD/one >sent
-             chmod +x one sent; run --reuse -- $PWD/one; run --reuse -- sh $PWD/two.sh
-             run --reuse -- sh -c "cd $PWD && sh two.sh|cat"; run --reuse -- ./sent
-           done 2>said | xargs; grep -c 'nothing new runs' said"#,
-        "A A A A B B B B A A A A\n4\n",
+        r#"mkdir w; printf '#!/bin/sh\n%s\n' $PWD/one >w/sent; chmod +x w/sent
+           all() {
+             run --reuse -- $PWD/one; run --reuse -- sh -c "cd $PWD && sh two.sh|cat"
+             run --reuse -- w/sent; run --reuse --workdir w -- sh sent
+           }
+           for it in A B; do
+             printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; chmod +x one; all; all
+           done 2>said | uniq -c | xargs; grep -c 'nothing new runs' said; grep -c 'outside the job' said"#,
+        "8 A 8 B\n8\n8\n",
     );
     cluster.prints(
-        r#"again() { submit "$@" -- sh -c "cat <$PWD/data" 2>&1 | grep -c 'data has changed' || true; }
-           echo 1 >data; again --reuse; again --reuse; again --name n --reuse=tasks
-           sleep 0.2; echo 2 >data; again --reuse; again --name n --reuse=tasks --array 0-1"#,
-        "0\n0\n0\n1\n1\n",
+        "again() { submit --name h --reuse=rows $@ -- sh $PWD/two.sh; }; echo echo A >two.sh
+         remuda submit --name h --reuse=rows --hold -- sh $PWD/two.sh >&2; echo echo B >two.sh
+         remuda release h >&2; remuda wait h; echo echo A >two.sh; again; remuda logs h",
+        "A\n",
+    );
+    cluster.prints(
+        r#"again() { submit --name n --reuse=rows --param f=$PWD/one --param n=$1 -- cat {f} 2>&1 | grep -c 'one, outside' || true; }
+           again 1; again 1,2; again 1,2"#,
+        "0\n1\n1\n",
     );
     cluster.prints(
         "again() { submit $@ --secret S -- true 2>&1 | grep -c 'S was set again' || true; }

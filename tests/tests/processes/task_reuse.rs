@@ -166,3 +166,15 @@ fn reuse_under_another_name_leaves_the_columns_of_the_first_job() {
         "tumor\nP\n",
     );
 }
+
+#[test]
+fn rows_keep_their_numbers_if_any_script_reads_them() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        r#"mkdir -p w/lib; echo 'echo $REMUDA_INDEX' >w/lib/f.sh; echo 'sh lib/f.sh' >w/run.sh
+           moved() { name=$1; shift; for s in a z,a; do submit --name $name --reuse=rows --param s=$s "$@"; done; remuda logs $name; }
+           { moved w --workdir w -- sh run.sh; moved i --input w/lib/f.sh -- sh {input:f.sh}
+             moved a -- sh $PWD/w/lib/f.sh; moved t -- printenv REMUDA_TASK; } | xargs"#,
+        "0 1 0 1 0 1 0 1\n",
+    );
+}

@@ -136,6 +136,9 @@ impl Sentences<'_> {
                 Some(drained) => format!("resume one: remuda nodes resume {drained}"),
                 None => "start one: remuda serve worker --config FILE".into(),
             },
+            Reason::TooLarge if other.contains("a task also needs") => {
+                "start a worker that has all this, or submit the job with less".into()
+            }
             Reason::TooLarge => {
                 "start a larger worker, or submit the job with less --cpus and --mem".into()
             }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use node::logic::numbering::Numbering;
 use proto::description::{
-    FullDescription, IN_START_FOLDER, Input, InputSource, JobDescription, Options, PATH_BYTES,
-    Program, ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
+    FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES, Program,
+    ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
@@ -19,14 +19,14 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::files::FilePlanner;
 use crate::logic::jobs::JobSelector;
+use crate::named_files::{SCRIPT_BYTES, has, has_name_of_script, number_in, path_of};
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
 use crate::upload::placeholders;
 use crate::upload::task_list::JobTasks;
 
-/// The variable with a task's number, and the bytes of a script in which it is looked for.
-const INDEX: &str = "REMUDA_INDEX";
-const SCRIPT_BYTES: u64 = 1 << 20;
+/// The most scripts of a job in which the variables with a task's number are looked for.
+const SCRIPTS: usize = 2_000;
 
 /// Stands for some bytes in a comparison.
 pub(super) type Print = u128;
@@ -147,7 +147,7 @@ impl<'a> Version<'a> {
         })
     }
 
-    /// Returns true if the command, or a script that it names, shows that tasks depend on their numbers.
+    /// Returns true if the command, or a script that all tasks have, shows that they depend on their numbers.
     pub(super) fn uses_index(
         &self,
         script: &[u8],
@@ -155,30 +155,35 @@ impl<'a> Version<'a> {
     ) -> Result<bool, ClientError> {
         let Runtime::Command { program, arguments } = &self.job.runtime else { return Ok(true) };
         let outputs = self.job.outputs.iter().map(String::as_bytes);
-        let mut texts = arguments.iter().map(Vec::as_slice).chain(outputs);
-        if has(script, INDEX) || texts.any(|it| has(it, "{index}") || has(it, INDEX)) {
+        let mut words = arguments.iter().map(Vec::as_slice).chain(outputs);
+        let mut texts = self.job.environment.iter().map(|it| it.1.as_bytes()).chain([script]);
+        if texts.any(|it| number_in(it).is_some())
+            || words.any(|it| has(it, "{index}") || number_in(it).is_some())
+        {
             return Ok(true);
         }
-        let (mut files, mut words) =
-            (Vec::new(), Vec::from_iter(arguments.iter().map(Vec::as_slice)));
-        match program {
-            Program::File(file) if script.is_empty() => files.push(*file),
-            Program::Path(path) => words.extend(path.strip_prefix(IN_START_FOLDER)),
-            _ => {}
-        }
-        let folder = self.job.inputs.iter().find(|it| it.name == WORKDIR_INPUT);
-        if let Some(Input { source: InputSource::Tree { tree, .. }, .. }) = folder {
-            for word in words.into_iter().flat_map(|it| it.split(u8::is_ascii_whitespace)) {
-                if let Some(Entry { node: Node::File { file, .. }, .. }) =
-                    trees.find(*tree, &node::text::tidy_path(word))?
-                {
-                    files.push(file);
+        let mut files = match program {
+            Program::File(file) if script.is_empty() => vec![*file],
+            _ => Vec::new(),
+        };
+        let is_shared = |it: &&Input| it.entry.is_empty() && !self.options.is_software(&it.name);
+        for input in self.job.inputs.iter().filter(is_shared) {
+            match input.source {
+                InputSource::File { file, length, .. } if length <= SCRIPT_BYTES => {
+                    files.push(file)
                 }
+                InputSource::Tree { tree, .. } => {
+                    match trees.tree(tree).and_then(|it| trees.add_scripts(&it, 0, &mut files)) {
+                        Err(error) if !error.is_of_gone_data() => return Err(error),
+                        _ => {}
+                    }
+                }
+                _ => {}
             }
         }
         for file in files {
             match trees.client.get_range(file, 0..SCRIPT_BYTES) {
-                Ok(text) if has(&text, INDEX) => return Ok(true),
+                Ok(text) if number_in(&text).is_some() => return Ok(true),
                 // A dry run has not stored a new script, which no old job has either.
                 Err(error) if !error.is_of_gone_data() => return Err(error),
                 _ => {}
@@ -260,13 +265,11 @@ impl<'a> Version<'a> {
     }
 }
 
-fn has(text: &[u8], word: &str) -> bool {
-    text.windows(word.len()).any(|it| it == word.as_bytes())
-}
-
 fn named_variable(name: &str) -> String {
     match name {
-        proto::description::SCRIPTS_VARIABLE => "a script differs".to_owned(),
+        proto::description::SCRIPTS_VARIABLE => {
+            "a script at an absolute path was edited, or not compared before".to_owned()
+        }
         _ => format!("the variable {name} differs"),
     }
 }
@@ -312,6 +315,26 @@ impl Trees<'_> {
             Node::Tree { tree, .. } => self.tree(*tree).map(Some),
             Node::File { .. } | Node::Link { .. } => Ok(None),
         }
+    }
+
+    /// Lists the files below a folder that are executable, or are named like scripts.
+    fn add_scripts(
+        &mut self,
+        folder: &Folder,
+        depth: usize,
+        files: &mut Vec<FileId>,
+    ) -> Result<(), ClientError> {
+        for entry in folder.entries().iter().filter(|it| !it.name.starts_with(b".")) {
+            if files.len() >= SCRIPTS {
+                break;
+            } else if let Node::File { file, length } = entry.node {
+                let is_script = entry.mode & 0o100 != 0 || has_name_of_script(path_of(&entry.name));
+                files.extend((is_script && length <= SCRIPT_BYTES).then_some(file));
+            } else if let Some(inner) = self.folder(&entry.node)? {
+                self.add_scripts(&inner, crate::tree::deeper(depth)?, files)?;
+            }
+        }
+        Ok(())
     }
 
     fn find(&mut self, tree: FileId, path: &[u8]) -> Result<Option<Entry>, ClientError> {
