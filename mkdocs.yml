@@ -10,8 +10,10 @@ theme:
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
+      toggle: { icon: lucide/sun, name: Switch to dark }
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
+      toggle: { icon: lucide/moon, name: Switch to light }
 
 markdown_extensions:
   - pymdownx.highlight
