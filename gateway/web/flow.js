@@ -55,7 +55,8 @@ export function flowSection(job) {
             })
         )
     );
-    const boxes = jobs.map(({ status: it }) =>
+    // The flow is asked for less often, and its own job must agree with the rest of the page.
+    const boxes = jobs.map(({ status }) => status.job === job.job ? job : status).map((it) =>
         element(
             "a",
             {
