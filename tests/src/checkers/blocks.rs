@@ -120,7 +120,7 @@ impl Blocks {
         all.filter(|block| self.is_safe(block)).collect()
     }
 
-    fn is_safe(&self, block: &BlockId) -> bool {
+    pub(super) fn is_safe(&self, block: &BlockId) -> bool {
         let holders = self.holders.get(block);
         holders.is_some_and(|all| all.keys().any(|disk| !self.bad.contains(disk)))
     }

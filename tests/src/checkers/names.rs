@@ -6,6 +6,7 @@ use master::logic::replicated::cluster::Cluster;
 use proto::ids::{BlockId, FileId, JobId, LogIndex};
 use proto::name::{PREFIX, Pointer};
 
+use super::blocks::Blocks;
 use super::violation::{Violation, check};
 
 #[derive(Debug, Default)]
@@ -14,26 +15,35 @@ pub(crate) struct Names {
     pub(crate) folders: BTreeMap<FileId, Vec<BlockId>>,
     /// The blocks of each job's reused result.
     pub(crate) reusing: BTreeMap<JobId, Vec<BlockId>>,
-    /// The blocks that the newest state needs, and its index.
-    needed: (BTreeSet<BlockId>, LogIndex),
+    /// The blocks of the named folders in the newest state, and its index.
+    named: (BTreeSet<BlockId>, LogIndex),
     /// The blocks that garbage collection has deleted on some node.
     pub(crate) garbage: BTreeSet<BlockId>,
 }
 
 impl Names {
     pub(crate) fn state(&mut self, cluster: &Cluster) {
-        if !self.folders.is_empty() && cluster.applied > self.needed.1 {
+        if !self.folders.is_empty() && cluster.applied > self.named.1 {
             let values = cluster.keyspace.range(PREFIX, &[]);
             let targets = values.filter_map(|(_, it)| Some(Pointer::decode(&it.bytes).ok()?.file));
             let named = targets.filter_map(|tree| self.folders.get(&tree));
-            let reused = cluster.jobs.keys().filter_map(|job| self.reusing.get(job));
-            self.needed = (named.chain(reused).flatten().copied().collect(), cluster.applied);
+            self.named = (named.flatten().copied().collect(), cluster.applied);
         }
+    }
+
+    /// Checks that reused results are still stored. A node that was away at the stamping may delete its
+    /// own old replica, because the client did not rely on that one.
+    pub(crate) fn check_reused(&self, cluster: &Cluster, stored: &Blocks) -> Result<(), Violation> {
+        let is_newest = cluster.applied >= self.named.1;
+        let reused = cluster.jobs.keys().filter_map(|job| self.reusing.get(job));
+        let lost = reused.flatten().find(|it| is_newest && !stored.is_safe(it));
+        let promise = "invariant 16: garbage collection deletes no result that a job has reused";
+        check(lost.is_none(), promise, || format!("block {lost:?}"))
     }
 
     pub(crate) fn collected(&mut self, block: BlockId) -> Result<(), Violation> {
         self.garbage.insert(block);
-        let promise = "invariant 16: garbage collection deletes nothing that a name or a job needs";
-        check(!self.needed.0.contains(&block), promise, || format!("block {block}"))
+        let promise = "invariant 16: garbage collection deletes nothing that a name needs";
+        check(!self.named.0.contains(&block), promise, || format!("block {block}"))
     }
 }

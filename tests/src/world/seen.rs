@@ -174,6 +174,7 @@ impl World {
                 self.order.state(&cluster);
                 self.order.check_grants(&cluster)?;
                 self.names.state(&cluster);
+                self.names.check_reused(&cluster, &self.blocks)?;
                 self.events.state(&cluster)?;
                 self.follow_rings(&cluster);
                 self.seat(&cluster);

@@ -103,7 +103,7 @@ found! {
     a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
     a_reused_task_that_runs_is_found LostReuse 1;
     a_follower_that_keeps_its_grants_is_found KeptGrants 2;
-    a_reused_output_without_a_stamp_is_found NoStamp 117;
+    a_reused_output_without_a_stamp_is_found NoStamp 1;
     a_task_above_its_limit_is_found LooseLimit 4;
     an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries 1;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove 19;
