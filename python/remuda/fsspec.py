@@ -249,6 +249,12 @@ class RemudaFileSystem(AbstractFileSystem):
         """Moves all at once. fsspec's own would list the sources again, and remove the new copies too."""
         plan = _PlannedCopy(client=self._client)
         plan.copy(path1, path2, recursive, maxdepth, on_error="raise", **kwargs)
+        if recursive and isinstance(path1, list) and isinstance(path2, list):
+            # fsspec does not look into the folders of two lists.
+            for source, target in [it for it in plan.pairs if self.isdir(it[0])]:
+                inside = self.find(source, maxdepth=maxdepth, withdirs=True)
+                plan.pairs += [(it, target + it[len(source) :]) for it in inside]
+            plan.pairs = list(dict.fromkeys(plan.pairs))
         if not recursive and not isinstance(path1, list) and self.isdir(path1):
             raise _error(errno.EISDIR, path1)
         if not isinstance(path1, list) and _tidy(path1) == _tidy(path2):

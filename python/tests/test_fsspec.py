@@ -199,6 +199,7 @@ def test_no_upload_takes_the_folder_of_a_cluster(client, tmp_path):
         ("*", "old/", {"recursive": True}, "old/a/s/y.csv old/a/x.csv old/z.csv"),
         ("a", "b", {"recursive": True}, "b/s/y.csv b/x.csv z.csv"),
         ("*", "b/", {"recursive": True, "maxdepth": 1}, "a/s/y.csv a/x.csv b/z.csv"),
+        (["a"], ["b"], {"recursive": True}, "b/s/y.csv b/x.csv z.csv"),
         ("a/x.csv", "a", {}, None),
         ("a/x.csv", "a//x.csv", {}, None),
         ("a/s", "a", {"recursive": True}, None),
