@@ -25,6 +25,9 @@ const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev
 /// The bytes of a script in which paths and variables are looked for.
 pub(crate) const SCRIPT_BYTES: u64 = 1 << 20;
 
+/// The most arguments of single tasks whose paths are looked up on this machine.
+const SEARCHED_ARGUMENTS: usize = 100_000;
+
 /// The variables with a task's number.
 const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
 
@@ -65,10 +68,18 @@ impl NamedFiles {
         }
     }
 
-    /// Adds a path that only one task names. It does not count, because the others name others.
-    pub(crate) fn add_example(&mut self, argument: &[u8]) {
+    /// Adds the first paths that the arguments of single tasks name. They do not count, because the
+    /// other tasks name others.
+    pub(crate) fn add_example(&mut self, arguments: impl Iterator<Item = Vec<u8>>) {
+        let may_be_absolute =
+            |text: &Vec<u8>| words(text).any(|it| it.contains(&b'/') && b"/~$-".contains(&it[0]));
         let mut found = NamedFiles::default();
-        found.add_words(argument);
+        for argument in arguments.filter(may_be_absolute).take(SEARCHED_ARGUMENTS) {
+            found.add_words(&argument);
+            if !found.outside.is_subset(&self.outside) {
+                break;
+            }
+        }
         self.outside.extend(found.outside);
     }
 
@@ -88,7 +99,6 @@ impl NamedFiles {
             .filter(|it| it.as_os_str().as_bytes().contains(&b' ') && it.exists())
             .for_each(|it| self.add(it));
         let (mut folder, mut is_entered, mut is_written) = (PathBuf::new(), false, false);
-        let ends_word = |it: &u8| it.is_ascii_whitespace() || b";|&()<>'\"`=,:{}*".contains(it);
         for piece in text.split_inclusive(ends_word) {
             let word = piece.split(ends_word).next().unwrap_or_default();
             // A path may follow a flag at once, as in `-I/opt/lib`.
@@ -156,6 +166,15 @@ pub(crate) fn local_start<'a>(options: &'a Options, labels: &'a Labels) -> Optio
     } else {
         labels.workdir.as_deref()
     }
+}
+
+fn ends_word(byte: &u8) -> bool {
+    byte.is_ascii_whitespace() || b";|&()<>'\"`=,:{}*".contains(byte)
+}
+
+/// Splits a text roughly as a shell would.
+pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(ends_word).filter(|it| !it.is_empty())
 }
 
 pub(crate) fn has(text: &[u8], word: &str) -> bool {

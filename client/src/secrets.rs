@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use node::keys::KeyPair;
-use proto::messages::secret::{SecretList, SecretSet};
+use proto::ids::JobId;
+use proto::messages::secret::{SecretEntry, SecretList, SecretSet};
 use proto::secret::TASK_KEY;
 use proto::time::Duration;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::JobSummary;
 
 impl Client {
     /// Sets a secret, or removes it if `value` is empty. See [`proto::secret`] for the rules.
@@ -19,24 +19,32 @@ impl Client {
 
     /// Returns the name and the age of each of the user's secrets.
     pub fn secrets(&self) -> Result<Vec<(String, Duration)>, ClientError> {
+        Ok(self.secret_entries()?.into_iter().map(|it| (it.0, Duration(it.1.age_us))).collect())
+    }
+
+    fn secret_entries(&self) -> Result<Vec<(String, SecretEntry)>, ClientError> {
         let mut secrets = Vec::new();
         for entry in self.ask(&SecretList::default(), &[])?.open() {
             let (entry, [name, _]) = entry?;
-            secrets.push((String::from_utf8_lossy(name).into_owned(), Duration(entry.age_us)));
+            secrets.push((String::from_utf8_lossy(name).into_owned(), entry));
         }
         secrets.retain(|(name, _)| name != TASK_KEY);
         Ok(secrets)
     }
 
-    /// Names the `used` secrets that may have had other values in a job whose results are reused.
+    /// Names the `used` secrets that may have had other values when the results of `job` were made.
     #[must_use]
-    pub fn note_of_newer_secrets(
-        &self,
-        used: &BTreeSet<String>,
-        old: &JobSummary,
-    ) -> Option<String> {
-        let all = if used.is_empty() { Vec::new() } else { self.secrets().ok()? };
-        let newer = all.into_iter().filter(|(name, age)| used.contains(name) && *age < old.age);
+    pub fn note_of_newer_secrets(&self, used: &BTreeSet<String>, job: JobId) -> Option<String> {
+        if used.is_empty() {
+            return None;
+        }
+        let (all, old) = (self.secret_entries().ok()?, self.first_maker(job).ok()?);
+        let is_newer = |entry: &SecretEntry| match entry.since_us {
+            // Masters before 0.4.0 tell only ages. That of the job was read later, so a doubt gives a note.
+            0 => entry.age_us < old.age.0,
+            since_us => since_us > old.submitted.0,
+        };
+        let newer = all.into_iter().filter(|(name, entry)| used.contains(name) && is_newer(entry));
         let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
         (!names.is_empty()).then(|| {
             format!(

@@ -183,9 +183,10 @@ impl Client {
             InputFrom::Name { name, path } if path.is_empty() => match self.name(&name) {
                 // The masters do not know the permissions, so resolve the name of an executable
                 // here.
-                Ok(named)
-                    if let Some(mode) = self.mode_of(&named)?.filter(|it| it & 0o111 != 0) =>
-                {
+                Ok(named) => {
+                    let Some(mode) = self.mode_of(&named)?.filter(|it| it & 0o111 != 0) else {
+                        return Ok(InputSource::Name(name));
+                    };
                     let Pointer { file, length, .. } = named.pointer;
                     self.found_input(Resolved::File {
                         file,
@@ -193,7 +194,7 @@ impl Client {
                         mode: Some(mode),
                     })
                 }
-                Ok(_) | Err(ClientError::NoName { .. } | ClientError::Name(_)) => {
+                Err(ClientError::NoName { .. } | ClientError::Name(_)) => {
                     Ok(InputSource::Name(name))
                 }
                 Err(error) => Err(error),

@@ -2309,6 +2309,7 @@ struct secret_entry {
     uint8_t needs_own_user;
     uint64_t name_length;
     uint64_t value_length;
+    uint64_t since_us;
 };
 
 /* Requests a piece of the list of keepers: the names and jobs with their files. Refused with
@@ -3322,7 +3323,7 @@ static_assert(sizeof(struct demand_entry) == 117, "packed");
 static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");
-static_assert(sizeof(struct secret_entry) == 82, "packed");
+static_assert(sizeof(struct secret_entry) == 90, "packed");
 static_assert(sizeof(struct keeper_query) == 73, "packed");
 static_assert(sizeof(struct keeper_piece) == 82, "packed");
 static_assert(sizeof(struct loss_report) == 114, "packed");

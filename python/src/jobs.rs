@@ -173,8 +173,8 @@ impl Jobs {
         job: &str,
         used: Vec<String>,
     ) -> PyResult<Option<String>> {
-        let (job, used) = (JobSelector::Id(id(job)?), used.into_iter().collect());
-        self.0.run(py, move |client| Ok(client.note_of_newer_secrets(&used, &client.status(job)?)))
+        let (job, used) = (id(job)?, used.into_iter().collect());
+        self.0.run(py, move |client| Ok(client.note_of_newer_secrets(&used, job)))
     }
 
     fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {

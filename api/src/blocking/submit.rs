@@ -82,9 +82,9 @@ impl Cluster {
                     if client.stores() {
                         of_reuse.extend(self.label(job, equal.as_ref(), draft));
                     }
-                    if let Some(old) = equal.clone().or_else(|| earlier.oldest_source(job)) {
+                    if let Some(old) = equal.as_ref().map(|_| job).or(earlier.oldest_source(job)) {
                         of_reuse
-                            .extend(client.note_of_newer_secrets(&draft.options().secrets, &old));
+                            .extend(client.note_of_newer_secrets(&draft.options().secrets, old));
                         of_reuse.extend(draft.caveat());
                     }
                     match equal {

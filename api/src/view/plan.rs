@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
 use proto::description::{
-    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, STDIN_INPUT, Start,
-    UMASK_VARIABLE, WORKDIR_INPUT,
+    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, ORDER_VARIABLE,
+    STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 use schemars::JsonSchema;
@@ -207,7 +207,7 @@ fn plan(
         environment: settings
             .environment
             .iter()
-            .filter(|it| it.0 != UMASK_VARIABLE)
+            .filter(|it| ![UMASK_VARIABLE, ORDER_VARIABLE].contains(&&*it.0))
             .cloned()
             .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
             .collect(),
@@ -308,13 +308,13 @@ fn source(input: &DraftInput, command: &CheckedCommand) -> String {
     let whole = match &input.from {
         InputFrom::Local(path) => path.display().to_string(),
         InputFrom::Name { name, path } => inside(format!("name:{name}"), path),
-        InputFrom::File { file, .. } if let Some(import) = command.import_of(*file) => {
-            import.to_string().trim_end_matches('/').to_owned()
+        InputFrom::File { file, path } => {
+            match (command.import_of(*file), command.rows_of(*file)) {
+                (Some(import), _) => import.to_string().trim_end_matches('/').to_owned(),
+                (None, Some(rows)) => return lossy(&rows.template),
+                (None, None) => inside(format!("file:{file}"), path),
+            }
         }
-        InputFrom::File { file, .. } if let Some(rows) = command.rows_of(*file) => {
-            return lossy(&rows.template);
-        }
-        InputFrom::File { file, path } => inside(format!("file:{file}"), path),
     };
     inside(whole, input.entry.as_bytes())
 }

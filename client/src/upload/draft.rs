@@ -8,8 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use proto::description::{
     Array, FullDescription, IN_START_FOLDER, Input, InputSource, Invalid, JobDescription, Labels,
-    Lines, Noop, Options, PROGRAM_VARIABLE, PlaceholderValues, Program, Runtime, Start,
-    WORKDIR_INPUT,
+    Lines, Noop, Options, PROGRAM_VARIABLE, Program, Runtime, Start, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -18,7 +17,7 @@ use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
-use super::{list, old_outputs, placeholders, table};
+use super::{ReuseBy, list, old_outputs, placeholders, table};
 use crate::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
 use crate::notes::{NoteKind, Notes};
 use crate::tree::{FolderOptions, Links};
@@ -163,7 +162,7 @@ pub struct CheckedDraft {
     pub(super) extras: Extras,
     notes: Notes,
     tasks: OnceLock<JobTasks>,
-    named_files: NamedFiles,
+    named_files: Option<NamedFiles>,
 }
 
 impl CheckedDraft {
@@ -277,20 +276,26 @@ impl CheckedDraft {
                 named.add_carried(path);
             }
         }
-        if let Runtime::Command { arguments, .. } = &job.runtime {
-            let values =
-                PlaceholderValues::new(self.options().columns.as_deref(), 0, self.first_line());
-            let filled = arguments.iter().filter_map(|it| values.fill(it, usize::MAX));
-            filled.for_each(|it| named.add_example(&it));
-        }
         self.draft.settings.environment.extend(named.variable());
-        self.named_files = named;
+        self.named_files = Some(named);
     }
 
     /// Returns a note on what tasks read outside the job, for a user who gets old results.
     #[must_use]
     pub fn caveat(&self) -> Option<String> {
-        self.named_files.caveat()
+        let mut named = self.named_files.clone()?;
+        if let Work::Command { arguments, .. } = &self.draft.work
+            && self.task_count <= ReuseBy::TASKS
+        {
+            let (tasks, columns) = (self.tasks().ok()?, self.options().columns.as_deref());
+            let patterns = Vec::from_iter(arguments.iter().filter(|it| it.contains(&b'{')));
+            let origins = tasks.origins.iter().cloned().flatten();
+            let values = origins.map(|origin| tasks.values(origin, columns));
+            named.add_example(values.flat_map(|values| {
+                patterns.iter().filter_map(move |it| values.fill(it, usize::MAX))
+            }));
+        }
+        named.caveat()
     }
 
     /// Removes a variable from the environment. Returns true if it was set.
@@ -386,11 +391,9 @@ impl Draft {
         notes.add(NoteKind::Files, old_outputs::note(&trial.outputs, &extras.options, workdir));
         extras.labels.workdir = workdir.and_then(full_path);
         if !extras.options.results.is_empty() {
-            // Workers before 0.4.0 lack this variable. Any setting of that release keeps the job from them.
             let script = self.script(local_start(&extras.options, &extras.labels));
             let mut texts = placeholders::texts(&trial, &extras.options).into_iter();
-            let has_parts = has(&script, PARTS) || texts.any(|it| has(it, PARTS));
-            extras.options.fills_outputs |= has_parts;
+            extras.options.reads_parts = has(&script, PARTS) || texts.any(|it| has(it, PARTS));
         }
         extras.labels.program_in_place = program_in_place(&trial.runtime, &extras.options.start);
         if let Work::Command { program: DraftProgram::Local(path), .. } = &self.work {

@@ -188,7 +188,7 @@ impl Client {
             (given.byte_variables, given.after, given.results);
         (options.secrets, options.has_access) = (given.secrets, given.has_access);
         (options.has_image, options.has_conda) = (given.has_image, given.has_conda);
-        options.fills_outputs = given.fills_outputs;
+        (options.fills_outputs, options.reads_parts) = (given.fills_outputs, given.reads_parts);
         options.keeps_only_changed = given.keeps_only_changed;
         (options.after_each, options.row_inputs, options.fills_inputs) =
             (given.after_each, given.row_inputs, given.fills_inputs);

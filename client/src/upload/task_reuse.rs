@@ -1,6 +1,7 @@
 //! Implements `--reuse=tasks` and `rows`. See `docs/internals/decisions/tasks/reuse.md` for the reasons.
 //!
 //! - `version.rs` says what the tasks of one job share, and what each reads.
+//! - `index_use.rs` says if they depend on their numbers.
 //! - `origins.rs` holds for each task the old one whose result it takes.
 //! - `comparison.rs` finds those, and says why the other tasks run.
 //! - `copy.rs` writes the results into segments of the new job.
@@ -9,6 +10,7 @@
 mod calls;
 mod comparison;
 mod copy;
+mod index_use;
 mod origins;
 mod version;
 
@@ -90,6 +92,22 @@ impl Client {
             .map(Lineage::id)
             .take(COMPARED_JOBS)
             .collect())
+    }
+
+    /// Returns the oldest job that may have computed a result of `job`: going back through the jobs of
+    /// its name, the first that reused no task.
+    pub(crate) fn first_maker(&self, job: JobId) -> Result<JobSummary, ClientError> {
+        let mut maker = self.whole(job)?;
+        if maker.reused_count() > 0 {
+            let JobSummary { name, owner, submitted, .. } = maker.summary();
+            let all = self.namesakes(&name, self.user_of(&owner))?;
+            for older in all.into_iter().filter(|it| it.summary().submitted < submitted) {
+                if maker.reused_count() > 0 {
+                    maker = older;
+                }
+            }
+        }
+        Ok(maker.summary())
     }
 
     /// Submits the job for which [`Client::reuse_calls`] has stored results.

@@ -56,6 +56,10 @@ pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 /// that `--reuse` compares them.
 pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 
+/// The variable that marks a job whose own variables win over those that its software sets. In a `.sif`
+/// or a conda environment they lost before 0.4.0, so `--reuse` must not take results from then.
+pub const ORDER_VARIABLE: &str = "_REMUDA_ORDER";
+
 /// The request that marks a transfer as a question, which runs without a slot. It is not a setting,
 /// so that nodes of 0.3.0 run such a job too.
 pub const QUESTION_CPU_MILLI: u32 = 1;
@@ -157,6 +161,8 @@ options! {
     22 row_inputs: BTreeSet<String>,
     /// True if `{input:NAME}` in an argument is the path of that input.
     23 fills_inputs: bool,
+    /// True if the command has `$REMUDA_PARTS`, which workers before 0.4.0 do not set.
+    24 reads_parts: bool,
 }
 
 impl Options {

@@ -50,6 +50,10 @@ message! {
         name_length: u64,
         /// Bytes of `value`.
         value_length: u64,
+        later {
+            /// Log time in microseconds at which it was set, or 0.
+            since_us: u64,
+        }
     }
     parts {
         /// The name of the variable.

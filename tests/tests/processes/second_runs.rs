@@ -348,14 +348,15 @@ fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
         "A\n",
     );
     cluster.prints(
-        r#"again() { submit --name n --reuse=rows --param f=$PWD/one --param n=$1 -- cat {f} 2>&1 | grep -c 'one, outside' || true; }
+        r#"again() { submit --name n --reuse=rows --param f=here,$PWD/one --param n=$1 -- echo {f} 2>&1 | grep -c 'one, outside' || true; }
            again 1; again 1,2; again 1,2"#,
         "0\n1\n1\n",
     );
     cluster.prints(
         "again() { submit $@ --secret S -- true 2>&1 | grep -c 'S was set again' || true; }
          echo 1 | remuda secret set S >&2; again --reuse; again --reuse; again --name s --reuse=tasks
-         echo 2 | remuda secret set S >&2; again --reuse; again --name s --reuse=tasks --array 0-1",
-        "0\n0\n0\n1\n1\n",
+         echo 2 | remuda secret set S >&2; again --reuse; for last in 1 2 2; do again --name s --reuse=tasks --array 0-$last; done
+         for last in 1 2; do again --name s --reuse=tasks --env OTHER=1 --array 0-$last; done",
+        "0\n0\n0\n1\n1\n1\n1\n0\n0\n",
     );
 }

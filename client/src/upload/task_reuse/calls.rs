@@ -173,7 +173,7 @@ impl Client {
             failed_count: count(Why::Failed),
             unfinished_count: count(Why::Unfinished),
             lost_count: count(Why::Lost) + count(Why::Scattered),
-            oldest_source: origins.oldest_source().map(|it| it.job),
+            oldest_source: origins.oldest_source(),
             runs,
             round,
         })

@@ -60,8 +60,9 @@ impl Comparison {
             is_installed(&FullDescription { description: job.clone(), ..full.clone() });
         let version = Version::of(client, (full, &submission.program), &tasks)?;
         let mut trees = Trees { client, read: BTreeMap::new() };
-        let needs_index =
-            tasks.list.is_none() || version.uses_index(&submission.program, &mut trees)?;
+        let with_index = by == ReuseBy::Tasks
+            || tasks.list.is_none()
+            || version.uses_index(&submission.program, &mut trees)?;
         let mut all = Comparison {
             origins: Origins {
                 fates: vec![Fate::Runs(Why::New); submission.task_count as usize],
@@ -73,7 +74,6 @@ impl Comparison {
             is_installed,
         };
         let mut new = New { client, version, earlier, trees };
-        let with_index = needs_index || by == ReuseBy::Tasks;
         let rows = sorted_rows(&tasks, with_index);
         for (source, whole) in (0..).zip(old).filter(|it| it.1.task_count() <= ReuseBy::TASKS) {
             if all.origins.reused().count() == all.origins.fates.len() {
@@ -84,9 +84,13 @@ impl Comparison {
                 tasks => tasks?,
             };
             let mut pairs = paired(&rows, &sorted_rows(&old_tasks, with_index));
-            if source == 0 && with_index && !needs_index {
+            if source == 0 && by == ReuseBy::Tasks && tasks.list.is_some() {
                 let anywhere = paired(&sorted_rows(&tasks, false), &sorted_rows(&old_tasks, false));
-                all.moved_count = anywhere.len().saturating_sub(pairs.len());
+                if anywhere.len() > pairs.len()
+                    && !new.version.uses_index(&submission.program, &mut new.trees)?
+                {
+                    all.moved_count = anywhere.len() - pairs.len();
+                }
             }
             pairs.retain(|it| matches!(all.origins.fates[it.0 as usize], Fate::Runs(_)));
             all.compare_whole(&mut new, (source, whole, &old_tasks), pairs)?;

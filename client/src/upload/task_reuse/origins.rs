@@ -10,7 +10,6 @@ use proto::status::TaskState;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::JobSummary;
 use crate::logic::whole::Lineage;
 
 /// What makes a task the same as one of an earlier job, besides all that it runs and reads.
@@ -92,7 +91,7 @@ impl EarlierJobs {
 
     /// Returns the oldest job from which `job` has taken a result.
     #[must_use]
-    pub fn oldest_source(&self, job: JobId) -> Option<JobSummary> {
+    pub fn oldest_source(&self, job: JobId) -> Option<JobId> {
         self.0.get(&job)?.oldest_source()
     }
 
@@ -120,10 +119,10 @@ impl Origins {
     }
 
     /// Returns the oldest job from which a task has its result.
-    pub(super) fn oldest_source(&self) -> Option<JobSummary> {
+    pub(super) fn oldest_source(&self) -> Option<JobId> {
         let source =
             |it: &Fate| if let Fate::Reused { source, .. } = it { Some(*source) } else { None };
-        Some(self.sources[usize::from(self.fates.iter().filter_map(source).max()?)].summary())
+        Some(self.sources[usize::from(self.fates.iter().filter_map(source).max()?)].id())
     }
 
     /// Iterates over the tasks that have a result.

@@ -19,14 +19,11 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::files::FilePlanner;
 use crate::logic::jobs::JobSelector;
-use crate::named_files::{SCRIPT_BYTES, has, has_name_of_script, number_in, path_of};
+use crate::named_files::has;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
 use crate::upload::placeholders;
 use crate::upload::task_list::JobTasks;
-
-/// The most scripts of a job in which the variables with a task's number are looked for.
-const SCRIPTS: usize = 2_000;
 
 /// Stands for some bytes in a comparison.
 pub(super) type Print = u128;
@@ -120,7 +117,11 @@ impl<'a> Version<'a> {
             (variable.is_some(), variable.map(|it| named_variable(&it.0)).unwrap_or_default()),
             (own.byte_variables != other.byte_variables, "a variable differs".into()),
             (own.columns != other.columns, "the columns differ".into()),
-            (own.start != other.start || shape(self) != shape(old), "the inputs differ".into()),
+            (
+                (&own.start, own.reads_parts) != (&other.start, other.reads_parts)
+                    || shape(self) != shape(old),
+                "the inputs differ".into(),
+            ),
             (
                 (&self.job.outputs, own.fills_outputs, own.keeps_only_changed)
                     != (&old.job.outputs, other.fills_outputs, other.keeps_only_changed),
@@ -145,51 +146,6 @@ impl<'a> Version<'a> {
                 (None, name) => format!("the input {name:?} differs"),
             })
         })
-    }
-
-    /// Returns true if the command, or a script that all tasks have, shows that they depend on their numbers.
-    pub(super) fn uses_index(
-        &self,
-        script: &[u8],
-        trees: &mut Trees<'_>,
-    ) -> Result<bool, ClientError> {
-        let Runtime::Command { program, arguments } = &self.job.runtime else { return Ok(true) };
-        let outputs = self.job.outputs.iter().map(String::as_bytes);
-        let mut words = arguments.iter().map(Vec::as_slice).chain(outputs);
-        let mut texts = self.job.environment.iter().map(|it| it.1.as_bytes()).chain([script]);
-        if texts.any(|it| number_in(it).is_some())
-            || words.any(|it| has(it, "{index}") || number_in(it).is_some())
-        {
-            return Ok(true);
-        }
-        let mut files = match program {
-            Program::File(file) if script.is_empty() => vec![*file],
-            _ => Vec::new(),
-        };
-        let is_shared = |it: &&Input| it.entry.is_empty() && !self.options.is_software(&it.name);
-        for input in self.job.inputs.iter().filter(is_shared) {
-            match input.source {
-                InputSource::File { file, length, .. } if length <= SCRIPT_BYTES => {
-                    files.push(file)
-                }
-                InputSource::Tree { tree, .. } => {
-                    match trees.tree(tree).and_then(|it| trees.add_scripts(&it, 0, &mut files)) {
-                        Err(error) if !error.is_of_gone_data() => return Err(error),
-                        _ => {}
-                    }
-                }
-                _ => {}
-            }
-        }
-        for file in files {
-            match trees.client.get_range(file, 0..SCRIPT_BYTES) {
-                Ok(text) if number_in(&text).is_some() => return Ok(true),
-                // A dry run has not stored a new script, which no old job has either.
-                Err(error) if !error.is_of_gone_data() => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(false)
     }
 
     /// Returns a path with the values of a task in it.
@@ -270,6 +226,9 @@ fn named_variable(name: &str) -> String {
         proto::description::SCRIPTS_VARIABLE => {
             "a script at an absolute path was edited, or not compared before".to_owned()
         }
+        proto::description::ORDER_VARIABLE => {
+            "the scripts of the software may have replaced the job's variables before".to_owned()
+        }
         _ => format!("the variable {name} differs"),
     }
 }
@@ -302,39 +261,19 @@ fn print_of_outputs(outputs: &[Output]) -> Result<Print, ClientError> {
 }
 
 impl Trees<'_> {
-    fn tree(&mut self, tree: FileId) -> Result<Rc<Folder>, ClientError> {
+    pub(super) fn tree(&mut self, tree: FileId) -> Result<Rc<Folder>, ClientError> {
         if !self.read.contains_key(&tree) {
             self.read.insert(tree, Rc::new(self.client.read_tree(tree)?));
         }
         Ok(Rc::clone(&self.read[&tree]))
     }
 
-    fn folder(&mut self, node: &Node) -> Result<Option<Rc<Folder>>, ClientError> {
+    pub(super) fn folder(&mut self, node: &Node) -> Result<Option<Rc<Folder>>, ClientError> {
         match node {
             Node::Folder(folder) => Ok(Some(Rc::new(folder.clone()))),
             Node::Tree { tree, .. } => self.tree(*tree).map(Some),
             Node::File { .. } | Node::Link { .. } => Ok(None),
         }
-    }
-
-    /// Lists the files below a folder that are executable, or are named like scripts.
-    fn add_scripts(
-        &mut self,
-        folder: &Folder,
-        depth: usize,
-        files: &mut Vec<FileId>,
-    ) -> Result<(), ClientError> {
-        for entry in folder.entries().iter().filter(|it| !it.name.starts_with(b".")) {
-            if files.len() >= SCRIPTS {
-                break;
-            } else if let Node::File { file, length } = entry.node {
-                let is_script = entry.mode & 0o100 != 0 || has_name_of_script(path_of(&entry.name));
-                files.extend((is_script && length <= SCRIPT_BYTES).then_some(file));
-            } else if let Some(inner) = self.folder(&entry.node)? {
-                self.add_scripts(&inner, crate::tree::deeper(depth)?, files)?;
-            }
-        }
-        Ok(())
     }
 
     fn find(&mut self, tree: FileId, path: &[u8]) -> Result<Option<Entry>, ClientError> {

@@ -108,7 +108,12 @@ impl Master {
             let age_us = cluster.history.elapsed_us(it.since_us, self.log_time_us());
             let value = if job.is_some() { &it.value[..] } else { &[] };
             let needs_own_user = needs_own_user.into();
-            let entry = SecretEntry { age_us, needs_own_user, ..SecretEntry::default() };
+            let entry = SecretEntry {
+                age_us,
+                since_us: it.since_us,
+                needs_own_user,
+                ..SecretEntry::default()
+            };
             encode(&entry, &[it.name.as_bytes(), value])
         };
         Ok(listing(cluster, secrets.into_iter().map(entry).collect()))
