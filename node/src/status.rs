@@ -90,6 +90,8 @@ pub struct WorkerStatus<R> {
     pub drained: bool,
     pub explanation: String,
     pub machine: Option<MachineUse>,
+    /// The release of its program. Those before 0.4.0 do not say.
+    pub version: Option<String>,
 }
 
 /// The CPUs and the memory of a worker's machine, and their use by all its processes.

@@ -440,6 +440,7 @@ impl Service {
             drained: self.logic.is_drained(),
             explanation: self.logic.explain(),
             machine: self.meter.read(self.daemon.clock.now()),
+            version: Some(env!("CARGO_PKG_VERSION").into()),
         };
         self.daemon.publish(status, faults, serde_json::to_string)
     }

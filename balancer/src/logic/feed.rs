@@ -159,6 +159,10 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let owner = full.as_ref().map_or(OwnerId::NONE, |it| OwnerId::of(&it.description.owner));
     let format = full.as_ref().map_or(0, |it| it.settings.format());
+    // Workers before 0.4.0 pass on a cut standard output, and let software replace the job's variables.
+    let has_variables = full.as_ref().is_ok_and(|it| !it.description.environment.is_empty());
+    let is_at_risk =
+        !options.results.is_empty() || has_variables && (options.has_image || options.has_conda);
     if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. })) {
         tasks.walk = Some(item.job_uuid.into());
     }
@@ -195,7 +199,8 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
         duplicate_after: options.duplicate_after,
-        format,
+        format: if is_at_risk { format.max(4) } else { format },
+        waits_for_format: format > 3,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index));

@@ -120,8 +120,9 @@ impl Balancer {
         let mut avoided = self.unfit(now, job);
         let mut old = self.workers.older_than(job.format).peekable();
         let reads = |(worker, _)| self.workers.reads(worker, job.format);
-        // Without a newer worker, a job of format 3 fails as it did in 0.3.0. Later ones wait.
-        if old.peek().is_some() && (job.format > 3 || self.workers.fitting(now, job).any(reads)) {
+        if old.peek().is_some()
+            && (job.waits_for_format || self.workers.fitting(now, job).any(reads))
+        {
             avoided.extend(old.map(|it| (it, Avoidance::TooOld)));
         }
         avoided

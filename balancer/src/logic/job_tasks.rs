@@ -41,8 +41,10 @@ pub struct GrantedJob<'a> {
     pub at_most: &'a [(String, u64)],
     /// The factor of `--duplicate-after`, or 0.
     pub duplicate_after: u32,
-    /// The data format that a worker must read.
+    /// The data format that a worker should read.
     pub format: u32,
+    /// True if the tasks wait while no worker reads it. Otherwise they run or fail as they did before.
+    pub waits_for_format: bool,
 }
 
 /// The state of a job that has tasks granted to this group.
@@ -91,8 +93,9 @@ pub struct JobTasks {
     pub(super) trials: Trials,
     /// Set for a job with `--duplicate-after`.
     pub(super) stragglers: Option<Stragglers>,
-    /// The data format that a worker must read.
+    /// See [`GrantedJob`] for these two.
     pub(super) format: u32,
+    pub(super) waits_for_format: bool,
 }
 
 /// The state of one task.
@@ -131,6 +134,7 @@ impl JobTasks {
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
             format: job.format,
+            waits_for_format: job.waits_for_format,
             trials: Trials::default(),
             stragglers: (job.duplicate_after > 0).then(|| Stragglers::new(job.duplicate_after)),
         }

@@ -239,6 +239,37 @@ fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
 }
 
 #[test]
+fn a_job_that_reads_results_avoids_a_released_worker_once_it_has_a_choice() {
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
+    lab.site.ok("submit --name a -- seq 5000000; submit --stdin job:a/0/stdout -- true");
+    lab.site.await_ok("remuda health | grep '1 before 0.4.0'");
+    lab.site.ok("remuda submit --name parts --input a=job:a -- sh -c 'cat $REMUDA_PARTS/a'");
+    lab.site.await_ok("remuda explain parts | grep -i upgrade");
+    lab.site.restart("worker-1");
+    lab.site.prints("remuda wait parts; remuda logs parts", "0\n");
+    lab.site.says(
+        "submit --array 1-40 --stdin job:a/0/stdout -- true",
+        1,
+        "40 of 40 tasks (input_failed)",
+    );
+}
+
+#[test]
+fn results_in_which_software_may_have_replaced_a_variable_are_not_reused() {
+    if !has(Need::Released(3)) {
+        return;
+    }
+    let cluster = Cluster::small();
+    unpack_program(&cluster, 3);
+    cluster.prints(
+        r#"mkdir root; touch root/x; remuda put --image root image >&2
+           jobs_of() { for it in ./old remuda remuda; do $it submit --reuse --hold --image name:image "$@" -- /x; done | uniq | wc -l; }
+           jobs_of; jobs_of --env SEED=42"#,
+        "1\n2\n",
+    );
+}
+
+#[test]
 fn placeholders_in_outputs_wait_for_a_worker_that_fills_them() {
     let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     lab.site.ok(
