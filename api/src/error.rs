@@ -290,7 +290,10 @@ impl From<DraftError> for Error {
             DraftError::NoLineForInput { .. } => {
                 invalid.with_hint("add --each-line FILE, or use {index}")
             }
-            DraftError::Invalid(wrong) if let Some(hint) = wrong.hint() => invalid.with_hint(hint),
+            DraftError::Invalid(wrong) => match wrong.hint() {
+                Some(hint) => invalid.with_hint(hint),
+                None => invalid,
+            },
             _ => invalid,
         }
     }

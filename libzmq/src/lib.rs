@@ -5,6 +5,8 @@
 //! `docs/internals/decisions/cluster/transport.md`.
 
 use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub use sources::LibLocation;
 
@@ -26,6 +28,10 @@ const LINUX: &[&str] = &[
     "ZMQ_IOTHREAD_POLLER_USE_EPOLL_CLOEXEC",
 ];
 
+/// The headers of the standard library that most files of libzmq include.
+const HEADERS: &str =
+    "algorithm atomic condition_variable deque map mutex set sstream string vector";
+
 /// A build of libzmq.
 #[derive(Debug, Default)]
 pub struct Build;
@@ -45,14 +51,59 @@ impl Build {
     /// Compiles libzmq, and tells cargo to link it and libsodium.
     ///
     /// # Panics
-    /// If the compiler fails. Also in a cross build, because libsodium is built for the host.
+    /// If a compiler fails.
     pub fn build(&mut self) {
-        assert_eq!(env::var("HOST"), env::var("TARGET"), "build on a machine of the target's kind");
-        let defines: String = LINUX.iter().map(|name| format!(" -D{name}")).collect();
-        let flags = env::var("CXXFLAGS").unwrap_or_default() + &defines;
+        let out = PathBuf::from(variable("OUT_DIR"));
+        let mut flags = env::var("CXXFLAGS").unwrap_or_default();
+        flags.extend(LINUX.iter().map(|name| format!(" -D{name}")));
+        flags.extend(compiled_header(&out).map(|it| format!(" -include {it}")));
         // SAFETY: the build script of `zmq-sys` calls this on its only thread.
         unsafe { env::set_var("CXXFLAGS", flags) };
-        let sodium = LibLocation::new(env!("DEP_SODIUM_LIB"), env!("DEP_SODIUM_INCLUDE"));
+        // Cargo builds the dependencies of a build script, and so libsodium, for this machine.
+        let mut sodium = PathBuf::from(env!("DEP_SODIUM_LIB"));
+        if variable("HOST") != variable("TARGET") {
+            sodium = sodium_for_target(&sodium.join("../../source/libsodium-stable"), &out);
+        }
+        let sodium = LibLocation::new(sodium, env!("DEP_SODIUM_INCLUDE"));
         sources::Build::new().with_libsodium(Some(sodium)).build();
     }
+}
+
+/// Has GCC parse the standard headers once, which halves the time of most files. Returns the path to include.
+fn compiled_header(out: &Path) -> Option<String> {
+    let compiler = cc::Build::new().cpp(true).std("c++11").get_compiler();
+    // Spaces separate the words of CXXFLAGS.
+    let header = out.join("standard.hpp").to_str().filter(|it| !it.contains(' '))?.to_owned();
+    if !compiler.is_like_gnu() {
+        return None;
+    }
+    let text: String = HEADERS.split(' ').map(|name| format!("#include <{name}>\n")).collect();
+    std::fs::write(&header, text).ok()?;
+    let status = compiler.to_command().args(["-x", "c++-header", &header]).status().ok()?;
+    status.success().then_some(header)
+}
+
+/// Builds a copy of libsodium's sources with the cross compiler. Returns the folder of the library.
+fn sodium_for_target(sources: &Path, out: &Path) -> PathBuf {
+    let copy = out.join("sodium");
+    _ = std::fs::remove_dir_all(&copy);
+    run(Command::new("cp").arg("-a").args([sources, &copy]));
+    run(Command::new("make").arg("distclean").current_dir(&copy));
+    let compiler = cc::Build::new().opt_level(2).warnings(false).get_compiler();
+    run(Command::new("./configure")
+        .arg(format!("--host={}", variable("TARGET")))
+        .args(["--enable-minimal", "--disable-shared", "--disable-dependency-tracking"])
+        .env("CC", compiler.path())
+        .env("CFLAGS", compiler.cflags_env())
+        .current_dir(&copy));
+    run(Command::new("make").env("MAKEFLAGS", variable("CARGO_MAKEFLAGS")).current_dir(&copy));
+    copy.join("src/libsodium/.libs")
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_else(|_| panic!("Cargo sets {name} for a build script"))
+}
+
+fn run(command: &mut Command) {
+    assert!(command.status().is_ok_and(|it| it.success()), "{command:?} has failed");
 }

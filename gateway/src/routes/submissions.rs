@@ -243,10 +243,13 @@ fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
 }
 
 fn input(text: &str) -> Result<Input> {
-    Ok(match Input::parse(text)? {
-        Input::Job { job, path } if let Ok(id) = job.parse() => Source::job(id).join(path).into(),
-        other => other,
-    })
+    let input = Input::parse(text)?;
+    if let Input::Job { job, path } = &input
+        && let Ok(id) = job.parse()
+    {
+        return Ok(Source::job(id).join(path).into());
+    }
+    Ok(input)
 }
 
 fn umask(text: &str) -> Result<u32> {

@@ -111,8 +111,8 @@ impl Tier for PersonClient {
             }
             let read = |bytes: Vec<u8>| Record::first(&bytes).ok()?.read::<session::Done>().ok();
             match replied.result.ok().and_then(read) {
-                Some(_) if let Some(wait) = self.second_wait.take() => {
-                    self.next = Some((now + wait, write()));
+                Some(_) if self.second_wait.is_some() => {
+                    self.next = self.second_wait.take().map(|wait| (now + wait, write()));
                 }
                 Some(done) => {
                     let index = LogIndex(done.index);

@@ -75,8 +75,8 @@ impl Invocation<'_> {
             _ if self.task.spec.options.is_transfer => {
                 ("/proc/self/exe".into(), b"remuda".to_vec())
             }
-            (Program::Path(path), _) if let Some(inside) = path.strip_prefix(IN_START_FOLDER) => {
-                let path = self.start.join(OsStr::from_bytes(inside));
+            (Program::Path(path), _) if path.starts_with(IN_START_FOLDER) => {
+                let path = self.start.join(OsStr::from_bytes(&path[IN_START_FOLDER.len()..]));
                 (path.clone(), into_bytes(path))
             }
             // Only the spawn helper sees the folders of this PATH.

@@ -110,8 +110,9 @@ impl<'a> Supervision<'a> {
                     return Err(RunError::Cancelled);
                 }
                 Some(Answer::NotStarted { blame: Blame::Memory, .. })
-                    if let limit @ 1..START_BYTES = self.task.spec.description.memory_bytes =>
+                    if (1..START_BYTES).contains(&self.task.spec.description.memory_bytes) =>
                 {
+                    let limit = self.task.spec.description.memory_bytes;
                     let text = format!("the program cannot start in {limit} bytes of memory");
                     return Err(RunError::Task(Cause::MemoryLimit, text));
                 }

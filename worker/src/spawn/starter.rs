@@ -344,10 +344,11 @@ impl Helper {
                     Some(child) => return self.ended(child, &usage),
                     None => {}
                 },
-                WaitResult::Nobody if let Some((child, usage)) = self.lingering.take() => {
+                WaitResult::Nobody => {
+                    let Some((child, usage)) = self.lingering.take() else { return Ok(()) };
                     return self.ended(child, &usage);
                 }
-                WaitResult::NotYet | WaitResult::Nobody => return Ok(()),
+                WaitResult::NotYet => return Ok(()),
             }
         }
     }
@@ -425,8 +426,8 @@ impl Helper {
                     reason +=
                         " has no such program, or not the interpreter that a script begins with";
                 }
-                if self.entered.is_some() && error.raw_os_error() == Some(libc::ENOEXEC) {
-                    reason += ": the image or environment may be for another processor";
+                if error.raw_os_error() == Some(libc::ENOEXEC) {
+                    reason += ": it may be for another processor, or a script without #!";
                 }
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     reason =

@@ -53,20 +53,19 @@ impl Cluster {
                     ),
                 );
             }
-            JobChange::Forget if let Some(other) = self.dependents_of(id).next() => {
-                let text = format!(
-                    "job {other} waits for job {id} or reads its results: let it finish, or cancel \
-                     it with `remuda cancel {other}`"
-                );
-                return Output::refused(ErrorCode::Invalid, text);
-            }
-            JobChange::Forget if let Some(name) = self.second_name(id) => {
-                let text = format!(
-                    "`--reuse` has also given job {id} the name {name:?}: forget that name first"
-                );
-                return Output::refused(ErrorCode::Invalid, text);
-            }
             JobChange::Forget => {
+                if let Some(other) = self.dependents_of(id).next() {
+                    let text = format!(
+                        "job {other} waits for job {id} or reads its results: let it finish, or cancel \
+                         it with `remuda cancel {other}`"
+                    );
+                    return Output::refused(ErrorCode::Invalid, text);
+                } else if let Some(name) = self.second_name(id) {
+                    let text = format!(
+                        "`--reuse` has also given job {id} the name {name:?}: forget that name first"
+                    );
+                    return Output::refused(ErrorCode::Invalid, text);
+                }
                 let record = job_status(self, id, job, 0, log_time_us);
                 self.forget(id, log_time_us);
                 return Output::Reply { record };

@@ -122,7 +122,9 @@ impl Cluster {
             None if self.access.keys.is_empty() => false,
             Some((KeyRole::PersonalWorker, owner)) if owner == OwnerId::of(&job.owner) => false,
             Some((KeyRole::Worker, _)) if self.access.people.len() <= 1 => false,
-            Some((KeyRole::Worker, _)) if let Some(trust) = trust => *trust.bytes != *SAME_USER,
+            Some((KeyRole::Worker, _)) if trust.is_some() => {
+                trust.is_some_and(|it| *it.bytes != *SAME_USER)
+            }
             _ => {
                 return Err(not_allowed(
                     "this worker serves several people and gets no secrets: start a personal \
