@@ -40,13 +40,11 @@ fn the_examples_of_the_page_on_the_gateway_run() {
     let said = site.ok(&format!(
         "{CURL}TOKEN=$(cat bob); printf 'b\\na\\n' >words.txt\n{example}\ncat sorted.txt"
     ));
-    assert!(
-        said.contains("\"state\":\"done\"")
-            && said.contains("sorting\n")
-            && said.ends_with("a\nb\n"),
-        "{said}"
-    );
-    assert_eq!(said.matches("\"text\":\"text\"").count(), 2, "{said}");
+    let shown = crate::manual::block("docs/guides/http.md", "text", 0) + "a\nb\n";
+    assert_eq!(said.lines().count(), shown.lines().count(), "{said}");
+    for (line, shown) in said.lines().zip(shown.lines()) {
+        assert!(shown.split('…').all(|it| line.contains(it)), "{said}");
+    }
     // Every view works with the gateway's own key, which only reads.
     let paths = "health nodes ring df access names totals events jobs entries?source=name:words.txt jobs/last/{description,explain,map,\
                  failures,report,running,tasks,tasks/0,tasks/0/log,accounting}";

@@ -38,7 +38,7 @@ fn the_examples_run() {
         CommandOutput::of(local.command_of(&example, arguments).output().unwrap()).ok()
     };
     local.shell("mkdir texts; echo one two >texts/a; echo three >'texts/b c'").ok();
-    assert_eq!(run("hello", &[]).lines().last(), Some("hello from task 8"));
+    assert_eq!(run("hello", &[]), crate::manual::block("docs/guides/rust.md", "text", 0));
     assert_eq!(run("pipeline", &["texts"]), "3 words\n");
     assert_eq!(run("counter", &[]), "value: 10\nregister: 10\n");
     let retried = run("retry", &[]);
