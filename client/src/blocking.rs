@@ -4,7 +4,7 @@
 //! [`Pending`], which is also a future and works under any executor.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 
@@ -16,6 +16,7 @@ use proto::time::Duration;
 use crate::completion::{Pending, completion};
 use crate::direct::DirectConnections;
 use crate::error::ClientError;
+use crate::known_files::KnownFiles;
 use crate::logic::answers::{
     Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRun, RootPage, SegmentTasks,
 };
@@ -66,6 +67,7 @@ pub struct Client {
     pub(crate) wholes: Arc<Mutex<Vec<Lineage>>>,
     /// Set in a client that only acts as if it stored and submitted.
     pub(crate) rehearsal: Option<Rehearsal>,
+    known_files: Option<KnownFiles>,
 }
 
 impl Client {
@@ -84,6 +86,15 @@ impl Client {
     /// unreachable.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
+    }
+
+    /// Keeps the digests of large local files in `folder`, and does not read unchanged ones again.
+    pub fn remember_files(&mut self, folder: Option<PathBuf>) {
+        self.known_files = folder.map(KnownFiles);
+    }
+
+    pub(crate) fn plan_of(&self, path: &Path) -> Result<FilePlan, ClientError> {
+        self.known_files.as_ref().map_or_else(|| plan_file(path), |it| it.plan(path))
     }
 
     /// The name of [`Client::set_timeout`] in release 0.1.0.
@@ -126,6 +137,7 @@ impl Client {
             modes: Modes::Exact,
             wholes: Arc::default(),
             rehearsal: None,
+            known_files: None,
         })
     }
 
@@ -172,6 +184,7 @@ impl Client {
             credentials: self.credentials.clone(),
             wholes: Arc::clone(&self.wholes),
             rehearsal: self.rehearsal.clone(),
+            known_files: self.known_files.clone(),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self
         }
@@ -503,7 +516,7 @@ impl Client {
         &self,
         path: &Path,
     ) -> Result<(FileId, u64, PendingResult<PutReport>), ClientError> {
-        let plan = plan_file(path)?;
+        let plan = self.plan_of(path)?;
         let (file, length) = (plan.file, plan.length);
         let source = Box::new(LocalFile(path.to_owned()));
         Ok((file, length, self.begin_put(plan, source)))

@@ -58,6 +58,7 @@ mod direct;
 mod error;
 mod explain;
 pub mod find;
+mod known_files;
 mod lacking;
 mod live;
 mod local;

@@ -12,7 +12,7 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::transfer::PutReport;
 use crate::partial::Partial;
-use crate::source::{LocalFile, Source, plan_file};
+use crate::source::{LocalFile, Source};
 
 /// The interval between progress reports of an upload.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,7 +43,7 @@ impl Client {
         path: &Path,
         progress: &mut dyn FnMut(FileProgress),
     ) -> Result<Stored, ClientError> {
-        let plan = plan_file(path)?;
+        let plan = self.plan_of(path)?;
         let (file, whole) = (plan.file, plan.length);
         let sent = Arc::new(AtomicU64::new(0));
         let source = Counted { source: LocalFile(path.to_owned()), read: Arc::clone(&sent) };

@@ -53,7 +53,10 @@ impl Cluster {
     /// Wraps a client that is set up already.
     #[doc(hidden)]
     #[must_use]
-    pub fn of(client: Client, addresses: Vec<String>) -> Cluster {
+    pub fn of(mut client: Client, addresses: Vec<String>) -> Cluster {
+        // The home of a task is its working folder, whose files may be outputs.
+        let is_task = std::env::var_os("REMUDA_TASK").is_some();
+        client.remember_files(crate::home::cache_folder("files").filter(|_| !is_task));
         let (client, endings) = (SlowDrop::new(client), Endings::default());
         Cluster(Arc::new(Connection { client, addresses, endings }))
     }

@@ -37,6 +37,25 @@ pub enum BlockSource<'a> {
 }
 
 impl FilePlan {
+    /// Returns the plan of a file with several blocks.
+    pub(crate) fn of_manifest(manifest: &Manifest) -> FilePlan {
+        let contents = (0..).map_while(|index| manifest.block(index));
+        let (kind, bytes) = (BlockKind::Content, manifest.encode());
+        let mut blocks = Vec::from_iter(contents.map(|it| SourceBlock {
+            block: it.0,
+            kind,
+            length: it.1 as u64,
+        }));
+        let (kind, digest) = (BlockKind::Manifest, Digest::of(BlockKind::Manifest, &bytes));
+        blocks.push(SourceBlock { block: digest.block_id(), kind, length: bytes.len() as u64 });
+        FilePlan {
+            file: digest.file_id(),
+            length: manifest.length(),
+            blocks,
+            manifest: Some(bytes),
+        }
+    }
+
     /// Returns the location of a block's bytes, or `None` if `index` is past the last block.
     #[must_use]
     pub fn source(&self, index: usize) -> Option<BlockSource<'_>> {
@@ -119,23 +138,12 @@ impl FilePlanner {
             self.end_block();
         }
         let length = self.length;
-        let source = |(index, digest): (usize, &Digest)| {
-            let begin = index as u64 * BLOCK_BYTES as u64;
-            let length = (length - begin).min(BLOCK_BYTES as u64);
-            SourceBlock { block: digest.block_id(), kind: BlockKind::Content, length }
-        };
-        let mut blocks: Vec<SourceBlock> = self.digests.iter().enumerate().map(source).collect();
         if let [only] = self.digests.as_slice() {
+            let blocks =
+                vec![SourceBlock { block: only.block_id(), kind: BlockKind::Content, length }];
             return Ok(FilePlan { file: only.file_id(), length, blocks, manifest: None });
         }
-        let manifest = Manifest::new(length, self.digests)?.encode();
-        let digest = Digest::of(BlockKind::Manifest, &manifest);
-        blocks.push(SourceBlock {
-            block: digest.block_id(),
-            kind: BlockKind::Manifest,
-            length: manifest.len() as u64,
-        });
-        Ok(FilePlan { file: digest.file_id(), length, blocks, manifest: Some(manifest) })
+        Ok(FilePlan::of_manifest(&Manifest::new(length, self.digests)?))
     }
 
     /// Returns the plan of a file in memory.

@@ -130,3 +130,18 @@ fn config_check_refuses_invalid_client_addresses() {
     cluster.says(&check("tcp://127.0.0.1"), 2, "is not an address");
     cluster.says(&check("tcp://127.0.0.1:70000"), 2, "is not an address");
 }
+
+#[test]
+fn an_unchanged_large_file_is_not_read_again_and_a_hidden_edit_is_noticed() {
+    let cluster = Cluster::small();
+    cluster.allow_warning("they stay until the next round agrees");
+    cluster.prints(
+        r#"mkdir in; head -c 20M /dev/urandom >in/a; sleep 2
+           put() { sh -c 'remuda put in in >&2; awk "/^rchar/ { print (\$2 > 20e6) }" /proc/$$/io'; remuda cat name:in/a | cmp - in/a; }
+           put; put
+           touch -r in/a time; echo edited | dd of=in/a conv=notrunc status=none; touch -r time in/a
+           sleep 2; put; put
+           remuda rm in >&2; remuda ring sweep --wait >&2; remuda ring sweep --wait >&2; put >&2"#,
+        "1\n0\n1\n0\n",
+    );
+}

@@ -1,0 +1,132 @@
+//! Remembers the blocks of large local files, so that an unchanged one is not read again. See
+//! `docs/internals/decisions/storage/known-files.md` for the reasons.
+
+use std::fs::{DirBuilder, File, Metadata};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use node::clock::time_of_day;
+use proto::digest::Digest;
+use proto::limits::BLOCK_BYTES;
+use proto::manifest::Manifest;
+use proto::status::BlockKind;
+
+use crate::error::ClientError;
+use crate::logic::files::FilePlan;
+use crate::source::plan_file;
+
+/// A file is remembered once its last change is this old. A further change then has another time, even
+/// on a file system that counts whole seconds.
+const SETTLED_SECONDS: i64 = 2;
+
+/// The file systems on which each change sets a time from this machine's clock: ext4, XFS, Btrfs, ZFS,
+/// F2FS and overlayfs.
+const TRUSTED: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
+
+/// A folder with at most 65,536 entries. Each is a checksum and the manifest of one file.
+#[derive(Clone, Debug)]
+pub(crate) struct KnownFiles(pub(crate) PathBuf);
+
+/// What differs after any change of a file.
+fn state_of(file: &Metadata) -> Vec<u8> {
+    let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
+    let numbers = [file.dev(), file.ino(), file.len()].map(u64::to_le_bytes);
+    [numbers.concat(), times.map(i64::to_le_bytes).concat()].concat()
+}
+
+/// Returns the entry that says that a file in this state has this manifest.
+fn entry_of(state: &[u8], manifest: &[u8]) -> Vec<u8> {
+    let checksum = Digest::of(BlockKind::Content, &[state, manifest].concat()).file_id();
+    [&checksum.0.to_le_bytes(), manifest].concat()
+}
+
+/// Opens a file that is large enough to be remembered, and lies where its state can be trusted.
+fn open_large(path: &Path) -> Option<(File, Metadata)> {
+    path.metadata().ok().filter(|it| it.is_file() && it.len() > BLOCK_BYTES as u64)?;
+    let file = File::open(path).ok()?;
+    let (kind, metadata) = (rustix::fs::fstatfs(&file).ok()?.f_type, file.metadata().ok()?);
+    TRUSTED.contains(&(kind as u32)).then_some((file, metadata))
+}
+
+impl KnownFiles {
+    /// Returns the plan of a local file. It is read only if it is unknown or has changed.
+    pub(crate) fn plan(&self, path: &Path) -> Result<FilePlan, ClientError> {
+        self.plan_at(path, (time_of_day().as_micros() / 1_000_000).cast_signed())
+    }
+
+    fn plan_at(&self, path: &Path, unix_seconds: i64) -> Result<FilePlan, ClientError> {
+        let Some((file, before)) = open_large(path) else { return plan_file(path) };
+        let (place, state) = (self.place_of(&before), state_of(&before));
+        if let Some(known) = read_entry(&place, &state) {
+            return Ok(known);
+        }
+        // A write through a mapping sets the times only if its page was clean.
+        let is_settled =
+            before.ctime() + SETTLED_SECONDS <= unix_seconds && file.sync_data().is_ok();
+        let plan = plan_file(path)?;
+        let is_same = path.metadata().is_ok_and(|after| state_of(&after) == state);
+        if let Some(manifest) = plan.manifest.as_ref().filter(|_| is_settled && is_same) {
+            // Without its entry, the file is only read again.
+            _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+            _ = std::fs::write(place, entry_of(&state, manifest));
+        }
+        Ok(plan)
+    }
+
+    fn place_of(&self, file: &Metadata) -> PathBuf {
+        let identity = [file.dev(), file.ino()].map(u64::to_le_bytes).concat();
+        self.0.join(format!("{:04x}", Digest::of(BlockKind::Content, &identity).file_id().0 as u16))
+    }
+}
+
+fn read_entry(place: &Path, state: &[u8]) -> Option<FilePlan> {
+    let entry = std::fs::read(place).ok()?;
+    let manifest = entry.get(size_of::<u128>()..).filter(|it| entry_of(state, it) == entry)?;
+    Some(FilePlan::of_manifest(&Manifest::decode(manifest).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::logic::files::FilePlanner;
+
+    #[test]
+    fn only_a_settled_and_unchanged_file_is_known() {
+        let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
+        let folder = folder.unwrap();
+        let (known, path) = (KnownFiles(folder.path().join("known")), folder.path().join("large"));
+        std::fs::write(&path, vec![1; BLOCK_BYTES + 1]).unwrap();
+        let file = File::options().write(true).open(&path).unwrap();
+        let (first, true_plan) = (file.metadata().unwrap(), plan_file(&path).unwrap());
+        let (place, late) = (known.place_of(&first), first.ctime() + SETTLED_SECONDS);
+        assert_eq!(known.plan_at(&path, late - 1).unwrap(), true_plan);
+        assert!(!place.exists(), "a change within the clock's tick could go unnoticed");
+        assert_eq!(known.plan_at(&path, late).unwrap(), true_plan);
+        if open_large(&path).is_none() {
+            return assert!(!place.exists());
+        }
+        assert_eq!(read_entry(&place, &state_of(&first)).as_ref(), Some(&true_plan));
+
+        // A planted entry shows whether the file is read.
+        let planted = FilePlanner::plan(&vec![2; BLOCK_BYTES + 1]).unwrap();
+        let entry = entry_of(&state_of(&first), planted.manifest.as_ref().unwrap());
+        for damaged in
+            [&entry[..entry.len() - 1], &entry[..3], &[&[!entry[0]], &entry[1..]].concat()]
+        {
+            std::fs::write(&place, damaged).unwrap();
+            assert_eq!(known.plan_at(&path, late).unwrap(), true_plan);
+        }
+        std::fs::write(&place, entry).unwrap();
+        assert_eq!(known.plan_at(&path, late).unwrap(), planted);
+
+        // The clock here is false, so the edit must wait for the next tick.
+        while state_of(&file.metadata().unwrap()) == state_of(&first) {
+            file.write_all_at(&[3], 7).unwrap();
+            file.set_modified(first.modified().unwrap()).unwrap();
+        }
+        let edited = known.plan_at(&path, late).unwrap();
+        assert!(edited == plan_file(&path).unwrap() && edited != true_plan);
+    }
+}
