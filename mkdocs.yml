@@ -15,6 +15,12 @@ theme:
       scheme: slate
       toggle: { icon: lucide/moon, name: Switch to light }
 
+extra_css: [site.css]
+
+# Flags and variables stay whole words.
+plugins:
+  - search: { separator: '[\s,:!=\[\]()\\"`/$]+|(?<!\w)-+|\.(?!\d)' }
+
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

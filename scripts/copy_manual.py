@@ -13,6 +13,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 DOCS, COPY = ROOT / "docs", ROOT / "target/manual"
 
+# The pages for developers would push those for users out of the first results.
+NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n"
+
 
 def with_outside_links(page: Path, url: str) -> str:
     def link(found: re.Match[str]) -> str:
@@ -26,4 +29,6 @@ if __name__ == "__main__":
     shutil.rmtree(COPY, ignore_errors=True)
     shutil.copytree(DOCS, COPY)
     for page in DOCS.rglob("*.md"):
-        (COPY / page.relative_to(DOCS)).write_text(with_outside_links(page, sys.argv[1]))
+        path = page.relative_to(DOCS)
+        head = NOT_SEARCHED if path.parts[0] == "internals" or path.stem == "protocol" else ""
+        (COPY / path).write_text(head + with_outside_links(page, sys.argv[1]))

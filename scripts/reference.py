@@ -155,7 +155,8 @@ def member(path: str, value: Any) -> Iterator[str]:
     yield f"{'#' * (path.count('.') + 2)} `{path}`"
     is_error = isinstance(value, type) and issubclass(value, BaseException)
     if callable(value) and not is_error:
-        signature = re.sub(r"^\(self(, )?", "(", str(inspect.signature(value))).replace("'", "")
+        signature = re.sub(r"^\(self(, )?", "(", str(inspect.signature(value)))
+        signature = re.sub(r"(?:(?<=: )|(?<=-> ))'(.*?)'", r"\1", signature)
         yield f"```python\n{path}{re.sub(r'<.*?>', '...', signature)}\n```"
     for paragraph in (inspect.getdoc(value) or "").split("\n\n"):
         is_laid_out = re.search(r"(?m)^(>>>| {2}|- )", paragraph)
@@ -187,7 +188,7 @@ def main(folder: Path) -> None:
             "Options of a job",
             "Each row is one option: a flag of `remuda submit`, a keyword of `Client.submit_command`,\n"
             "a field of `POST /api/v1/jobs`, and a method of `Command`. In a job file, the key is the\n"
-            "flag without its dashes. An empty cell means that this front end lacks the option; HTTP\n"
+            "flag without its leading `--`. An empty cell means that this front end lacks the option; HTTP\n"
             "never names local files.",
             options(api),
         ),

@@ -239,18 +239,18 @@ impl From<FindError> for Error {
                     several.iter().map(|it| format!("\n  --cluster {}", it.folder.display()));
                 invalid.with_hint(format!("one of{}", lines.collect::<String>()))
             }
-            FindError::Unknown(given)
-                if given.contains("://")
-                    && let Some(expected) = given
-                        .split(',')
-                        .find_map(|it| node::config::check_address(it.trim()).err()) =>
-            {
-                invalid.with_hint(format!("write {expected}"))
-            }
-            FindError::Unknown(_) => invalid.with_hint(format!(
-                "--cluster and {VARIABLE} accept node addresses, a cluster folder, a \
+            FindError::Unknown(given) => {
+                let mut addresses = given.split(',').filter(|_| given.contains("://"));
+                invalid.with_hint(
+                    match addresses.find_map(|it| node::config::check_address(it.trim()).err()) {
+                        Some(expected) => format!("write {expected}"),
+                        None => format!(
+                            "--cluster and {VARIABLE} accept node addresses, a cluster folder, a \
                 file, or a name from ~/.config/remuda"
-            )),
+                        ),
+                    },
+                )
+            }
             FindError::Read { .. } | FindError::File { .. } | FindError::NotOurs(_) => invalid,
         }
     }

@@ -19,9 +19,9 @@ use crate::source::plan_file;
 /// on a file system that counts whole seconds.
 const SETTLED_SECONDS: i64 = 2;
 
-/// The file systems on which each change sets a time from this machine's clock: ext4, XFS, Btrfs, ZFS,
-/// F2FS and overlayfs.
-const TRUSTED: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
+/// The file systems on which each change sets a time from this machine's clock: ext4, XFS, Btrfs, ZFS
+/// and F2FS.
+const TRUSTED: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010];
 
 /// A folder with at most 65,536 entries. Each is a checksum and the manifest of one file.
 #[derive(Clone, Debug)]

@@ -17,7 +17,8 @@ use proto::description::{
 
 use crate::source::plan_file;
 
-const SCRIPT_EXTENSIONS: [&str; 10] = ["py", "sh", "bash", "R", "r", "pl", "rb", "jl", "js", "awk"];
+const SCRIPT_EXTENSIONS: [&str; 11] =
+    ["py", "sh", "bash", "R", "r", "pl", "pm", "rb", "jl", "js", "awk"];
 
 /// The files in these folders differ from machine to machine.
 const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys"];
@@ -29,7 +30,7 @@ pub(crate) const SCRIPT_BYTES: u64 = 1 << 20;
 const SEARCHED_ARGUMENTS: usize = 100_000;
 
 /// The variables with a task's number.
-const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
+pub(crate) const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
 
 /// The paths of this machine that a command names, itself or through its scripts.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,8 @@ pub(crate) struct NamedFiles {
     programs: BTreeSet<PathBuf>,
     /// All absolute paths.
     outside: BTreeSet<PathBuf>,
+    /// True if the command or a script has `REMUDA_LINE`.
+    pub(crate) reads_line: bool,
 }
 
 impl NamedFiles {
@@ -91,6 +94,7 @@ impl NamedFiles {
 
     /// Reads a text roughly as a shell would.
     fn add_words(&mut self, text: &[u8]) {
+        self.reads_line |= has(text, "REMUDA_LINE");
         let home = [std::env::var_os("HOME").unwrap_or_default().as_bytes(), b"/"].concat();
         let homes = ["~/", "$HOME/", "${HOME}/"].map(|it| (it, &home[..]));
         let text = substitute(text, &homes, usize::MAX).unwrap_or_default();
@@ -169,7 +173,7 @@ pub(crate) fn local_start<'a>(options: &'a Options, labels: &'a Labels) -> Optio
 }
 
 fn ends_word(byte: &u8) -> bool {
-    byte.is_ascii_whitespace() || b";|&()<>'\"`=,:{}*".contains(byte)
+    byte.is_ascii_whitespace() || b"\0;|&()<>'\"`=,:{}*".contains(byte)
 }
 
 /// Splits a text roughly as a shell would.

@@ -38,19 +38,18 @@ impl Client {
         if used.is_empty() {
             return None;
         }
-        let (all, old) = (self.secret_entries().ok()?, self.first_maker(job).ok()?);
+        let (all, old) = (self.secret_entries().ok()?, self.whole(job).ok()?);
         let is_newer = |entry: &SecretEntry| match entry.since_us {
             // Masters before 0.4.0 tell only ages. That of the job was read later, so a doubt gives a note.
-            0 => entry.age_us < old.age.0,
-            since_us => since_us > old.submitted.0,
+            0 => entry.age_us < old.summary().age.0,
+            since_us => since_us > old.oldest_result_us(),
         };
         let newer = all.into_iter().filter(|(name, entry)| used.contains(name) && is_newer(entry));
         let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
         (!names.is_empty()).then(|| {
             format!(
-                "the secret {names} was set again since job {} began, but values are not compared; \
-                 if the results depend on it, compute them again",
-                old.job
+                "the secret {names} was set again, and job {job} may have results from before; values are not \
+                 compared, so if the results depend on it, run the job once without reuse"
             )
         })
     }

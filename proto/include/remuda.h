@@ -190,6 +190,7 @@ struct part_entry {
     uint64_t overtaken_count;
     uint64_t result_us;
     uint64_t reused_count;
+    uint64_t oldest_us;
     uint64_t blocked_count;
     uint8_t may_reuse;
     uint8_t has_overtaken;
@@ -2479,6 +2480,7 @@ struct reuse_submit {
     struct generic_message header;
     struct envelope envelope;
     uint64_t session_index;
+    uint64_t oldest_us;
     uint64_t submit_length;
     uint64_t run_count;
 };
@@ -3129,7 +3131,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 75, "packed");
+static_assert(sizeof(struct part_entry) == 83, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
@@ -3339,6 +3341,6 @@ static_assert(sizeof(struct job_reuse) == 90, "packed");
 static_assert(sizeof(struct retry_tasks) == 89, "packed");
 static_assert(sizeof(struct task_cancel) == 89, "packed");
 static_assert(sizeof(struct job_trouble) == 89, "packed");
-static_assert(sizeof(struct reuse_submit) == 81, "packed");
+static_assert(sizeof(struct reuse_submit) == 89, "packed");
 
 #endif

@@ -443,6 +443,10 @@ class Fingerprint:
                 around[_INPUT + path] = stamp
         return Record(parts, around)
 
+    def may_use_index(self) -> bool:
+        """True if the recorded code seems to read the position of its call."""
+        return {"current_task", "index"} <= self._walk.words
+
     def doubts(self) -> list[str]:
         """Names the parts whose digests will be others in the next run."""
         return [f"{label} ({kind})" for label, kind in self._walk.doubts.items()]

@@ -294,10 +294,10 @@ class NamedMap:
             )
 
 
-def warn_of_newer_secrets(connection: Connection, old: str | None, options: Options) -> None:
-    """`old` is a job whose results are kept."""
+def warn_of_newer_secrets(connection: Connection, job: str, options: Options) -> None:
+    """Warns if `job` has results from before a change of its secrets."""
     used = options.secrets
-    if old and used and (note := connection.jobs.note_of_newer_secrets(old, used)):
+    if used and (note := connection.jobs.note_of_newer_secrets(job, used)):
         warn(note)
 
 

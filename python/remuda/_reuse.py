@@ -65,6 +65,7 @@ class ReusingMap:
                 "reuse cannot compare the files of in_place: use workdir, or upload them"
             )
         self._connection, self._name, self._options = connection, name, options
+        self._by = str(options.reuse)
         self._native = _native.Reuse(connection.native)
         self._namesakes = self._native.namesakes(name, options.owner)
         # The parts that an earlier run has completed.
@@ -92,6 +93,8 @@ class ReusingMap:
                 f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each "
                 f"time, so it computes {self._name!r} again. Make that value inside the function"
             )
+        if self._by == "rows" and taken.fingerprint.may_use_index():
+            self._by = "tasks"
         contents = {"record": json.dumps(vars(record)).encode(), "prints": prints}
         mark: Mark = {name: self._store(calls, it) for name, it in contents.items()}
         mark["after"] = list(calls.after)
@@ -154,7 +157,7 @@ class ReusingMap:
     ) -> list[Part]:
         job, earlier = str(uuid.uuid4()), [_files(*it) for it in old.items()]
         while True:
-            reused = self._native.take(job, prints, str(self._options.reuse), earlier)
+            reused = self._native.take(job, prints, self._by, earlier)
             mark["tokens"] = self._store(calls, tokens) if (tokens := reused.tokens()) else None
             try:
                 calls.submit(job, self._name, reuse=(mark, reused))
@@ -162,7 +165,7 @@ class ReusingMap:
             except ClusterError as error:
                 if error.code != "lapsed":
                     raise
-        warn_of_newer_secrets(self._connection, reused.oldest_source(), self._options)
+        warn_of_newer_secrets(self._connection, job, self._options)
         count, *others = reused.counts()
         changes, edits = remarks
         new = f"again because {changes}" if changes else "new or changed" if old else "new"
@@ -170,6 +173,10 @@ class ReusingMap:
         counts = zip((len(calls) - count - sum(others), *others), words)
         line = [f"{self._name}: {count} of {len(calls)} calls reused"]
         line.append(", ".join(f"{it} {what}" for it, what in counts if it))
+        if old and self._by != str(self._options.reuse) and count < len(calls):
+            line.append(
+                "a moved item counts as new, because the function reads current_task().index"
+            )
         if count and edits:
             line.append(f"edits of {edits} do not count, as no call seems to reach them")
         line += [

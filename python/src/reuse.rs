@@ -70,10 +70,6 @@ impl Reused {
         PyBytes::new(py, &self.0.tokens)
     }
 
-    fn oldest_source(&self) -> Option<String> {
-        self.0.oldest_source.map(|it| it.to_string())
-    }
-
     /// Returns the numbers of calls that are reused, have failed, were not finished, and are lost.
     fn counts(&self) -> (u64, u64, u64, u64) {
         (self.0.reused_count, self.0.failed_count, self.0.unfinished_count, self.0.lost_count)

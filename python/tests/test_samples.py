@@ -8,6 +8,8 @@ import fsspec
 import pandas
 import pytest
 
+import remuda
+
 COUNTED = """
     def noted(stage, item):
         with open(os.environ["HERE"] + "/ran", "a") as file:
@@ -134,6 +136,15 @@ def test_kept_results_name_a_secret_that_was_set_again(client, how, tmp_path):
     for items in [(-1,), (-1, -2)][: 2 if how else 1]:
         with pytest.warns(Warning, match="the secret KEPT was set again"):
             assert run(*items) == [-it for it in items]
+
+
+def test_a_call_that_reads_its_position_runs_again_when_it_moves(client, tmp_path):
+    def numbered(item):
+        return item, remuda.current_task().index
+
+    for items in ("ab", "zab"):
+        job = client.options(reuse="rows").map(numbered, items, name=str(tmp_path))
+        assert list(job) == list(zip(items, range(3)))
 
 
 def test_a_changed_file_of_the_cluster_counts(client, tmp_path, capsys):

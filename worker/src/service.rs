@@ -234,10 +234,10 @@ fn process_limit(worker: &WorkerConfig, slot_count: u32) -> ProcessLimit {
 
 /// Returns the worker's capacity, using the machine's values for settings that are not given.
 fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerParams> {
-    let slot_count = match worker.slots {
-        0 if let Some(count) = allocation.cpu_count => count,
-        0 => u32::try_from(std::thread::available_parallelism()?.get()).unwrap_or(u32::MAX),
-        slots => slots,
+    let slot_count = match (worker.slots, allocation.cpu_count) {
+        (0, Some(count)) => count,
+        (0, None) => u32::try_from(std::thread::available_parallelism()?.get()).unwrap_or(u32::MAX),
+        (slots, _) => slots,
     };
     Ok(WorkerParams {
         slot_count,

@@ -151,7 +151,7 @@ impl Transfers<'_> {
         let has_version = |it: &Object| it.tag.is_some() || it.length == Some(0);
         let key = match pieces {
             [] => return Ok(Vec::new()),
-            [(from, _)] if let key @ Some(_) = key_of_digest(from) => key,
+            [(from, _)] if key_of_digest(from).is_some() => key_of_digest(from),
             _ if !pieces.iter().all(|it| has_version(&it.1.object)) => None,
             _ => Some(postcard::to_stdvec(&Vec::from_iter((0..tasks.len()).map(order)))?),
         };

@@ -154,12 +154,14 @@ impl Job {
                 let found = attempts.iter().find(|it| it.number == number);
                 client.attempt_streams(found.ok_or(Error::new(ErrorKind::NotFound, text))?)?
             }
-            None if TaskState::of(state()?) == TaskState::Queued
-                && let Some(live) = self.live_tail(part, position, kind)? =>
-            {
-                return Ok(live);
+            None => {
+                if TaskState::of(state()?) == TaskState::Queued
+                    && let Some(live) = self.live_tail(part, position, kind)?
+                {
+                    return Ok(live);
+                }
+                self.recorded(part, position)?.1
             }
-            None => self.recorded(part, position)?.1,
         };
         let Some(output) = outputs.iter().find(|it| it.kind == kind) else {
             return Ok(Tail::default());

@@ -324,6 +324,14 @@ impl Lineage {
         self.parts[0].entry.reused_count
     }
 
+    /// Returns the log time after which all its results were computed, also the reused ones.
+    pub(crate) fn oldest_result_us(&self) -> u64 {
+        match self.parts[0].entry.oldest_us {
+            0 => self.parts[0].summary.submitted.0,
+            oldest_us => oldest_us,
+        }
+    }
+
     /// Returns the place of its submission in the masters' log.
     #[must_use]
     pub fn log_index(&self) -> u64 {

@@ -288,7 +288,9 @@ impl CheckedDraft {
             && self.task_count <= ReuseBy::TASKS
         {
             let (tasks, columns) = (self.tasks().ok()?, self.options().columns.as_deref());
-            let patterns = Vec::from_iter(arguments.iter().filter(|it| it.contains(&b'{')));
+            let mut patterns = Vec::from_iter(arguments.iter().map(Vec::as_slice));
+            patterns.retain(|it| it.contains(&b'{'));
+            patterns.extend(named.reads_line.then_some(&b"{line}"[..]));
             let origins = tasks.origins.iter().cloned().flatten();
             let values = origins.map(|origin| tasks.values(origin, columns));
             named.add_example(values.flat_map(|values| {

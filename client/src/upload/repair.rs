@@ -38,6 +38,15 @@ impl Client {
     where
         E: From<ClientError> + From<DraftError>,
     {
+        let mut notes = self.apply_repair::<E>(draft, repair)?;
+        notes.extend(self.note_of_new_numbers(draft));
+        Ok(notes)
+    }
+
+    fn apply_repair<E>(&self, draft: &mut RetryDraft, repair: &Repair) -> Result<Vec<String>, E>
+    where
+        E: From<ClientError> + From<DraftError>,
+    {
         let mut notes = Vec::from_iter(stored_note(draft, repair).map(str::to_owned));
         if repair.command.is_none() && repair.workdir.is_none() && repair.variables.is_empty() {
             return Ok(notes);

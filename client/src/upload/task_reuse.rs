@@ -75,7 +75,8 @@ impl Client {
                 let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
                 if self.rehearsal.is_none() {
                     let runs = self.copy_results(job, &mut comparison.origins)?;
-                    self.submit_with_runs(Submission { job, ..submission.clone() }, &runs, round)?;
+                    let submission = Submission { job, ..submission.clone() }.with_files_of(round);
+                    self.submit_with_runs(submission, &runs, comparison.origins.oldest_us())?;
                 }
                 notes.extend(comparison.notes(name));
                 earlier.add(job, comparison.origins);
@@ -94,40 +95,28 @@ impl Client {
             .collect())
     }
 
-    /// Returns the oldest job that may have computed a result of `job`: going back through the jobs of
-    /// its name, the first that reused no task.
-    pub(crate) fn first_maker(&self, job: JobId) -> Result<JobSummary, ClientError> {
-        let mut maker = self.whole(job)?;
-        if maker.reused_count() > 0 {
-            let JobSummary { name, owner, submitted, .. } = maker.summary();
-            let all = self.namesakes(&name, self.user_of(&owner))?;
-            for older in all.into_iter().filter(|it| it.summary().submitted < submitted) {
-                if maker.reused_count() > 0 {
-                    maker = older;
-                }
-            }
-        }
-        Ok(maker.summary())
-    }
-
     /// Submits the job for which [`Client::reuse_calls`] has stored results.
     pub fn submit_with_calls(
         &self,
         submission: Submission,
         reused: &ReusedCalls,
     ) -> Result<(), ClientError> {
-        self.submit_with_runs(submission, &reused.runs, reused.round)
+        self.submit_with_runs(
+            submission.with_files_of(reused.round),
+            &reused.runs,
+            reused.oldest_us,
+        )
     }
 
     fn submit_with_runs(
         &self,
         submission: Submission,
         runs: &[ReusedRun],
-        round: u64,
+        oldest_us: u64,
     ) -> Result<(), ClientError> {
-        let submit = Request::Submit(submission.with_files_of(round));
+        let submit = Request::Submit(submission);
         let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
-        let accepted = self.ask(&ReuseSubmit::default(), &parts);
+        let accepted = self.ask(&ReuseSubmit { oldest_us, ..ReuseSubmit::default() }, &parts);
         if accepted.as_ref().is_err_and(ClientError::is_lapsed) {
             self.ring()?;
         }

@@ -66,6 +66,8 @@ item! {
         result_us: u64,
         /// Tasks that were done from the start, with the results of earlier jobs.
         reused_count: u64,
+        /// `oldest_us` of its `reuse_submit`, or 0.
+        oldest_us: u64,
         /// Tasks that wait for the tasks with their numbers in other jobs.
         blocked_count: u64,
         /// 1 if the job has come by `reuse_submit`.
@@ -251,6 +253,9 @@ message! {
     ReuseSubmit {
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
+        /// Log time in microseconds at which the oldest job was submitted that may have computed one of the
+        /// results, or 0.
+        oldest_us: u64,
         /// Bytes of `submit`.
         submit_length: u64,
         /// Number of `runs`.

@@ -241,8 +241,8 @@ fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
 #[test]
 fn a_job_that_reads_results_avoids_a_released_worker_once_it_has_a_choice() {
     let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
-    // A worker that has just left still counts as a choice for a minute.
-    lab.site.await_ok("remuda nodes forget worker-1");
+    // Otherwise the balancer waits a minute for the newer worker that has just left.
+    lab.site.restart("balancer-1");
     lab.site.ok("submit --name a -- seq 5000000; submit --stdin job:a/0/stdout -- true");
     lab.site.await_ok("remuda health | grep '1 before 0.4.0'");
     lab.site.ok("remuda submit --name parts --input a=job:a -- sh -c 'cat $REMUDA_PARTS/a'");

@@ -349,14 +349,18 @@ fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
     );
     cluster.prints(
         r#"again() { submit --name n --reuse=rows --param f=here,$PWD/one --param n=$1 -- echo {f} 2>&1 | grep -c 'one, outside' || true; }
-           again 1; again 1,2; again 1,2"#,
-        "0\n1\n1\n",
+           again 1; again 1,2; again 1,2
+           printf 'true\ncat %s\n' $PWD/one >commands
+           for _ in 1 2; do submit --reuse --each-line commands -- sh -c 'eval "$REMUDA_LINE"'; done 2>&1 | grep -c 'one, outside'"#,
+        "0\n1\n1\n1\n",
     );
     cluster.prints(
         "again() { submit $@ --secret S -- true 2>&1 | grep -c 'S was set again' || true; }
          echo 1 | remuda secret set S >&2; again --reuse; again --reuse; again --name s --reuse=tasks
-         echo 2 | remuda secret set S >&2; again --reuse; for last in 1 2 2; do again --name s --reuse=tasks --array 0-$last; done
+         echo 2 | remuda secret set S >&2; again --reuse; first=$(remuda status s --json | cut -d '\"' -f 4)
+         for array in 5-5 0-1 0-2; do again --name s --reuse=tasks --array $array; done
+         remuda forget $first >&2; for array in 0-2 0-3; do again --name s --reuse=tasks --array $array; done
          for last in 1 2; do again --name s --reuse=tasks --env OTHER=1 --array 0-$last; done",
-        "0\n0\n0\n1\n1\n1\n1\n0\n0\n",
+        "0\n0\n0\n1\n0\n1\n1\n1\n1\n0\n0\n",
     );
 }

@@ -185,4 +185,11 @@ fn rows_keep_their_numbers_if_any_script_reads_them() {
              moved m --workdir many -- true; moved unread --workdir v -- true; } | cut -c1 | xargs"#,
         "0 0 0 0 1\n",
     );
+    cluster.prints(
+        r#"moved() { for s in "$2" "z,$2"; do submit --name $1 --reuse=rows --param "s=$s" -- echo {s}; done 2>&1; }
+           moved row 'a $REMUDA_INDEX' | grep -c '1 rows have moved; they count as new'
+           moved hidden a | grep -c '1 results are from another $REMUDA_INDEX'
+           submit --name r --array 0-1 --workdir w -- sh -c 'exit $REMUDA_TASK' 2>/dev/null || remuda retry r --failed 2>&1 | grep -c 'from 0 again'"#,
+        "1\n1\n1\n",
+    );
 }

@@ -135,6 +135,9 @@ fn config_check_refuses_invalid_client_addresses() {
 fn an_unchanged_large_file_is_not_read_again_and_a_hidden_edit_is_noticed() {
     let cluster = Cluster::small();
     cluster.allow_warning("they stay until the next round agrees");
+    let kind = cluster.shell("stat --file-system --format %t .").ok();
+    let is_trusted =
+        ["ef53", "58465342", "9123683e", "2fc12fc1", "f2f52010"].contains(&kind.trim());
     cluster.prints(
         r#"mkdir in; head -c 20M /dev/urandom >in/a; sleep 2
            put() { sh -c 'remuda put in in >&2; awk "/^rchar/ { print (\$2 > 20e6) }" /proc/$$/io'; remuda cat name:in/a | cmp - in/a; }
@@ -142,6 +145,6 @@ fn an_unchanged_large_file_is_not_read_again_and_a_hidden_edit_is_noticed() {
            touch -r in/a time; echo edited | dd of=in/a conv=notrunc status=none; touch -r time in/a
            sleep 2; put; put
            remuda rm in >&2; remuda ring sweep --wait >&2; remuda ring sweep --wait >&2; put >&2"#,
-        "1\n0\n1\n0\n",
+        if is_trusted { "1\n0\n1\n0\n" } else { "1\n1\n1\n1\n" },
     );
 }

@@ -28,6 +28,7 @@ pub struct EarlierCalls {
 pub struct ReusedCalls {
     pub(super) runs: Vec<ReusedRun>,
     pub(super) round: u64,
+    pub(super) oldest_us: u64,
     /// The content of [`EarlierCalls::tokens`]; empty if nothing is reused.
     pub tokens: Vec<u8>,
     pub reused_count: u64,
@@ -35,8 +36,6 @@ pub struct ReusedCalls {
     pub failed_count: u64,
     pub unfinished_count: u64,
     pub lost_count: u64,
-    /// The oldest job from which a result is taken.
-    pub oldest_source: Option<JobId>,
 }
 
 fn numbers(bytes: &[u8]) -> Vec<Print> {
@@ -173,7 +172,7 @@ impl Client {
             failed_count: count(Why::Failed),
             unfinished_count: count(Why::Unfinished),
             lost_count: count(Why::Lost) + count(Why::Scattered),
-            oldest_source: origins.oldest_source(),
+            oldest_us: origins.oldest_us(),
             runs,
             round,
         })

@@ -17,6 +17,9 @@ use crate::upload::reuse::has_missed_results;
 use crate::upload::task_list::JobTasks;
 
 pub(super) const NOT_COMPARED: &str = "programs on the workers are not compared";
+const NUMBER_USED: &str =
+    "they count as new, because the job seems to use {index}, $REMUDA_INDEX or $REMUDA_TASK";
+const NUMBER_COMPARED: &str = "if the program ignores $REMUDA_INDEX, reuse by rows takes them too";
 const MORE_REPLICAS: &str = "the storage nodes make the further replicas of large reused outputs afterwards; until then `remuda check` lists them";
 
 /// A task of the new job, and the one of an old job that has its row.
@@ -27,8 +30,10 @@ pub(super) struct Comparison {
     pub(super) origins: Origins,
     /// The first example of a reason.
     examples: BTreeMap<Why, String>,
-    /// The rows that the newest job has in other places.
-    moved_count: usize,
+    /// The remark on rows that run because the newest job has them in other places.
+    moved: Option<String>,
+    /// True if a row may take the result of one with another number.
+    rows_may_move: bool,
     /// Remarks that follow the counts.
     remarks: Vec<String>,
     /// True if the program is one of the workers.
@@ -69,7 +74,8 @@ impl Comparison {
                 sources: old.to_vec(),
             },
             examples: BTreeMap::new(),
-            moved_count: 0,
+            moved: None,
+            rows_may_move: !with_index,
             remarks: Vec::new(),
             is_installed,
         };
@@ -84,12 +90,13 @@ impl Comparison {
                 tasks => tasks?,
             };
             let mut pairs = paired(&rows, &sorted_rows(&old_tasks, with_index));
-            if source == 0 && by == ReuseBy::Tasks && tasks.list.is_some() {
+            if source == 0 && with_index && tasks.list.is_some() {
                 let anywhere = paired(&sorted_rows(&tasks, false), &sorted_rows(&old_tasks, false));
-                if anywhere.len() > pairs.len()
-                    && !new.version.uses_index(&submission.program, &mut new.trees)?
-                {
-                    all.moved_count = anywhere.len() - pairs.len();
+                if let count @ 1.. = anywhere.len().saturating_sub(pairs.len()) {
+                    let is_used = by == ReuseBy::Rows
+                        || new.version.uses_index(&submission.program, &mut new.trees)?;
+                    let why = if is_used { NUMBER_USED } else { NUMBER_COMPARED };
+                    all.moved = Some(format!("{count} rows have moved; {why}"));
                 }
             }
             pairs.retain(|it| matches!(all.origins.fates[it.0 as usize], Fate::Runs(_)));
@@ -250,15 +257,17 @@ impl Comparison {
         if !counts.is_empty() {
             line += &format!("; {}", Vec::from_iter(counts.iter().map(reason)).join(", "));
         }
+        // No search finds every use of the number, such as one inside an archive.
+        let has_moved =
+            |it: &(u32, &Fate)| matches!(*it.1, Fate::Reused { task, .. } if task != it.0);
+        let moved_count = (0..).zip(&self.origins.fates).filter(has_moved).count();
+        if self.rows_may_move && moved_count > 0 {
+            line += &format!("; {moved_count} results are from another $REMUDA_INDEX");
+        }
         if reused > 0 && self.is_installed {
             line += &format!("; {NOT_COMPARED}");
         }
-        let moved = (self.moved_count > 0 && counts.contains_key(&Why::New)).then(|| {
-            format!(
-                "{} rows have moved; if the program ignores $REMUDA_INDEX, reuse by rows takes them too",
-                self.moved_count
-            )
-        });
+        let moved = self.moved.clone().filter(|_| counts.contains_key(&Why::New));
         [line].into_iter().chain(moved).chain(self.remarks.iter().cloned()).collect()
     }
 }

@@ -1,16 +1,20 @@
-//! Finds out if the tasks of a job depend on their numbers, so that `--reuse=rows` must not move them.
+//! Finds out if the tasks of a job depend on their numbers, which `--reuse=rows` and retries change.
 
 use std::collections::BTreeMap;
 
-use proto::description::{Input, InputSource, Program, Runtime};
+use proto::description::{Input, InputSource, JobDescription, Options, Program, Runtime};
 use proto::ids::FileId;
 use proto::tree::{Folder, Node};
 
 use super::version::{Trees, Version};
+use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::named_files::{SCRIPT_BYTES, has, has_name_of_script, number_in, path_of, words};
+use crate::named_files::{
+    NUMBERS, SCRIPT_BYTES, has, has_name_of_script, number_in, path_of, words,
+};
+use crate::retry::RetryDraft;
 
-/// The most files of a job that are read. With more, the tasks count as depending on their numbers.
+/// The most files of a job that are read.
 const READ_FILES: usize = 2_000;
 
 /// The small files that all tasks have.
@@ -53,70 +57,105 @@ impl SharedFiles {
     }
 
     fn add_named(&mut self, text: &[u8]) {
-        for name in words(text).chain([text]).filter_map(|it| it.rsplit(|it| *it == b'/').next()) {
+        // A name may follow a flag at once, as in `awk -fprogram`.
+        let attached = words(text).filter_map(|it| it.strip_prefix(b"-")?.get(1..));
+        let paths = words(text).chain(attached).chain([text]);
+        for name in paths.filter_map(|it| it.rsplit(|it| *it == b'/').next()) {
             self.to_read.extend(self.others.remove(name).unwrap_or_default());
         }
     }
 }
 
 impl Version<'_> {
-    /// Returns true if the command, or a script that all tasks have, shows that they depend on their numbers.
+    /// Returns true if the command, a row, or a script that all tasks have shows that they depend on their
+    /// numbers, or if there are too many scripts to tell.
     pub(super) fn uses_index(
         &self,
         script: &[u8],
         trees: &mut Trees<'_>,
     ) -> Result<bool, ClientError> {
-        let Runtime::Command { program, arguments } = &self.job.runtime else { return Ok(true) };
+        let Runtime::Command { arguments, .. } = &self.job.runtime else { return Ok(true) };
         let outputs = self.job.outputs.iter().map(String::as_bytes);
-        let patterns = arguments.iter().map(Vec::as_slice).chain(outputs);
-        let values = self.job.environment.iter().map(|it| it.1.as_bytes());
-        let mut texts = Vec::from_iter(patterns.clone().chain(values).chain([script]));
-        if patterns.into_iter().any(|it| has(it, "{index}"))
-            || texts.iter().any(|it| number_in(it).is_some())
-        {
-            return Ok(true);
+        let mut patterns = arguments.iter().map(Vec::as_slice).chain(outputs);
+        Ok(patterns.any(|it| has(it, "{index}"))
+            || self.tasks.list.as_ref().is_some_and(|it| number_in(&it.text).is_some())
+            || mentions((&self.job, &self.options, script), &NUMBERS, trees)? != Some(false))
+    }
+}
+
+impl Client {
+    /// Warns if the tasks of a retry read a number that differs from their first one.
+    pub(crate) fn note_of_new_numbers(&self, retry: &RetryDraft) -> Option<String> {
+        let tasks = &retry.description.retry.as_ref()?.tasks;
+        if matches!(&tasks[..], [only] if only.start == 0) {
+            return None;
         }
-        let mut files = self.shared_files(trees)?;
-        match program {
-            Program::File(file) if script.is_empty() => files.to_read.push(*file),
-            Program::Path(path) => texts.push(path),
+        let job = (&retry.description, &retry.options, &retry.script[..]);
+        let mut trees = Trees { client: self, read: BTreeMap::new() };
+        mentions(job, &["REMUDA_TASK"], &mut trees).ok()??.then(|| {
+            "a retry counts $REMUDA_TASK from 0 again; for seeds and names, use $REMUDA_INDEX, which stays".into()
+        })
+    }
+}
+
+/// Looks for any of the `variables` in a job's command and scripts. Returns `None` if those are too many.
+fn mentions(
+    (job, options, script): (&JobDescription, &Options, &[u8]),
+    variables: &[&str],
+    trees: &mut Trees<'_>,
+) -> Result<Option<bool>, ClientError> {
+    let Runtime::Command { program, arguments } = &job.runtime else { return Ok(None) };
+    let has_one = |text: &[u8]| variables.iter().any(|it| has(text, it));
+    let values = job.environment.iter().map(|it| it.1.as_bytes());
+    let mut texts =
+        Vec::from_iter(arguments.iter().map(Vec::as_slice).chain(values).chain([script]));
+    if texts.iter().any(|it| has_one(it)) {
+        return Ok(Some(true));
+    }
+    let mut files = shared_files(job, options, trees)?;
+    match program {
+        Program::File(file) if script.is_empty() => files.to_read.push(*file),
+        Program::Path(path) => texts.push(path),
+        _ => {}
+    }
+    texts.iter().for_each(|it| files.add_named(it));
+    let mut read_count = 0;
+    while let Some(&file) = files.to_read.get(read_count) {
+        if files.to_read.len() > READ_FILES {
+            return Ok(None);
+        }
+        read_count += 1;
+        match trees.client.get_range(file, 0..SCRIPT_BYTES) {
+            Ok(text) if has_one(&text) => return Ok(Some(true)),
+            Ok(text) => files.add_named(&text),
+            // A dry run has not stored a new script, which no old job has either.
+            Err(error) if error.is_of_gone_data() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Some(false))
+}
+
+fn shared_files(
+    job: &JobDescription,
+    options: &Options,
+    trees: &mut Trees<'_>,
+) -> Result<SharedFiles, ClientError> {
+    let mut files = SharedFiles::default();
+    let is_shared = |it: &&Input| it.entry.is_empty() && !options.is_software(&it.name);
+    for input in job.inputs.iter().filter(is_shared) {
+        match input.source {
+            InputSource::File { file, length, .. } if length <= SCRIPT_BYTES => {
+                files.to_read.push(file)
+            }
+            InputSource::Tree { tree, .. } => {
+                match trees.tree(tree).and_then(|it| files.add_folder(trees, &it, (0, false))) {
+                    Err(error) if !error.is_of_gone_data() => return Err(error),
+                    _ => {}
+                }
+            }
             _ => {}
         }
-        texts.iter().for_each(|it| files.add_named(it));
-        let mut read_count = 0;
-        while let Some(&file) = files.to_read.get(read_count) {
-            if files.to_read.len() > READ_FILES {
-                return Ok(true);
-            }
-            read_count += 1;
-            match trees.client.get_range(file, 0..SCRIPT_BYTES) {
-                Ok(text) if number_in(&text).is_some() => return Ok(true),
-                Ok(text) => files.add_named(&text),
-                // A dry run has not stored a new script, which no old job has either.
-                Err(error) if error.is_of_gone_data() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(false)
     }
-
-    fn shared_files(&self, trees: &mut Trees<'_>) -> Result<SharedFiles, ClientError> {
-        let mut files = SharedFiles::default();
-        let is_shared = |it: &&Input| it.entry.is_empty() && !self.options.is_software(&it.name);
-        for input in self.job.inputs.iter().filter(is_shared) {
-            match input.source {
-                InputSource::File { file, length, .. } if length <= SCRIPT_BYTES => {
-                    files.to_read.push(file);
-                }
-                InputSource::Tree { tree, .. } => {
-                    match trees.tree(tree).and_then(|it| files.add_folder(trees, &it, (0, false))) {
-                        Err(error) if !error.is_of_gone_data() => return Err(error),
-                        _ => {}
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(files)
-    }
+    Ok(files)
 }

@@ -89,10 +89,10 @@ impl EarlierJobs {
         self.0.entry(job).or_default();
     }
 
-    /// Returns the oldest job from which `job` has taken a result.
+    /// Returns the job with the oldest results, among those from which `job` has taken any.
     #[must_use]
     pub fn oldest_source(&self, job: JobId) -> Option<JobId> {
-        self.0.get(&job)?.oldest_source()
+        self.0.get(&job)?.oldest_source().map(Lineage::id)
     }
 
     pub(super) fn add(&mut self, job: JobId, origins: Origins) {
@@ -118,11 +118,17 @@ impl Origins {
         Ok(Origins { fates, sources: vec![whole] })
     }
 
-    /// Returns the oldest job from which a task has its result.
-    pub(super) fn oldest_source(&self) -> Option<JobId> {
-        let source =
-            |it: &Fate| if let Fate::Reused { source, .. } = it { Some(*source) } else { None };
-        Some(self.sources[usize::from(self.fates.iter().filter_map(source).max()?)].id())
+    fn oldest_source(&self) -> Option<&Lineage> {
+        let source = |it: &Fate| match it {
+            Fate::Reused { source, .. } => Some(&self.sources[usize::from(*source)]),
+            Fate::Runs(_) => None,
+        };
+        self.fates.iter().filter_map(source).min_by_key(|it| it.oldest_result_us())
+    }
+
+    /// Returns the log time after which all reused results were computed, or 0 if there are none.
+    pub(super) fn oldest_us(&self) -> u64 {
+        self.oldest_source().map_or(0, Lineage::oldest_result_us)
     }
 
     /// Iterates over the tasks that have a result.

@@ -43,7 +43,7 @@ pub(super) struct Version<'a> {
     pub(super) options: Options,
     /// The whole jobs that it waits for without reading them.
     pub(super) unread: BTreeSet<JobId>,
-    tasks: &'a JobTasks,
+    pub(super) tasks: &'a JobTasks,
     origins: Numbering,
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
 use proto::ids::{JobId, LogIndex};
-use proto::messages::part::ReusedRun;
+use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::name;
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
@@ -507,7 +507,7 @@ impl Cluster {
         id: JobId,
         record: &[u8],
         stored_round: u64,
-        reused: Option<&[ReusedRun]>,
+        reused: Option<(&ReuseSubmit, &[ReusedRun])>,
         entry: &Entry,
     ) -> Output {
         let (index, log_time_us) = (entry.index, entry.log_time_us);

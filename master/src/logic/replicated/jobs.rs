@@ -143,6 +143,8 @@ pub struct Added {
     pub(crate) trouble: String,
     /// For a job that has come by `reuse_submit`: the number of tasks that were done from the start.
     pub(crate) reused_count: Option<u64>,
+    /// The log time from which the results of those tasks may be, or 0.
+    pub(crate) oldest_us: u64,
     /// True if a release has let tasks start before those that they follow.
     pub(crate) has_overtaken: bool,
     /// The ungranted tasks, if the job is granted from a set and not by [`Job::next_grant`].

@@ -27,7 +27,7 @@ use super::submissions::{Submission, canonical};
 const REUSES: usize = 200_000;
 
 pub(super) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
-    let (_, [inner, runs]) = record.open::<ReuseSubmit, 2>()?;
+    let (outer, [inner, runs]) = record.open::<ReuseSubmit, 2>()?;
     let (submit, canonical) = canonical(&Record::first(inner)?)?;
     let runs = items_of::<ReusedRun>(runs).unwrap_or_default().to_vec();
     let is_valid = runs.len() <= ReusedRun::PER_JOB
@@ -45,7 +45,7 @@ pub(super) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
             submit.job_uuid.into(),
             &canonical,
             submit.stored_round,
-            Some(&runs),
+            Some((&outer, &runs)),
             &entry,
         ),
         Err(refusal) => refusal,

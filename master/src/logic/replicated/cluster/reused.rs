@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use proto::description::Options;
 use proto::ids::{FileId, JobId};
-use proto::messages::part::ReusedRun;
+use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::status::JobState;
 
 use super::Cluster;
@@ -17,7 +17,7 @@ impl Cluster {
         &mut self,
         id: JobId,
         options: &Options,
-        reused: Option<&[ReusedRun]>,
+        reused: Option<(&ReuseSubmit, &[ReusedRun])>,
         entry: &Entry,
     ) {
         let is_done = self.with_segments(id, |job| {
@@ -25,7 +25,7 @@ impl Cluster {
             let followed = options.after_each.clone();
             job.added.ungranted = Some(Ungranted { blocked, followed, ..Ungranted::default() });
             job.next_grant = job.task_count;
-            reused.inspect(|runs| job.reuse(runs));
+            reused.inspect(|(submit, runs)| job.reuse(runs, submit.oldest_us));
             job.settle(entry.log_time_us)
         });
         self.begin_merges(&[id], entry.index, entry.log_time_us);
@@ -38,7 +38,7 @@ impl Cluster {
 }
 
 impl Job {
-    fn reuse(&mut self, runs: &[ReusedRun]) {
+    fn reuse(&mut self, runs: &[ReusedRun], oldest_us: u64) {
         for of_segment in runs.chunk_by(|one, next| one.segment_uuid == next.segment_uuid) {
             let tasks: Vec<Range<u64>> = of_segment.iter().map(ReusedRun::tasks).collect();
             self.segments.add(FileId::from(of_segment[0].segment_uuid), tasks);
@@ -52,5 +52,6 @@ impl Job {
             self.state = JobState::Running;
         }
         self.added.reused_count = Some(self.done.len());
+        self.added.oldest_us = oldest_us;
     }
 }

@@ -38,6 +38,7 @@ pub(super) fn list(
             reused_count: job.added.reused_count.unwrap_or(0),
             blocked_count: job.blocked_count(&(0..job.task_count)),
             has_overtaken: job.added.has_overtaken.into(),
+            oldest_us: job.added.oldest_us,
             may_reuse: job.added.reused_count.is_some().into(),
             lacks_tasks: job.lacks_tasks().into(),
         });
