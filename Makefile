@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd sim years fuzz chaos life bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -89,7 +89,7 @@ test: setup ## run setup, all checks and all tests, then list the skipped tests
 	scripts/skipped $(SKIPPED); exit $$status
 
 # The checks that `make test` leaves out, without those that need hours.
-FURTHER := docs test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-containers sim years
+FURTHER := docs test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-arm64 test-containers sim years
 
 test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
 	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
@@ -178,6 +178,10 @@ test-slurm: setup-tests ## start workers with sbatch, a pool and SlurmCluster; n
 test-systemd: setup-tests ## run the units in a virtual Debian, with a reboot; needs root, mmdebstrap and qemu-system-x86
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 2400 scripts/test-systemd target/debug/remuda
+
+test-arm64: setup-tests ## cross-build for ARM64, and run an emulated worker; needs what scripts/test-arm64 lists
+	@timeout $(BUILD_TIMEOUT) $(build_program)
+	@timeout 3600 scripts/test-arm64 target/debug/remuda
 
 # The simulator runs one seed in full (SEED), fresh seeds for some time (MINUTES), or SEEDS seeds.
 SEEDS := 400

@@ -1,7 +1,7 @@
 //! Mounts a FUSE connection, serves it on its own threads and unmounts it on drop.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -31,6 +31,19 @@ impl std::fmt::Debug for FuseSession {
     }
 }
 
+/// Returns true if each thread can have a descriptor of its own. Emulators such as QEMU lack that call,
+/// and a session that tries it ends at once.
+fn can_clone(kernel: &OwnedFd) -> bool {
+    /// `_IOR(229, 0, uint32_t)`.
+    const FUSE_DEV_IOC_CLONE: u32 = 0x8004_E500;
+    let Ok(new) = std::fs::File::options().read(true).write(true).open("/dev/fuse") else {
+        return false;
+    };
+    let old = kernel.as_raw_fd();
+    // SAFETY: the kernel only reads the four bytes of `old`.
+    unsafe { libc::ioctl(new.as_raw_fd(), FUSE_DEV_IOC_CLONE as _, &old) == 0 }
+}
+
 impl FuseSession {
     /// Mounts at a folder returned by [`mounting::prepare`] and starts serving `filesystem`. The
     /// kernel reads at most `read_ahead_kib` ahead.
@@ -49,7 +62,7 @@ impl FuseSession {
         let device = mounted.device;
         let mut config = Config::default();
         config.n_threads = Some(threads.clamp(1, 16));
-        config.clone_fd = true;
+        config.clone_fd = can_clone(&kernel);
         let acl = match visible {
             Visible::ToAll => SessionACL::All,
             Visible::ToOwner => SessionACL::Owner,

@@ -126,7 +126,7 @@ impl FileAttributes {
             inode: found.st_ino,
             mode: found.st_mode,
             owner: (found.st_uid, found.st_gid),
-            links: found.st_nlink,
+            links: found.st_nlink as _,
             space: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
             attributes: names.get(..length).unwrap_or_default().to_vec(),
         })
