@@ -78,7 +78,7 @@ export function jobPage(id, query) {
         report
             ? advice(report)
             : job.failed > 0 && section("Failures", null, h("div.card.muted", "Reading their output…")),
-        flowSection(job),
+        flowSection(counts),
         mapSection(job, query, running, address),
         job.tasks > 1 && rowsSection(job, query, new Set(running.map((it) => it.task))),
         h(
