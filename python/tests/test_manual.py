@@ -27,6 +27,8 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
         lines.append("remuda dev --detach --masters 1 --storage 1 --workers 1 --slots 2")
         # `explain` knows the worker only once its balancer has heard from it.
         lines.append("remuda submit --wait -- true")
+        # `dev` returns before the second balancer has joined.
+        lines.append("until remuda health >h && grep 'with an auxiliary' h; do sleep 0.1; done")
     lines += [f"{{\n{code}}} >{tmp_path}/{at} 2>&1" for at, (code, _) in enumerate(blocks)]
     env = {name: it for name, it in ENV.items() if name != "REMUDA_CLUSTER"}
     for name in ("XDG_RUNTIME_DIR", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME"):

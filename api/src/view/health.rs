@@ -409,7 +409,7 @@ mod tests {
             node(Role::Master, 3, Some(r#"{"leads":false,"term":2}"#)),
             node(Role::Balancer, 4, Some(r#"{"is_primary":true,"epoch":5}"#)),
             node(Role::Balancer, 5, Some(r#"{"is_primary":false,"epoch":5}"#)),
-            node(Role::Worker, 6, Some(r#"{"slots":4,"free_slots":1}"#)),
+            node(Role::Worker, 6, Some(r#"{"slots":4,"free_slots":1,"version":"0.4.0"}"#)),
             node(Role::Storage, 7, Some("{}")),
         ]
     }
