@@ -43,7 +43,8 @@ fn the_examples_of_the_page_on_the_gateway_run() {
     let shown = crate::manual::block("docs/guides/http.md", "text", 0) + "a\nb\n";
     assert_eq!(said.lines().count(), shown.lines().count(), "{said}");
     for (line, shown) in said.lines().zip(shown.lines()) {
-        assert!(shown.split('…').all(|it| line.contains(it)), "{said}");
+        let has_all = shown.contains('…') && shown.split('…').all(|it| line.contains(it));
+        assert!(line == shown || has_all, "{said}");
     }
     // Every view works with the gateway's own key, which only reads.
     let paths = "health nodes ring df access names totals events jobs entries?source=name:words.txt jobs/last/{description,explain,map,\
