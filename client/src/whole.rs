@@ -2,6 +2,7 @@
 
 mod details;
 mod notices;
+mod old_workers;
 mod readers;
 mod versions;
 

@@ -185,6 +185,7 @@ struct part_entry {
     uint64_t ready_us;
     uint64_t cancelled_count;
     uint64_t noticed_count;
+    uint64_t current_count;
     uint64_t index;
     uint64_t shrunk_index;
     uint64_t overtaken_count;
@@ -441,6 +442,7 @@ struct worker_status_extended {
     uint64_t segment_uuid_upper;
     uint64_t segment_uuid_lower;
     uint64_t stored_round;
+    uint32_t format;
 };
 
 /* As given. Requests a whole file of at most 32 MiB. A larger file is refused with `too_large`
@@ -3131,7 +3133,7 @@ static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
-static_assert(sizeof(struct part_entry) == 83, "packed");
+static_assert(sizeof(struct part_entry) == 91, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
@@ -3154,7 +3156,7 @@ static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
 static_assert(sizeof(struct worker_request_extended) == 171, "packed");
 static_assert(sizeof(struct worker_status) == 42, "packed");
-static_assert(sizeof(struct worker_status_extended) == 151, "packed");
+static_assert(sizeof(struct worker_status_extended) == 155, "packed");
 static_assert(sizeof(struct file_request) == 41, "packed");
 static_assert(sizeof(struct file_request_extended) == 81, "packed");
 static_assert(sizeof(struct file_response) == 49, "packed");

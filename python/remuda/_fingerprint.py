@@ -419,11 +419,6 @@ class Fingerprint:
         state = options.__getstate__()
         for name in ("cpu_milli", "resources", "python", "packages", "in_place"):
             around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(state[name])
-        if options.env and (
-            options.conda or not (options.image or "docker://").startswith("docker://")
-        ):
-            # Releases before 0.4.0 let the scripts of a .sif or of conda win.
-            around["the rank of env above the software's own variables"] = ""
         if context := _settings.of_script(False).get("decimal"):
             around["the context of decimal"] = repr(context)
         around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)

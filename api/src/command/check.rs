@@ -12,8 +12,8 @@ use client::{
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
-    IN_START_FOLDER, JobDescription, ORDER_VARIABLE, Options, ResultsInput, Retry, STDIN_INPUT,
-    THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
+    IN_START_FOLDER, JobDescription, Options, ResultsInput, Retry, STDIN_INPUT, THREADS_VARIABLE,
+    UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
 };
 use proto::ids::JobId;
 
@@ -390,13 +390,6 @@ impl Command {
                 Ok(value) => job.environment.push((name, value)),
                 Err(value) => options.byte_variables.push((name, value.into_vec())),
             }
-        }
-        let has_scripts = self.conda.is_some()
-            || self.image.as_ref().is_some_and(|it| !matches!(it, Input::Url(_)));
-        // A job with a given UUID must stay equal to the one that an earlier release has submitted.
-        if has_scripts && !self.variables.is_empty() && !matches!(self.identity, Identity::Given(_))
-        {
-            job.environment.push((ORDER_VARIABLE.to_owned(), "1".to_owned()));
         }
         let mask = self.umask.unwrap_or_else(client::owner::umask);
         // Workers derive the thread count from any other number of CPUs, but cannot tell 1 from the

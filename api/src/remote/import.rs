@@ -149,9 +149,10 @@ impl Transfers<'_> {
             Order::Fetch(tasks[at][0].0.clone(), tasks[at].iter().map(|it| it.1.clone()).collect())
         };
         let has_version = |it: &Object| it.tag.is_some() || it.length == Some(0);
+        let of_digest = if let [(from, _)] = pieces { key_of_digest(from) } else { None };
         let key = match pieces {
             [] => return Ok(Vec::new()),
-            [(from, _)] if key_of_digest(from).is_some() => key_of_digest(from),
+            _ if of_digest.is_some() => of_digest,
             _ if !pieces.iter().all(|it| has_version(&it.1.object)) => None,
             _ => Some(postcard::to_stdvec(&Vec::from_iter((0..tasks.len()).map(order)))?),
         };

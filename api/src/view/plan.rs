@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
 use proto::description::{
-    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, ORDER_VARIABLE,
-    STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, STDIN_INPUT, Start,
+    UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 use schemars::JsonSchema;
@@ -207,7 +207,7 @@ fn plan(
         environment: settings
             .environment
             .iter()
-            .filter(|it| ![UMASK_VARIABLE, ORDER_VARIABLE].contains(&&*it.0))
+            .filter(|it| it.0 != UMASK_VARIABLE)
             .cloned()
             .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
             .collect(),

@@ -135,6 +135,8 @@ impl Client {
         }
         if self.has_cut_stdout(equal)? {
             return Ok(Err("the middle of a standard output is missing"));
+        } else if let Some(doubt) = self.doubt(equal)? {
+            return Ok(Err(doubt.reason));
         }
         let is_recorded =
             self.rehearsal.is_some() || self.record_reuse(equal.id(), &new.description.name)?;

@@ -48,7 +48,11 @@ impl Client {
         let (tally, trouble) = self.tally(whole)?;
         let lost = count_of(whole.summary().lost_attempts, "lost attempt");
         let trouble = trouble.map(|reason| format!("{lost}; the last reason: {reason}"));
-        Ok(tally.sentences().chain(trouble).collect())
+        let doubt = self.doubt(whole)?.map(|it| {
+            let tasks = count_of(it.task_count, "task");
+            format!("{tasks}: {}; upgrade all nodes, and run the job again", it.reason)
+        });
+        Ok(tally.sentences().chain(trouble).chain(doubt).collect())
     }
 
     pub(crate) fn has_notice(&self, whole: &Lineage, text: &str) -> Result<bool, ClientError> {

@@ -56,10 +56,6 @@ pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 /// that `--reuse` compares them.
 pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 
-/// The variable that marks a job whose own variables win over those that its software sets. In a `.sif`
-/// or a conda environment they lost before 0.4.0, so `--reuse` must not take results from then.
-pub const ORDER_VARIABLE: &str = "_REMUDA_ORDER";
-
 /// The request that marks a transfer as a question, which runs without a slot. It is not a setting,
 /// so that nodes of 0.3.0 run such a job too.
 pub const QUESTION_CPU_MILLI: u32 = 1;

@@ -56,6 +56,8 @@ item! {
         cancelled_count: u64,
         /// Tasks that are done, and whose standard error ends with notices of their worker.
         noticed_count: u64,
+        /// Tasks that are known to have been done by workers of format 4 or later.
+        current_count: u64,
         /// Log index of its submission.
         index: u64,
         /// Log index at which a retry of it with done tasks was last forgotten, or 0.

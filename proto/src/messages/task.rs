@@ -114,6 +114,10 @@ message! {
         /// to are stamped; see `job_submit`. If any of them may have been deleted since, the tasks
         /// are attempted again.
         stored_round: u64,
+        later {
+            /// The newest data format that the worker knows, or 0 before format 4.
+            format: u32,
+        }
     }
     absent {
         task_count: 1,

@@ -243,7 +243,10 @@ fn a_job_that_reads_results_avoids_a_released_worker_once_it_has_a_choice() {
     let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     // Otherwise the balancer waits a minute for the newer worker that has just left.
     lab.site.restart("balancer-1");
-    lab.site.ok("submit --name a -- seq 5000000; submit --stdin job:a/0/stdout -- true");
+    lab.site.ok("submit --name a -- seq 5000000");
+    let read = "remuda submit --wait --reuse --stdin job:a/0/stdout -- true";
+    lab.site.says(read, 0, "1 task: workers before 0.4.0 may have passed on a standard output");
+    lab.site.says(read, 0, "is the same, but workers before 0.4.0");
     lab.site.await_ok("remuda health | grep '1 before 0.4.0'");
     lab.site.ok("remuda submit --name parts --input a=job:a -- sh -c 'cat $REMUDA_PARTS/a'");
     lab.site.await_ok("remuda explain parts | grep -i upgrade");
@@ -258,17 +261,24 @@ fn a_job_that_reads_results_avoids_a_released_worker_once_it_has_a_choice() {
 
 #[test]
 fn results_in_which_software_may_have_replaced_a_variable_are_not_reused() {
-    if !has(Need::Released(3)) {
+    if !has(Need::Released(3)) || !has(Need::Root) {
         return;
     }
-    let cluster = Cluster::small();
-    unpack_program(&cluster, 3);
-    cluster.prints(
-        r#"mkdir root; touch root/x; remuda put --image root image >&2
-           jobs_of() { for it in ./old remuda remuda; do $it submit --reuse --hold --image name:image "$@" -- /x; done | uniq | wc -l; }
-           jobs_of; jobs_of --env SEED=42"#,
-        "1\n2\n",
-    );
+    let mut lab = with_released_worker();
+    lab.site.restart("balancer-1");
+    lab.site.ok("mkdir -p root/.singularity.d; cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') root
+        cd root/.singularity.d; mkdir env actions; echo export SEED=1 >env/90.sh
+        printf '#!/bin/sh\\n. /.singularity.d/env/90.sh; exec \"$@\"' >actions/exec; chmod +x actions/exec
+        cd ../..; remuda put --image root image");
+    let seed =
+        |flags| format!("run --image name:image --env SEED=42 {flags} -- sh -c 'echo $SEED'");
+    let [whole, by_task] = ["--reuse", "--name rows --reuse=tasks"].map(seed);
+    lab.site.says(&whole, 0, "1 task: workers before 0.4.0 may have let a .sif or conda replace");
+    lab.site.prints(&seed("--name rows"), "1\n");
+    lab.site.stop("old", Signal::TERM);
+    lab.site.restart("worker-1");
+    lab.site.prints(&format!("{by_task}; {whole}"), "42\n42\n");
+    lab.site.prints(&format!("{whole} 2>&1 | grep -c 'before 0.4.0' || true"), "0\n");
 }
 
 #[test]

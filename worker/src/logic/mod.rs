@@ -37,3 +37,6 @@ pub use self::explain::RunningStage;
 pub use self::interruptions::Tenure;
 pub use self::storing::NewSegment;
 pub use self::worker::{CrashedTask, Effect, Event, TaskEnd, Worker, WorkerParams};
+
+/// The newest data format that this worker knows.
+const FORMAT: u32 = 4;

@@ -223,6 +223,7 @@ impl StatusFrame {
                 frame_count,
                 segment_uuid: outcome.segment.to_wire(),
                 stored_round: outcome.stored_round,
+                format: super::FORMAT,
                 ..WorkerStatus::default()
             };
             encode(&status, &[])

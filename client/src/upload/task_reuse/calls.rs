@@ -142,6 +142,7 @@ impl Client {
             let is_lost = whole.parts().iter().try_fold(false, |is_lost, it| {
                 Ok::<_, ClientError>(is_lost || self.has_lost_results(it.id())?)
             })?;
+            let is_lost = is_lost || self.doubt(&whole)?.is_some();
             for (task, old) in paired(&new, &before) {
                 let fate = &mut origins.fates[task as usize];
                 *fate = match (*fate, outcomes.lack_of(old)) {

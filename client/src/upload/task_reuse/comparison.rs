@@ -128,10 +128,12 @@ impl Comparison {
             self.remarks
                 .push(format!("the earlier job {job} goes on; to end it: remuda cancel {job}"));
         }
+        let doubt = client.doubt(whole)?.map(|it| it.reason.to_owned());
         for (part, mut pairs) in whole.parts().iter().zip(of_parts).filter(|it| !it.1.is_empty()) {
             let (full, script) = client.describe_fully(part.id())?;
             let old = Version::of(client, (full, &script), tasks)?;
-            if let Some(difference) = new.version.difference(&old, &mut new.trees) {
+            let difference = new.version.difference(&old, &mut new.trees);
+            if let Some(difference) = difference.or_else(|| doubt.clone()) {
                 pairs
                     .iter()
                     .for_each(|it| self.refuse(it.0, Why::OtherVersion, || difference.clone()));

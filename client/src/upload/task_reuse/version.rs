@@ -226,9 +226,6 @@ fn named_variable(name: &str) -> String {
         proto::description::SCRIPTS_VARIABLE => {
             "a script at an absolute path was edited, or not compared before".to_owned()
         }
-        proto::description::ORDER_VARIABLE => {
-            "the scripts of the software may have replaced the job's variables before".to_owned()
-        }
         _ => format!("the variable {name} differs"),
     }
 }

@@ -141,7 +141,10 @@ fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
         attempt: status.attempt,
         state,
         exit_code: status.exit_code,
-        cause: Cause::from_wire(status.cause)?,
+        cause: match Cause::from_wire(status.cause)? {
+            Cause::None if state == TaskState::Done && status.format >= 4 => ReportedRun::PLAIN,
+            cause => cause,
+        },
         segment: status.segment_uuid.into(),
         stored_round: status.stored_round,
     })

@@ -626,8 +626,13 @@ impl Cluster {
                     retries.insert(run.job);
                 }
                 if run.cause != Cause::None {
-                    let noticed = &mut Arc::make_mut(&mut self.jobs[&run.job]).added.noticed;
-                    accepted.into_iter().for_each(|tasks| noticed.insert(tasks));
+                    let added = &mut Arc::make_mut(&mut self.jobs[&run.job]).added;
+                    for tasks in accepted {
+                        added.current_count += tasks.end - tasks.start;
+                        if run.cause != ReportedRun::PLAIN {
+                            added.noticed.insert(tasks);
+                        }
+                    }
                 }
             }
             if self.history.has_begun() && !self.is_internal(run.job) {

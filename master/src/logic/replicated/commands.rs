@@ -354,7 +354,8 @@ pub struct ReportedRun {
     pub state: TaskState,
     /// The exit code, or the negated signal number if a signal ended the tasks.
     pub exit_code: i32,
-    /// The cause, if the state alone does not explain the result.
+    /// The cause, if the state alone does not explain the result. Done tasks have none only if their
+    /// worker is older than format 4. Any but [`ReportedRun::PLAIN`] says that they have notices.
     pub cause: Cause,
     /// The segment that holds the tasks' output, or nil if there is none yet.
     pub segment: FileId,
@@ -364,6 +365,10 @@ pub struct ReportedRun {
 }
 
 impl ReportedRun {
+    /// The cause of done tasks without notices. Released masters read these entries of the log too, so
+    /// there can be no new field, but they ignore the cause of a done task.
+    pub const PLAIN: Cause = Cause::Shutdown;
+
     /// Returns the same run as a lost attempt, for use when its output cannot be kept.
     #[must_use]
     pub fn as_lost(&self) -> ReportedRun {

@@ -128,6 +128,8 @@ pub struct Added {
     pub cancelled: TaskSet,
     /// The done tasks about which their workers have something to say.
     pub(crate) noticed: TaskSet,
+    /// The number of tasks that workers of format 4 have done since that format came into force.
+    pub(crate) current_count: u64,
     /// For a retry with a stored description: its tasks, as far as its client has named them.
     pub(crate) retried: TaskSet,
     /// The done tasks that another open part of the whole job had done before.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use proto::ids::JobId;
 use proto::messages::job::{AttemptList, AttemptLog};
 use proto::record::encode;
+use proto::status::{Cause, TaskState};
 use proto::wire::bytes_of;
 
 use super::Cluster;
@@ -48,7 +49,7 @@ impl Cluster {
                 attempt,
                 number: log.number,
                 state: log.state.to_wire(),
-                cause: log.cause.to_wire(),
+                cause: if log.state == TaskState::Done { Cause::None } else { log.cause }.to_wire(),
                 exit_code: log.exit_code,
             })
             .collect();

@@ -31,6 +31,7 @@ pub(super) fn list(
             ready_us: job.added.ready_us,
             cancelled_count: job.added.cancelled.len(),
             noticed_count: job.added.noticed.len(),
+            current_count: job.added.current_count,
             index: job.index.0,
             shrunk_index: job.added.shrunk_index,
             overtaken_count: job.added.overtaken.len(),
