@@ -15,7 +15,7 @@ use proto::time::Instant;
 
 use super::balancer::{Balancer, Replan};
 use super::job_tasks::{JobTasks, PlacementPreference};
-use super::locality::Locality;
+use super::locality::{Locality, Site};
 use super::plan::{JobView, Resources, WorkerView, plan};
 use super::tasks::run_of;
 use super::worker_queue::BATCH;
@@ -91,8 +91,11 @@ impl Balancer {
             let Some(count) = fitting.peek().map(|it| wanted(it.1).max(BATCH)) else { return };
             let batch: Vec<_> = fitting.take(count).collect();
             // The workers next to the inputs may be anywhere in the queue.
-            let near = open.iter().filter(|_| after.is_none()).flat_map(|it| it.0.near.machines());
-            let near = near.collect::<BTreeSet<_>>().into_iter().flat_map(|it| self.queue.on(it));
+            let near = open.iter().filter(|_| after.is_none()).flat_map(|it| it.0.near.sites());
+            let near = near.collect::<BTreeSet<_>>().into_iter().flat_map(|site| match site {
+                Site::Machine(machine) => self.queue.on(machine).collect(),
+                Site::Worker(worker) => vec![worker],
+            });
             let nodes: BTreeSet<NodeId> = batch.iter().map(|it| it.1).chain(near).collect();
             after = batch.last().copied();
             self.plan_for(now, &Vec::from_iter(nodes), effects);
@@ -165,7 +168,7 @@ impl Balancer {
     /// Returns true if input locations are known for one of the next jobs to dispatch.
     fn knows_where_inputs_are(&self) -> bool {
         let mut first = self.tasks.waiting().take(PLANNED_JOBS);
-        self.workers.has_several_machines() && first.any(|(_, job)| job.near.is_known())
+        first.any(|(_, job)| job.near.is_known())
     }
 
     /// Handles a worker's reply with input locations.
@@ -186,8 +189,10 @@ impl Balancer {
         rooms.dedup();
         let fits = |needs: &Resources| rooms.iter().any(|capacity| capacity.holds(needs));
         let near = |job: &JobTasks| {
-            let count =
-                |worker: &WorkerView| Some((worker.machine, job.near.count(worker.machine)?));
+            let count = |worker: &WorkerView| {
+                let site = Site::of(job.near.is_by_worker(), worker.worker, worker.machine);
+                Some((site, job.near.count(site)?))
+            };
             match only {
                 PlanScope::Near => workers.iter().map(count).collect::<Option<_>>(),
                 PlanScope::All => None,
@@ -217,6 +222,7 @@ impl Balancer {
                 needs: job.needs,
                 pending_count,
                 near: near(job),
+                fetches_ahead: job.fetches_ahead,
                 busy_count: job.busy_count(),
                 served: job.served(),
                 // Do not prefetch limited tasks: one that waits at a worker would keep another from
@@ -243,7 +249,7 @@ impl Balancer {
         });
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
         let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);
-        let meant = PlacementPreference { machine, is_only_near, shunned };
+        let meant = PlacementPreference { worker: dispatch.worker, machine, is_only_near, shunned };
         let (mut left, mut orders) = (dispatch.task_count, Vec::new());
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this

@@ -4,7 +4,9 @@
 //! balancer ignores batches that it did not request and items that it already knows.
 
 use proto::access::OwnerId;
-use proto::description::{DEFAULT_CPU_MILLI, FullDescription, QUESTION_CPU_MILLI, Runtime};
+use proto::description::{
+    DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, QUESTION_CPU_MILLI, Runtime,
+};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -166,6 +168,10 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. })) {
         tasks.walk = Some(item.job_uuid.into());
     }
+    let job = full.as_ref().ok().map(|it| &it.description);
+    let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
+    let fetches_ahead = has_entries || options.results.iter().any(|it| it.path.contains('{'));
+    let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {
             let time = options.time_request.or(description.time_limit).unwrap_or_default();
@@ -196,6 +202,8 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         is_held: item.is_held == 1,
         needs,
         has_inputs,
+        fetches_ahead,
+        source,
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
         duplicate_after: options.duplicate_after,
@@ -204,4 +212,15 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index));
+}
+
+/// Returns the job of which each task reads the task with its own number.
+fn source_of(job: &JobDescription, options: &Options) -> Option<JobId> {
+    let source = match job.runtime {
+        // Only the interpreter knows what a call reads. A map over a job waits for that job.
+        Runtime::Calls(_) => options.needed_jobs().next(),
+        _ => options.results.iter().find(|it| it.path.starts_with("{task}")).map(|it| it.job),
+    };
+    // A retry has other numbers.
+    source.filter(|_| job.retry.is_none())
 }

@@ -301,6 +301,9 @@ impl Balancer {
                 _ if !job.cancelled.within(&range_of(run)).is_empty() => continue,
                 _ => RunEnd::Failed,
             };
+            if end == RunEnd::Done {
+                self.tasks.makers.note(id, range_of(run), worker);
+            }
             if let Some(stragglers) = job.stragglers.as_mut().filter(|_| end == RunEnd::Done) {
                 stragglers.measure(free.busy_us as f64 / total as f64, freed);
             }

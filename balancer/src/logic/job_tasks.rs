@@ -8,7 +8,7 @@ use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Instant;
 
 use super::dispatched_runs::DispatchedRun;
-use super::locality::{InputLocality, Locality};
+use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
 use super::owners::Place;
 use super::plan::{Resources, WorkerView};
@@ -34,6 +34,10 @@ pub struct GrantedJob<'a> {
     pub needs: Resources,
     /// True if the tasks read inputs from storage or use registers.
     pub has_inputs: bool,
+    /// True if each task has inputs of its own, which a worker can fetch while the task waits.
+    pub fetches_ahead: bool,
+    /// The job of which each task reads the task with its own number.
+    pub source: Option<JobId>,
     /// The minimum epoch for attempts of a range that moved here from another group. 0 if the range
     /// did not move.
     pub move_number: Epoch,
@@ -67,6 +71,8 @@ pub struct JobTasks {
     pub needs: Resources,
     /// True if the tasks read inputs from storage.
     pub(super) has_inputs: bool,
+    /// See [`GrantedJob`].
+    pub(super) fetches_ahead: bool,
     /// The locations of the inputs.
     pub(super) near: InputLocality,
     /// All granted tasks. Used to ignore a repeated grant.
@@ -121,7 +127,9 @@ impl JobTasks {
             priority: job.priority,
             is_held: job.is_held,
             needs: job.needs,
-            has_inputs: job.has_inputs,
+            has_inputs: job.has_inputs && job.source.is_none(),
+            // A limited task that waits at a worker would keep another from running.
+            fetches_ahead: job.fetches_ahead && job.at_most.is_empty(),
             near: InputLocality::default(),
             granted: Ranges::default(),
             waiting: Waiting::default(),
@@ -226,8 +234,9 @@ impl JobTasks {
         from: PlacementPreference,
     ) -> Option<(Range<u64>, Locality)> {
         let (near, waiting) = (&mut self.near, &mut self.waiting);
-        let PlacementPreference { machine, is_only_near, .. } = from;
-        let here = near.take_here(machine, waiting, limit).map(|it| (it, Locality::Here));
+        let PlacementPreference { machine, worker, is_only_near, .. } = from;
+        let site = Site::of(near.is_by_worker(), worker, machine);
+        let here = near.take_here(site, waiting, limit).map(|it| (it, Locality::Here));
         if here.is_some() || is_only_near {
             return here;
         }
@@ -255,9 +264,10 @@ impl JobTasks {
 /// The locality preference of a dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PlacementPreference {
-    /// The machine whose local tasks are dispatched first.
+    /// The worker and the machine whose local tasks are dispatched first.
+    pub(super) worker: NodeId,
     pub(super) machine: MachineId,
-    /// True if only tasks that are local to `machine` may be dispatched.
+    /// True if only tasks that are local to them may be dispatched.
     pub(super) is_only_near: bool,
     /// The worker, if it must not get the tasks that last failed on it.
     pub(super) shunned: Option<NodeId>,

@@ -1,13 +1,13 @@
-//! Tracks which machine holds most of the input bytes of each waiting task.
+//! Tracks which machine holds most of the input bytes of each waiting task, or which worker has made them.
 //!
-//! The balancer asks a worker about one window of tasks at a time, and about the next window when
+//! See `makers.rs` for the workers. For the machines, the balancer asks a worker about one window of tasks at a time, and about the next window when
 //! few tasks are left. This bounds the state and picks up ring changes. See `plan.rs` for how tasks
 //! are assigned to workers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use proto::ids::MachineId;
+use proto::ids::{MachineId, NodeId};
 use proto::time::{Duration, Instant};
 
 use super::ranges::Ranges;
@@ -37,6 +37,19 @@ pub enum Locality {
     Elsewhere,
 }
 
+/// A place that is best for some tasks. All sites of a job are of one kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Site {
+    Machine(MachineId),
+    Worker(NodeId),
+}
+
+impl Site {
+    pub(super) fn of(is_by_worker: bool, worker: NodeId, machine: MachineId) -> Site {
+        if is_by_worker { Site::Worker(worker) } else { Site::Machine(machine) }
+    }
+}
+
 /// An outstanding query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PendingLookup {
@@ -48,8 +61,8 @@ struct PendingLookup {
 /// The known input locations of one job's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct InputLocality {
-    /// The tasks by their best machine. Tasks that no longer wait are removed lazily.
-    machines: BTreeMap<MachineId, Ranges>,
+    /// The tasks by their best site. Tasks that no longer wait are removed lazily.
+    sites: BTreeMap<Site, Ranges>,
     /// The index after the last task that a reply has covered.
     asked_to: u64,
     asked: Option<PendingLookup>,
@@ -68,7 +81,7 @@ impl InputLocality {
         task_count: u64,
     ) -> Option<Range<u64>> {
         let is_asked = self.asked.as_ref().is_some_and(|asked| now < asked.until);
-        let left = || self.machines.values().fold(0u64, |sum, it| sum.saturating_add(it.count()));
+        let left = || self.sites.values().fold(0u64, |sum, it| sum.saturating_add(it.count()));
         if self.is_over || is_asked || left() >= FEW {
             return None;
         }
@@ -100,43 +113,55 @@ impl InputLocality {
         for (machine, run) in runs {
             let run = run.start.max(tasks.start)..run.end.min(tasks.end);
             is_any |= !run.is_empty();
-            self.machines.entry(machine).or_default().insert(run);
+            self.sites.entry(Site::Machine(machine)).or_default().insert(run);
         }
         self.is_over = !is_any;
         true
     }
 
-    /// Returns true if the best machine is known for some tasks.
+    /// Records the workers that have made the inputs of some tasks.
+    pub(super) fn add_makers(&mut self, runs: impl Iterator<Item = (NodeId, Range<u64>)>) {
+        runs.for_each(|(worker, run)| {
+            self.sites.entry(Site::Worker(worker)).or_default().insert(run)
+        });
+    }
+
+    pub(super) fn is_by_worker(&self) -> bool {
+        matches!(self.sites().next(), Some(Site::Worker(_)))
+    }
+
+    /// Returns true if the best site is known for some tasks.
     pub(super) fn is_known(&self) -> bool {
-        !self.machines.is_empty()
+        !self.sites.is_empty()
     }
 
-    /// Returns the machines that are best for some tasks.
-    pub(super) fn machines(&self) -> impl Iterator<Item = MachineId> {
-        self.machines.keys().copied()
+    /// Returns the sites that are best for some tasks.
+    pub(super) fn sites(&self) -> impl Iterator<Item = Site> {
+        self.sites.keys().copied()
     }
 
-    /// Returns an upper bound on the number of waiting tasks that are best placed on `machine`.
+    /// Returns an upper bound on the number of waiting tasks that are best placed on `site`.
     /// Returns `None` if no locations are known.
-    pub(super) fn count(&self, machine: MachineId) -> Option<u64> {
-        self.is_known().then(|| self.machines.get(&machine).map_or(0, Ranges::count))
+    pub(super) fn count(&self, site: Site) -> Option<u64> {
+        self.is_known().then(|| self.sites.get(&site).map_or(0, Ranges::count))
     }
 
-    /// Takes waiting tasks that are best placed on `machine`.
+    /// Takes waiting tasks that are best placed on `site`.
     pub(super) fn take_here(
         &mut self,
-        machine: MachineId,
+        site: Site,
         waiting: &mut Waiting,
         limit: u64,
     ) -> Option<Range<u64>> {
-        let taken = take_waiting(self.machines.get_mut(&machine)?, waiting, limit);
-        if taken.is_none() {
-            self.machines.remove(&machine);
+        let tasks = self.sites.get_mut(&site)?;
+        let taken = take_waiting(tasks, waiting, limit);
+        if tasks.is_empty() {
+            self.sites.remove(&site);
         }
         taken
     }
 
-    /// Takes waiting tasks that are best placed on another machine. Picks the machine with the most
+    /// Takes waiting tasks that are best placed on another site. Picks the site with the most
     /// tasks, so that it keeps some for as long as possible.
     pub(super) fn take_elsewhere(
         &mut self,
@@ -144,9 +169,8 @@ impl InputLocality {
         limit: u64,
     ) -> Option<Range<u64>> {
         loop {
-            let most = self.machines.iter().max_by_key(|(_, tasks)| tasks.count());
-            let machine = *most?.0;
-            let taken = self.take_here(machine, waiting, limit);
+            let most = self.sites.iter().max_by_key(|(_, tasks)| tasks.count());
+            let taken = self.take_here(*most?.0, waiting, limit);
             if taken.is_some() {
                 return taken;
             }
@@ -189,16 +213,19 @@ mod tests {
         assert_eq!(near.question(Instant(5), &waiting, 20), Some(0..20));
         assert_eq!(near.question(Instant(6), &waiting, 20), None, "it is asked");
         assert_eq!(near.held_until(Instant(6)), Some(Instant(5) + TIMEOUT));
-        assert_eq!(near.count(HERE), None);
+        assert_eq!(near.count(Site::Machine(HERE)), None);
         let runs = [(HERE, 0..4), (THERE, 2..6), (THERE, 10..99)];
         assert!(near.answered(&(0..20), runs.into_iter()));
         assert!(!near.answered(&(0..20), std::iter::empty()), "once is enough");
         assert_eq!(near.held_until(Instant(6)), None);
-        assert_eq!((near.count(HERE), near.count(THERE)), (Some(4), Some(14)));
-        assert_eq!(near.take_here(THERE, &mut waiting, 1), Some(2..3));
-        assert_eq!(near.take_here(HERE, &mut waiting, 9), Some(0..2));
-        assert_eq!(near.take_here(HERE, &mut waiting, 9), Some(3..4));
-        assert_eq!(near.take_here(HERE, &mut waiting, 9), None);
+        assert_eq!(
+            (near.count(Site::Machine(HERE)), near.count(Site::Machine(THERE))),
+            (Some(4), Some(14))
+        );
+        assert_eq!(near.take_here(Site::Machine(THERE), &mut waiting, 1), Some(2..3));
+        assert_eq!(near.take_here(Site::Machine(HERE), &mut waiting, 9), Some(0..2));
+        assert_eq!(near.take_here(Site::Machine(HERE), &mut waiting, 9), Some(3..4));
+        assert_eq!(near.take_here(Site::Machine(HERE), &mut waiting, 9), None);
         assert_eq!(near.take_elsewhere(&mut waiting, 9), Some(4..6));
         assert_eq!(near.take_elsewhere(&mut waiting, 9), Some(10..19));
         assert_eq!(near.take_elsewhere(&mut waiting, 9), Some(19..20));
@@ -215,12 +242,12 @@ mod tests {
         assert_eq!(near.question(late, &waiting, 5_000), Some(0..1_024), "of another worker");
         assert!(near.answered(&(0..1_024), [(HERE, 0..1_024)].into_iter()));
         assert_eq!(near.question(late, &waiting, 5_000), None);
-        assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(0..800));
+        assert_eq!(near.take_here(Site::Machine(HERE), &mut waiting, 800), Some(0..800));
         assert_eq!(near.question(late, &waiting, 5_000), Some(1_024..2_048));
         assert_eq!(near.held_until(late), None, "dispatching goes on meanwhile");
         // If the machine does not matter, no further query is sent.
         assert!(near.answered(&(1_024..2_048), std::iter::empty()));
-        assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(800..1_024));
+        assert_eq!(near.take_here(Site::Machine(HERE), &mut waiting, 800), Some(800..1_024));
         assert_eq!(near.question(late, &waiting, 5_000), None);
     }
 }

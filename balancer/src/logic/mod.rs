@@ -21,6 +21,7 @@ mod inventory;
 pub mod job_tasks;
 mod limits;
 pub mod locality;
+mod makers;
 mod moved;
 mod older_attempts;
 mod other_group;

@@ -14,6 +14,7 @@ use proto::ids::{JobId, MachineId, NodeId};
 use proto::time::Duration;
 
 use super::amounts::Amounts;
+use super::locality::Site;
 
 /// The prefetch window. It spans a few hundred round trips, and is short enough to make recalls
 /// rare.
@@ -21,6 +22,20 @@ pub const WINDOW: Duration = Duration::from_millis(50);
 
 /// The maximum number of tasks that a worker prefetches, however short they are.
 pub const WINDOW_TASKS: u64 = 65_536;
+
+/// The longest tasks of which a slot gets a second one, so that its inputs arrive in time. A more
+/// urgent job waits this much longer for a slot.
+const LONGEST_QUEUED: Duration = Duration::from_secs(5);
+
+/// Returns the microseconds of the prefetch window that a task fills. One with inputs of its own fills
+/// less than half, so a slot that has only one task wants another.
+#[must_use]
+pub fn planned_us(mean_us: f64, fetches_ahead: bool) -> f64 {
+    match fetches_ahead && mean_us <= LONGEST_QUEUED.as_micros() as f64 {
+        true => mean_us.min(0.45 * WINDOW.as_micros() as f64),
+        false => mean_us,
+    }
+}
 
 /// The resources that tasks use or that a machine offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -209,9 +224,11 @@ pub struct JobView {
     pub needs: Resources,
     /// The number of waiting tasks.
     pub pending_count: u64,
-    /// For each machine, an upper bound on the waiting tasks that have most of their inputs there.
+    /// For each site, an upper bound on the waiting tasks that have most of their inputs there.
     /// If set, only these tasks are dispatched.
-    pub near: Option<BTreeMap<MachineId, u64>>,
+    pub near: Option<BTreeMap<Site, u64>>,
+    /// See [`planned_us`].
+    pub fetches_ahead: bool,
     /// The number of dispatched tasks that occupy or wait for a slot.
     pub busy_count: u64,
     /// The number of the job's last dispatch. Later dispatches have higher numbers.
@@ -256,8 +273,10 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         let is_shared = jobs.iter().any(|job| job.owner.id != first.owner.id);
         idle_count -= workers[at].idle_slots();
         let Some(job) = next_job(&workers[at], &mut jobs) else { continue };
-        let machine = workers[at].machine;
-        let near = job.near.as_ref().map(|near| near.get(&machine).copied().unwrap_or(0));
+        let is_by_worker =
+            job.near.iter().flatten().take(1).any(|it| matches!(it.0, Site::Worker(_)));
+        let site = Site::of(is_by_worker, workers[at].worker, workers[at].machine);
+        let near = job.near.as_ref().map(|near| near.get(&site).copied().unwrap_or(0));
         // If the first job has no local tasks, a separate plan serves this worker after the workers
         // with better locality.
         let mut task_count = share(&workers[at], job, idle_count).min(near.unwrap_or(u64::MAX));
@@ -273,12 +292,12 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         let worker = &mut workers[at];
         let is_only_near = near.is_some();
         dispatches.push(Dispatch { worker: worker.worker, job: job.job, task_count, is_only_near });
-        if let Some(left) = job.near.as_mut().and_then(|near| near.get_mut(&machine)) {
+        if let Some(left) = job.near.as_mut().and_then(|near| near.get_mut(&site)) {
             *left -= task_count;
         }
         worker.busy_count += task_count;
         worker.used = worker.used.plus(&job.needs.times(task_count));
-        let mean_us = job.mean_us.unwrap_or(window_us(worker));
+        let mean_us = job.mean_us.map_or(window_us(worker), |it| planned_us(it, job.fetches_ahead));
         worker.busy_us += task_count as f64 * mean_us.max(1.0);
         idle_count += worker.idle_slots();
         needy.extend(place(at, worker));
@@ -319,6 +338,8 @@ fn share(worker: &WorkerView, job: &JobView, other_idle_count: u64) -> u64 {
     let free = worker.startable_count(&job.needs);
     let ahead = match job.mean_us {
         Some(mean_us) if worker.filled() < 0.5 => {
+            // Tasks that need more than a slot would queue up for too long.
+            let mean_us = planned_us(mean_us, job.fetches_ahead && free == worker.idle_slots());
             let left_us = (window_us(worker) - worker.busy_us).max(0.0);
             // Count tasks shorter than a microsecond as one microsecond. The task count limits the
             // window then.
@@ -363,6 +384,7 @@ mod tests {
             needs,
             pending_count,
             near: None,
+            fetches_ahead: false,
             busy_count,
             served: 0,
             refused_by: Default::default(),
@@ -397,6 +419,21 @@ mod tests {
     fn long_tasks_are_not_prefetched() {
         let dispatches = plan(&[worker(1, 4, 0, 0.0)], &[job(9, 100, 0, Some(10e6))]);
         assert_eq!(of(&dispatches, 9), 4);
+    }
+
+    #[test]
+    fn a_slot_gets_a_second_task_whose_inputs_can_arrive_meanwhile() {
+        let fetching = |mean_us| JobView { fetches_ahead: true, ..job(9, 100, 0, Some(mean_us)) };
+        let (idle, one) = (worker(1, 1, 0, 0.0), planned_us(1e6, true));
+        for (worker, job, count) in [
+            (idle.clone(), fetching(1e6), 2),
+            (worker(1, 1, 1, one), fetching(1e6), 1),
+            (worker(1, 1, 2, 2.0 * one), fetching(1e6), 0),
+            (idle, fetching(10e6), 1),
+            (worker(1, 4, 0, 0.0), JobView { needs: Resources::new(4000, 0), ..fetching(1e6) }, 1),
+        ] {
+            assert_eq!(of(&plan(&[worker], &[job]), 9), count);
+        }
     }
 
     #[test]
@@ -475,7 +512,7 @@ mod tests {
 
     #[test]
     fn a_task_goes_to_the_free_worker_that_has_its_inputs() {
-        let near = Some(BTreeMap::from([(MachineId(3), 1), (MachineId(4), 1)]));
+        let near = Some(BTreeMap::from([3, 4].map(|it| (Site::Machine(MachineId(it)), 1))));
         let workers: Vec<_> = (1..=4).map(|id| worker(id, 2, 0, 0.0)).collect();
         let dispatches = plan(&workers, &[JobView { near, ..job(9, 2, 0, None) }]);
         let who = dispatches.iter().map(|it| (it.worker.0, it.task_count)).collect::<Vec<_>>();

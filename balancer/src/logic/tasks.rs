@@ -16,9 +16,10 @@ use super::dispatched_runs::{DispatchState, DispatchedRun, HeldIndex};
 use super::job_tasks::{GrantedJob, JobTasks, PlacementPreference};
 use super::limits::{Limits, Usage};
 use super::locality::Locality;
+use super::makers::Makers;
 use super::moved::{MovedBatch, Recent};
 use super::owners::{Owners, Place, Shares};
-use super::plan::{Resources, WINDOW, task_load};
+use super::plan::{Resources, WINDOW, planned_us, task_load};
 use super::ranges::Ranges;
 
 /// The placeholder worker for tasks that no worker is known to hold.
@@ -119,6 +120,7 @@ pub struct Tasks {
     pub(super) doubt: Option<LogIndex>,
     /// The ranges that moved here recently.
     pub(super) recent: Recent,
+    pub(super) makers: Makers,
     /// The jobs with `--at-most`.
     pub(super) limits: Limits,
     /// The last job of garbage collection that was granted.
@@ -190,6 +192,9 @@ impl Tasks {
         for piece in job.granted.missing(&range) {
             job.granted.insert(piece.clone());
             job.waiting.open(piece.clone());
+            if let Some(source) = granted.source {
+                job.near.add_makers(self.makers.within(source, piece.clone()));
+            }
             if is_moved {
                 job.waiting.doubt_waiting(&piece);
                 job.moves.recent.insert(piece.clone());
@@ -547,7 +552,8 @@ impl Tasks {
             load.0 += count;
             load.1 = load.1.plus(&job.needs.times(count));
             // A task of unknown duration may fill a slot for the whole prefetch window.
-            let mean_us = job.mean_us.unwrap_or(WINDOW.as_micros() as f64);
+            let mean_us = job.mean_us.map(|it| planned_us(it, job.fetches_ahead));
+            let mean_us = mean_us.unwrap_or(WINDOW.as_micros() as f64);
             load.2 += count as f64 * mean_us.max(1.0);
         }
         load

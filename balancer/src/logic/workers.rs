@@ -711,6 +711,7 @@ mod tests {
             needs: Resources::new(1_000, 0),
             pending_count: 1_000_000,
             near: None,
+            fetches_ahead: false,
             busy_count: 0,
             served: 0,
             refused_by: Default::default(),
