@@ -1,4 +1,4 @@
-//! Remembers the blocks of large local files, so that an unchanged one is not read again. See
+//! Remembers the blocks of all but small local files, so that an unchanged one is not read again. See
 //! `docs/internals/decisions/storage/known-files.md` for the reasons.
 
 use std::fs::{DirBuilder, File, Metadata};
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use node::clock::time_of_day;
 use proto::digest::Digest;
+use proto::ids::BlockId;
 use proto::limits::BLOCK_BYTES;
 use proto::manifest::Manifest;
 use proto::status::BlockKind;
@@ -19,11 +20,14 @@ use crate::source::plan_file;
 /// on a file system that counts whole seconds.
 const SETTLED_SECONDS: i64 = 2;
 
+/// A file up to this size is read about as fast as its entry, which takes a block of the disk.
+const SMALL_BYTES: u64 = 256 << 10;
+
 /// The file systems on which each change sets a time from this machine's clock: ext4, XFS, Btrfs, ZFS
 /// and F2FS.
 const TRUSTED: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010];
 
-/// A folder with at most 65,536 entries. Each is a checksum and the manifest of one file.
+/// A folder with at most 65,536 entries. Each is a checksum, and the manifest of one file or the UUID of its only block.
 #[derive(Clone, Debug)]
 pub(crate) struct KnownFiles(pub(crate) PathBuf);
 
@@ -34,15 +38,15 @@ fn state_of(file: &Metadata) -> Vec<u8> {
     [numbers.concat(), times.map(i64::to_le_bytes).concat()].concat()
 }
 
-/// Returns the entry that says that a file in this state has this manifest.
-fn entry_of(state: &[u8], manifest: &[u8]) -> Vec<u8> {
-    let checksum = Digest::of(BlockKind::Content, &[state, manifest].concat()).file_id();
-    [&checksum.0.to_le_bytes(), manifest].concat()
+/// Returns the entry that says that a file in this state has these blocks.
+fn entry_of(state: &[u8], blocks: &[u8]) -> Vec<u8> {
+    let checksum = Digest::of(BlockKind::Content, &[state, blocks].concat()).file_id();
+    [&checksum.0.to_le_bytes(), blocks].concat()
 }
 
 /// Opens a file that is large enough to be remembered, and lies where its state can be trusted.
 fn open_large(path: &Path) -> Option<(File, Metadata)> {
-    path.metadata().ok().filter(|it| it.is_file() && it.len() > BLOCK_BYTES as u64)?;
+    path.metadata().ok().filter(|it| it.is_file() && it.len() > SMALL_BYTES)?;
     let file = File::open(path).ok()?;
     let (kind, metadata) = (rustix::fs::fstatfs(&file).ok()?.f_type, file.metadata().ok()?);
     TRUSTED.contains(&(kind as u32)).then_some((file, metadata))
@@ -57,7 +61,7 @@ impl KnownFiles {
     fn plan_at(&self, path: &Path, unix_seconds: i64) -> Result<FilePlan, ClientError> {
         let Some((file, before)) = open_large(path) else { return plan_file(path) };
         let (place, state) = (self.place_of(&before), state_of(&before));
-        if let Some(known) = read_entry(&place, &state) {
+        if let Some(known) = read_entry(&place, &before) {
             return Ok(known);
         }
         // A write through a mapping sets the times only if its page was clean.
@@ -65,10 +69,12 @@ impl KnownFiles {
             before.ctime() + SETTLED_SECONDS <= unix_seconds && file.sync_data().is_ok();
         let plan = plan_file(path)?;
         let is_same = path.metadata().is_ok_and(|after| state_of(&after) == state);
-        if let Some(manifest) = plan.manifest.as_ref().filter(|_| is_settled && is_same) {
+        if is_settled && is_same {
+            let only_block = plan.file.0.to_le_bytes();
+            let blocks = plan.manifest.as_deref().unwrap_or(&only_block);
             // Without its entry, the file is only read again.
             _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
-            _ = std::fs::write(place, entry_of(&state, manifest));
+            _ = std::fs::write(place, entry_of(&state, blocks));
         }
         Ok(plan)
     }
@@ -79,10 +85,13 @@ impl KnownFiles {
     }
 }
 
-fn read_entry(place: &Path, state: &[u8]) -> Option<FilePlan> {
-    let entry = std::fs::read(place).ok()?;
-    let manifest = entry.get(size_of::<u128>()..).filter(|it| entry_of(state, it) == entry)?;
-    Some(FilePlan::of_manifest(&Manifest::decode(manifest).ok()?))
+fn read_entry(place: &Path, file: &Metadata) -> Option<FilePlan> {
+    let (entry, state) = (std::fs::read(place).ok()?, state_of(file));
+    let blocks = entry.get(size_of::<u128>()..).filter(|it| entry_of(&state, it) == entry)?;
+    if file.len() > BLOCK_BYTES as u64 {
+        return Some(FilePlan::of_manifest(&Manifest::decode(blocks).ok()?));
+    }
+    Some(FilePlan::of_block(BlockId(u128::from_le_bytes(blocks.try_into().ok()?)), file.len()))
 }
 
 #[cfg(test)]
@@ -91,6 +100,17 @@ mod tests {
 
     use super::*;
     use crate::logic::files::FilePlanner;
+
+    #[test]
+    fn a_file_of_one_block_is_known_too() {
+        let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
+        let folder = folder.unwrap();
+        let (known, path) = (KnownFiles(folder.path().join("known")), folder.path().join("one"));
+        std::fs::write(&path, vec![1; BLOCK_BYTES]).unwrap();
+        let (file, plan) = (path.metadata().unwrap(), plan_file(&path).unwrap());
+        assert_eq!(known.plan_at(&path, i64::MAX).unwrap(), plan);
+        assert_eq!(read_entry(&known.place_of(&file), &file), open_large(&path).map(|_| plan));
+    }
 
     #[test]
     fn only_a_settled_and_unchanged_file_is_known() {
@@ -107,7 +127,7 @@ mod tests {
         if open_large(&path).is_none() {
             return assert!(!place.exists());
         }
-        assert_eq!(read_entry(&place, &state_of(&first)).as_ref(), Some(&true_plan));
+        assert_eq!(read_entry(&place, &first).as_ref(), Some(&true_plan));
 
         // A planted entry shows whether the file is read.
         let planted = FilePlanner::plan(&vec![2; BLOCK_BYTES + 1]).unwrap();

@@ -4,7 +4,7 @@
 //! blocks that the storage nodes lack.
 
 use proto::digest::{BlockHasher, Digest};
-use proto::ids::FileId;
+use proto::ids::{BlockId, FileId};
 use proto::limits::BLOCK_BYTES;
 use proto::manifest::{Manifest, ManifestError};
 use proto::status::BlockKind;
@@ -37,6 +37,12 @@ pub enum BlockSource<'a> {
 }
 
 impl FilePlan {
+    /// Returns the plan of a file with one block, which has the file's UUID.
+    pub(crate) fn of_block(block: BlockId, length: u64) -> FilePlan {
+        let blocks = vec![SourceBlock { block, kind: BlockKind::Content, length }];
+        FilePlan { file: FileId(block.0), length, blocks, manifest: None }
+    }
+
     /// Returns the plan of a file with several blocks.
     pub(crate) fn of_manifest(manifest: &Manifest) -> FilePlan {
         let contents = (0..).map_while(|index| manifest.block(index));
@@ -139,9 +145,7 @@ impl FilePlanner {
         }
         let length = self.length;
         if let [only] = self.digests.as_slice() {
-            let blocks =
-                vec![SourceBlock { block: only.block_id(), kind: BlockKind::Content, length }];
-            return Ok(FilePlan { file: only.file_id(), length, blocks, manifest: None });
+            return Ok(FilePlan::of_block(only.block_id(), length));
         }
         Ok(FilePlan::of_manifest(&Manifest::new(length, self.digests)?))
     }
