@@ -93,7 +93,8 @@ impl Client {
         self.known_files = folder.map(KnownFiles);
     }
 
-    pub(crate) fn plan_of(&self, path: &Path) -> Result<FilePlan, ClientError> {
+    /// Reads a local file to compute its UUID and its blocks.
+    pub fn plan_of(&self, path: &Path) -> Result<FilePlan, ClientError> {
         self.known_files.as_ref().map_or_else(|| plan_file(path), |it| it.plan(path))
     }
 
@@ -517,9 +518,12 @@ impl Client {
         path: &Path,
     ) -> Result<(FileId, u64, PendingResult<PutReport>), ClientError> {
         let plan = self.plan_of(path)?;
-        let (file, length) = (plan.file, plan.length);
-        let source = Box::new(LocalFile(path.to_owned()));
-        Ok((file, length, self.begin_put(plan, source)))
+        Ok((plan.file, plan.length, self.begin_put_planned(plan, path)))
+    }
+
+    /// Starts storing a local file that [`Client::plan_of`] has read.
+    pub fn begin_put_planned(&self, plan: FilePlan, path: &Path) -> PendingResult<PutReport> {
+        self.begin_put(plan, Box::new(LocalFile(path.to_owned())))
     }
 
     /// Stores a local file; see [`Client::put_bytes`].
@@ -580,6 +584,14 @@ impl Client {
     /// read. The worker must answer `block_get` at `address`.
     pub fn share_blocks(&self, worker: proto::ids::NodeId, address: &str) {
         let _ = self.service.tell(Command::Share(worker, address.to_owned()));
+    }
+
+    /// Returns true if a large block is read from the disk of this machine, as far as the client knows.
+    #[must_use]
+    pub fn is_beside(&self, block: BlockId) -> bool {
+        let (reply, pending) = completion();
+        let _ = self.service.tell(Command::IsBeside(block, reply));
+        pending.wait().unwrap_or(false)
     }
 
     /// Streams a range of a file in pieces, in any order. A slow reader slows the transfer down.

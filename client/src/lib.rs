@@ -118,7 +118,9 @@ pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::notes::{NoteKind, Notes};
 pub use crate::output_paths::{OutputAt, at as output_at, output_path, owned_output};
-pub use crate::outputs::{CutStreams, Outputs, ResultReader, content_id, output_length};
+pub use crate::outputs::{
+    CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
+};
 pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::referred::ReferencedBlocks;

@@ -7,6 +7,8 @@ mod cut;
 mod get;
 mod lineage;
 mod reader;
+mod result_tree;
+mod selection;
 mod tree;
 
 use std::collections::VecDeque;
@@ -18,6 +20,8 @@ use proto::status::TaskState;
 
 pub use self::cut::CutStreams;
 pub use self::reader::ResultReader;
+pub use self::result_tree::ResultTree;
+pub use self::selection::Selection;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::files::FilePlanner;

@@ -153,13 +153,17 @@ impl<T> SegmentCache<T> {
         self.read.iter().any(|part| part.holds(file, task))
     }
 
+    /// Returns true if a segment is cached or requested, or is read section by section.
+    pub(crate) fn knows(&self, file: FileId) -> bool {
+        self.coming.contains_key(&file)
+            || self.indexes.contains_key(&file)
+            || self.read.iter().any(|part| part.file == file)
+    }
+
     /// Requests the first of the segments that will be loaded next.
     pub(crate) fn fetch_ahead(&mut self, client: &Client, next: impl Iterator<Item = FileId>) {
         for file in next.take(self.ahead.0) {
-            let is_known = self.coming.contains_key(&file)
-                || self.indexes.contains_key(&file)
-                || self.read.iter().any(|part| part.file == file);
-            if !is_known && self.coming.len() < self.ahead.0 {
+            if !self.knows(file) && self.coming.len() < self.ahead.0 {
                 self.coming.insert(file, begin_segment(client, file));
             }
         }
@@ -167,7 +171,7 @@ impl<T> SegmentCache<T> {
 
     /// Takes the verified content of a segment that will be loaded.
     pub(crate) fn take_copy(&mut self, file: FileId, content: &[u8]) {
-        if self.coming.len() < self.ahead.0 {
+        if !self.knows(file) && self.coming.len() < self.ahead.0 {
             let (reply, pending) = completion();
             reply.complete(Ok(content.to_vec()));
             self.coming.insert(file, pending);

@@ -112,6 +112,8 @@ pub(crate) enum Command {
     },
     /// See `Transfer::share_blocks`.
     Share(NodeId, String),
+    /// See `Transfer::is_beside`.
+    IsBeside(BlockId, Completer<bool>),
     /// The reader of a stream has consumed this many bytes.
     Consumed(GetId, u64),
     /// The reader of a stream was dropped.
@@ -128,6 +130,7 @@ impl std::fmt::Debug for Command {
             Command::GetFile { .. } => "GetFile",
             Command::Register { .. } => "Register",
             Command::Share(..) => "Share",
+            Command::IsBeside(..) => "IsBeside",
             Command::Consumed(..) => "Consumed",
             Command::Abandon(_) => "Abandon",
             Command::Stop => "Stop",
@@ -347,6 +350,9 @@ impl Service {
                     }
                     Err(error) => reply.complete(Err(error.into())),
                 }
+            }
+            Command::IsBeside(block, reply) => {
+                reply.complete(self.client.transfer_mut().is_beside(block))
             }
             Command::Share(worker, address) => {
                 self.client.transfer_mut().share_blocks(worker, address)

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +18,7 @@ use proto::digest::verify;
 
 use crate::cache::Cache;
 use crate::counters::MountCounters;
-use crate::logic::disk::{BlockFile, BlockName, CacheLocation, DiskIndex};
+use crate::logic::disk::{BlockFile, BlockName, CacheLocation, DiskIndex, SHARED_BYTES};
 use crate::logic::lru::Lru;
 use crate::refusal::Refusal;
 use crate::remote_store::{RemoteError, RemoteStore};
@@ -35,16 +36,15 @@ const WAITING: usize = 65_536;
 /// read-ahead of an image.
 const FETCH_BATCH: usize = 32;
 
-/// The largest block that shares a cache file with others from the same fetch, so that a tree of
-/// small files needs few cache files.
-///
-/// The limit is low because a file is evicted as a whole. [`FETCH_BATCH`] such blocks are half the
-/// size of the largest block.
-const SHARED_BYTES: usize = 64 << 10;
-
 /// The bytes that one checksum covers, and thus the least that a read takes from the disk. The
 /// checksums of a gibibyte take 128 KiB of memory.
 const CHUNK_BYTES: usize = 32 << 10;
+
+/// The number of blocks that are remembered as fetched once.
+const PASSED_BLOCKS: u64 = 65_536;
+
+/// Adopted files take at most this part of the disk cache. Nobody may ever read them, and tasks need the disk.
+const ADOPTED_PART: u64 = 8;
 
 type Callback = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
@@ -72,6 +72,10 @@ struct State {
     waiting_count: usize,
     recent: Lru<BlockName, Bytes>,
     on_disk: DiskIndex,
+    /// The blocks that were not written to disk, because they are at hand.
+    passed: Lru<BlockName, ()>,
+    /// The numbers of the adopted files. Some may have been evicted.
+    adopted: Lru<u64, ()>,
 }
 
 impl State {
@@ -119,6 +123,8 @@ impl Blocks {
             waiting_count: 0,
             recent: Lru::new(RECENT_BYTES),
             on_disk,
+            passed: Lru::new(PASSED_BLOCKS),
+            adopted: Lru::new(limit / ADOPTED_PART),
         };
         let counters = Counters::default();
         Blocks { state: Mutex::new(state), cache, origin, workers, counters }
@@ -355,10 +361,21 @@ impl Blocks {
             tracing::error!("fetching blocks panicked");
             left.iter().for_each(refuse);
         }
+        // A block that comes a second time may be read in small parts, and only the disk cache gives those.
+        new.retain(|(name, content)| {
+            !self.origin.is_at_hand(*name, content.len()) || self.has_passed_before(*name)
+        });
         let (small, large): (Vec<_>, Vec<_>) =
             new.into_iter().partition(|(_, content)| content.len() <= SHARED_BYTES);
         self.keep(&small);
         large.chunks(1).for_each(|one| self.keep(one));
+    }
+
+    fn has_passed_before(&self, name: BlockName) -> bool {
+        let passed = &mut self.state().passed;
+        let has_passed = passed.contains(&name);
+        passed.insert(name, (), 1);
+        has_passed
     }
 
     /// Passes each verified block to `give` as it arrives. The flag is true if the block is not yet
@@ -445,6 +462,26 @@ impl Blocks {
         };
         drop(state);
         gone.into_iter().for_each(|file| self.cache.remove(file));
+    }
+
+    /// Links a file that consists of these blocks into the cache. Each is verified at its first read.
+    pub(crate) fn adopt(&self, path: &Path, blocks: Vec<(BlockName, u64)>) {
+        let file = Cache::plan_adopted(blocks);
+        if file.disk_bytes() > self.limit() / ADOPTED_PART || self.cache.link(&file, path).is_err()
+        {
+            return;
+        }
+        let mut state = self.state();
+        let mut gone = state.on_disk.insert(&file);
+        for (old, ()) in state.adopted.insert(file.number, (), file.disk_bytes()) {
+            gone.extend(state.on_disk.remove(old));
+        }
+        drop(state);
+        gone.into_iter().for_each(|file| self.cache.remove(file));
+    }
+
+    pub(crate) fn limit(&self) -> u64 {
+        self.state().on_disk.limit()
     }
 
     /// Stops using the disk so that another mount can take over the folder. Remaining readers get

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytemuck::{Pod, Zeroable};
 use bytes::Bytes;
 use proto::ids::BlockId;
-use rustix::fs::FlockOperation;
+use rustix::fs::{AtFlags, CWD, FlockOperation, linkat};
 use rustix::io::ReadWriteFlags;
 
 use crate::logic::disk::{BlockFile, BlockName, CacheLocation};
@@ -189,6 +189,18 @@ impl Cache {
         let reported = blocks.len() * size_of::<Entry>() + size_of::<Tail>();
         let length = blocks.iter().map(|(_, length)| length).sum::<u64>() + reported as u64;
         BlockFile { number, blocks, length }
+    }
+
+    /// Allocates a file number for a file that has only these blocks. It lacks the index, so the next
+    /// start removes it.
+    pub(crate) fn plan_adopted(blocks: Vec<(BlockName, u64)>) -> BlockFile {
+        let length = blocks.iter().map(|(_, length)| length).sum();
+        BlockFile { number: NEXT.fetch_add(1, Ordering::Relaxed), blocks, length }
+    }
+
+    /// Gives the file to which `path` leads a second name in the cache.
+    pub(crate) fn link(&self, file: &BlockFile, path: &Path) -> io::Result<()> {
+        Ok(linkat(CWD, path, CWD, self.path(file.number), AtFlags::SYMLINK_FOLLOW)?)
     }
 
     /// Writes a file that [`Cache::plan`] laid out for these blocks.

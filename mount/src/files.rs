@@ -134,7 +134,7 @@ impl Files {
     }
 
     /// Loads a tree, blocking. Returns `Ok(None)` if the file is not a tree.
-    fn load_tree(
+    pub(crate) fn load_tree(
         self: &Arc<Files>,
         tree: FileId,
         length: Option<u64>,
@@ -240,7 +240,11 @@ impl Files {
     }
 
     /// Returns the manifest of a multi-block file, blocking.
-    fn manifest(self: &Arc<Files>, file: FileId, length: u64) -> Result<Arc<Manifest>, Refusal> {
+    pub(crate) fn manifest(
+        self: &Arc<Files>,
+        file: FileId,
+        length: u64,
+    ) -> Result<Arc<Manifest>, Refusal> {
         let known = lock(&self.manifests).get(&file).map(|known| Arc::clone(known));
         let manifest = match known {
             Some(known) => known,

@@ -42,7 +42,7 @@ const THREADS: usize = 4;
 
 /// The kernel's read-ahead in an image's primary file, in KiB. Excess read-ahead is fetched from
 /// storage, but all files in one read are fetched together.
-const READ_AHEAD_KIB: u32 = 128;
+pub(crate) const READ_AHEAD_KIB: u32 = 128;
 
 #[derive(Debug)]
 struct MountedTree {

@@ -19,6 +19,7 @@
 
 mod blocks;
 mod cache;
+mod cache_access;
 mod cache_times;
 mod counters;
 mod erofs;
@@ -33,12 +34,14 @@ mod mounting;
 mod overlay;
 mod refusal;
 mod remote_store;
+mod result_trees;
 mod sharing;
 mod thread_pool;
 mod view;
 mod watchdog;
 
 pub use crate::cache::CacheError;
+pub use crate::cache_access::CacheAccess;
 pub use crate::counters::MountCounters;
 pub use crate::error::MountError;
 pub use crate::images::{ImageMountError, Images, ImagesError, Readers, TREES, clean_trees};
@@ -47,5 +50,6 @@ pub use crate::logic::inputs::{InvalidInput, ResolvedInput};
 pub use crate::mount::{Mount, MountConfig, THREADS};
 pub use crate::mounting::{MountingError, clean};
 pub use crate::overlay::{Overlay, clean_overlays};
+pub use crate::result_trees::ResultTrees;
 pub use crate::sharing::Sharing;
 pub use crate::watchdog::{WATCHDOG, Watchdog, watchdog_main};

@@ -11,6 +11,7 @@ use proto::ids::JobId;
 
 use crate::blocks::Blocks;
 use crate::cache::{Cache, CacheLock};
+use crate::cache_access::CacheAccess;
 use crate::counters::MountCounters;
 use crate::error::MountError;
 use crate::files::Files;
@@ -21,7 +22,8 @@ use crate::logic::failed_reads::FailedReads;
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
-use crate::remote_store::RemoteStore;
+use crate::remote_store::{Cluster, RemoteStore};
+use crate::result_trees::ResultTrees;
 use crate::sharing::Sharing;
 use crate::thread_pool::ThreadPool;
 use crate::view::View;
@@ -95,6 +97,15 @@ impl Mount {
     /// # Errors
     /// [`MountError`]. Nothing is mounted on error.
     pub fn start(config: MountConfig<'_>, client: Arc<Client>) -> Result<Mount, MountError> {
+        Mount::with_results(config, client, Arc::default())
+    }
+
+    /// Works like [`Mount::start`], and also serves the blocks of `results`.
+    pub fn with_results(
+        config: MountConfig<'_>,
+        client: Arc<Client>,
+        results: Arc<ResultTrees>,
+    ) -> Result<Mount, MountError> {
         let at = mounting::prepare(config.at)?;
         if lies_inside(config.cache, &at) {
             return Err(MountError::CacheInside { path: config.cache.to_owned() });
@@ -106,7 +117,7 @@ impl Mount {
             let error = node::log::chain(&error);
             tracing::warn!(error, "a mount of a dead process stays behind");
         }
-        let origin: Arc<dyn RemoteStore> = client;
+        let origin: Arc<dyn RemoteStore> = Arc::new(Cluster { client, results });
         let workers =
             |name, threads| ThreadPool::start(name, threads, QUEUED).map_err(MountError::Thread);
         let fetchers = workers("mount-fetch", FETCHERS)?;
@@ -208,6 +219,12 @@ impl Mount {
     #[must_use]
     pub fn sharing(&self) -> std::sync::Weak<Sharing> {
         Arc::downgrade(&self.sharing)
+    }
+
+    /// Returns the access of the worker to the cache.
+    #[must_use]
+    pub fn cache_access(&self) -> CacheAccess {
+        CacheAccess(Arc::clone(self.view.files()))
     }
 
     /// Returns true if the kernel has closed the connection. This does not read the table of mounts.

@@ -5,6 +5,8 @@
 //! and a request to the masters after the client's timeout.
 
 use std::collections::VecDeque;
+use std::iter::once_with;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use client::logic::jobs::JobSelector;
@@ -16,8 +18,9 @@ use proto::ids::{FileId, JobId};
 use proto::status::ErrorCode;
 use proto::time::Duration;
 
-use crate::logic::disk::BlockName;
+use crate::logic::disk::{BlockName, SHARED_BYTES};
 use crate::logic::inputs::ResolvedInput;
+use crate::result_trees::ResultTrees;
 
 /// The number of names per request.
 const PAGE: u32 = 1_000;
@@ -48,6 +51,11 @@ pub(crate) trait RemoteStore: Send + Sync {
     /// without waiting for the others.
     fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>);
 
+    /// Returns true if fetching a block of this length again costs about as much as caching it.
+    fn is_at_hand(&self, _name: BlockName, _length: usize) -> bool {
+        false
+    }
+
     fn length(&self, file: FileId) -> Result<u64, RemoteError>;
 
     /// Resolves a name.
@@ -60,10 +68,30 @@ pub(crate) trait RemoteStore: Send + Sync {
     fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError>;
 }
 
-impl RemoteStore for Client {
+/// A cluster, and the results in it that are mounted.
+pub(crate) struct Cluster {
+    pub(crate) client: Arc<Client>,
+    pub(crate) results: Arc<ResultTrees>,
+}
+
+impl RemoteStore for Cluster {
     fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
-        let begin = |name: &BlockName| (*name, self.begin_read_block(name.block, name.kind()));
-        let mut begun: VecDeque<_> = names.iter().map(begin).collect();
+        let (mut begun, mut of_results) = (VecDeque::new(), Vec::new());
+        let begin = |name: BlockName| self.client.begin_read_block(name.block, name.kind());
+        for &name in names {
+            match self.results.with(name.block) {
+                trees if trees.is_empty() => begun.push_back((name, begin(name))),
+                trees => of_results.push((name, trees)),
+            }
+        }
+        for (name, trees) in of_results {
+            // Other results, or a stored file, may have the same content.
+            let from_trees = trees.iter().map(|tree| tree.block(&self.client, name.block));
+            let mut tries = from_trees.chain(once_with(|| begin(name).wait()?));
+            let Some(first) = tries.next() else { continue };
+            let found = first.or_else(|error| tries.find(Result::is_ok).unwrap_or(Err(error)));
+            give(name, found.map(Bytes::from).map_err(RemoteError::from));
+        }
         while let Some((name, mut block)) = begun.pop_front() {
             let fetched = match block.wait_for(if begun.is_empty() { LAST_TURN } else { TURN }) {
                 Ok(Some(fetched)) => fetched,
@@ -77,26 +105,31 @@ impl RemoteStore for Client {
         }
     }
 
+    fn is_at_hand(&self, name: BlockName, length: usize) -> bool {
+        !self.results.with(name.block).is_empty()
+            || length > SHARED_BYTES && self.client.is_beside(name.block)
+    }
+
     fn length(&self, file: FileId) -> Result<u64, RemoteError> {
         // An empty range fetches only the block that describes the file.
-        let mut pieces = self.stream(file, 0..0);
+        let mut pieces = self.client.stream(file, 0..0);
         while pieces.next_piece()?.is_some() {}
         let unknown = || RemoteError::Failed("its length is unknown".to_owned());
         pieces.length().ok_or_else(unknown)
     }
 
     fn name(&self, name: &str) -> Result<Named, RemoteError> {
-        Ok(Client::name(self, name)?)
+        Ok(self.client.name(name)?)
     }
 
     fn names(&self, after: &str) -> Result<(Vec<Named>, bool), RemoteError> {
-        let page = Client::names(self, "", after, PAGE)?;
+        let page = self.client.names("", after, PAGE)?;
         Ok((page.items, page.next.is_some()))
     }
 
     fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
-        let described = self.describe(JobSelector::Id(job))?.description;
-        let described = self.whole_description(described)?;
+        let described = self.client.describe(JobSelector::Id(job))?.description;
+        let described = self.client.whole_description(described)?;
         described.validate().map_err(|error| RemoteError::Failed(error.to_string()))?;
         shown(described.inputs)
     }

@@ -4,13 +4,14 @@
 //! One thread per job fetches the data (`fetch.rs`) while the slots that need it wait. All tasks of
 //! the job share the result. Disk use is bounded, and the data is removed after the job has had no
 //! task here for a while. Leftovers of earlier incarnations are removed at startup. `lines.rs` and
-//! `trees.rs` provide per-task data, `results.rs` fetches the outputs of other jobs, and
-//! `locality.rs` finds the machines that store a task's inputs.
+//! `trees.rs` provide per-task data, `ahead.rs` fetches it early, `results.rs` provides the outputs of
+//! other jobs, and `locality.rs` finds the machines that store a task's inputs.
 //!
 //! Inputs are mounted if possible (`mounted.rs`), so that only the data that tasks read is fetched.
 //! Otherwise they are materialised: fetched in full. Materialised files and folders are read-only
 //! because tasks share them, but a task that runs as root can still write to them.
 
+pub(crate) mod ahead;
 mod error;
 mod fetch;
 mod lines;
@@ -20,6 +21,7 @@ pub(crate) mod placeholders;
 mod read_only;
 mod results;
 pub(crate) mod sharing;
+mod shown;
 #[cfg(test)]
 mod tests;
 mod trees;
@@ -33,8 +35,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration as StdDuration;
 
-use client::Client;
-use mount::FailedReads;
+use client::{Client, ResultTree};
+use mount::{CacheAccess, FailedReads};
 use node::clock::Clock;
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{Incarnation, JobId, TaskIndex};
@@ -45,8 +47,9 @@ pub(crate) use self::error::{InputError, is_link, missing};
 use self::fetch::{Fetch, PASSABLE};
 pub(crate) use self::lines::LineReader;
 use self::lines::POLL_INTERVAL;
-use self::mounted::Mounted;
 pub use self::mounted::clean;
+use self::mounted::{Mounted, SHOWN};
+pub(crate) use self::shown::Shown;
 pub(crate) use self::view::JobInputs;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
 use crate::logic::job::JobSpec;
@@ -72,9 +75,6 @@ const SWEEP: StdDuration = StdDuration::from_secs(5);
 
 /// The default limit for inputs, in percent of the space that is free at startup.
 const FREE_PERCENT: u64 = 80;
-
-/// The name under which [`Inputs::show`] provides a file or tree.
-const SHOWN: &str = "stored";
 
 /// Statistics about inputs, for telemetry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -263,6 +263,11 @@ impl Inputs {
     /// Does the same at far less cost, but only once the kernel has reported a change.
     pub(crate) fn remount_if_notified(&self) {
         self.owner.0.mounted.iter().for_each(Mounted::remount_if_notified);
+    }
+
+    /// Returns the cache of the mount, if there is one.
+    pub(crate) fn cache(&self) -> Option<CacheAccess> {
+        self.owner.0.mounted.as_ref()?.cache()
     }
 
     pub(crate) fn is_mounted(&self) -> bool {
@@ -575,7 +580,12 @@ impl FetchGuard {
         let is_wanted = || shared.is_wanted(job, number);
         let make_space = || shared.make_space();
         let show = shared.mounted.as_ref();
-        let show = show.map(|mounted| |inputs| mounted.show(job, number, inputs, &make_space));
+        let show = show.map(|mounted| {
+            |inputs, trees: &[Arc<ResultTree>]| {
+                trees.iter().for_each(|it| mounted.results.add(it));
+                mounted.show(job, number, inputs, &make_space)
+            }
+        });
         let fetch = Fetch {
             client: &shared.client,
             folder,

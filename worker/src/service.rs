@@ -33,13 +33,14 @@ use crate::config::{Config, TASK_PROCESSES, WorkerConfig};
 use crate::crash_reports::CrashReports;
 use crate::disk_space;
 use crate::inputs::Inputs;
+use crate::inputs::ahead::Prefetcher;
 use crate::inputs::locality::Locator;
 use crate::inputs::sharing::Sharer;
 use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::machine::Meter;
 use crate::running::Running;
-use crate::runtime::{RuntimeContext, task_of};
+use crate::runtime::{RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
@@ -150,8 +151,10 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         client.share_blocks(setting.node, &setting.address);
     }
     let sharer = Sharer::new(inputs.clone(), waker.clone());
+    let prefetcher = Prefetcher::start(&inputs).map_err(system("start a thread for inputs"))?;
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
+    context.uploads = Some(Uploads::new(setting.slot_count, waker.clone()));
     context.runs_as_owners = worker.user == OWNER;
     context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {
@@ -176,6 +179,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         context: context.clone(),
         running,
         inputs,
+        prefetcher,
         locator,
         sharer,
         memory_limits,
@@ -270,6 +274,7 @@ struct Service {
     context: RuntimeContext,
     running: Running,
     inputs: Inputs,
+    prefetcher: Prefetcher,
     locator: Locator,
     sharer: Sharer,
     /// The name of the method that enforces memory limits.
@@ -340,7 +345,11 @@ impl Service {
                 tracing::warn!(%error, "the crashed tasks of an earlier start will be reported again");
             }
             self.periodic_checks(&mut effects);
+            while let Some(uploaded) = self.next_upload() {
+                self.logic.handle(self.daemon.clock.now(), uploaded, &mut effects);
+            }
             self.perform(&mut effects, stop)?;
+            self.prefetcher.want(self.logic.held().waiting());
             let now = self.daemon.clock.now();
             let own = self.logic.next_deadline(now);
             let deadline = [own, self.slots.next_deadline(), Some(self.status_due)];
@@ -366,6 +375,18 @@ impl Service {
         }
         tracing::info!("the worker stops");
         Ok(is_due)
+    }
+
+    /// Returns the end of an upload that the logic waits for.
+    fn next_upload(&self) -> Option<Event<'static>> {
+        let uploads = self.context.uploads.as_ref()?;
+        let (upload, ended) =
+            self.logic.awaited_uploads().find_map(|it| Some((it, uploads.poll(it)?)))?;
+        let stamp = ended.map_err(|(job, why)| {
+            tracing::warn!(%job, why, "cannot keep a task's outputs; the attempt is lost");
+            self.context.tell_trouble(job, &why);
+        });
+        Some(Event::Uploaded { upload, stamp: stamp.ok() })
     }
 
     /// Returns true if the worker's time is up or its idle timeout has expired.

@@ -1,7 +1,5 @@
 //! Fetches or keeps the results of a whole job: the outputs of its done tasks.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use proto::description::NamedFile;
@@ -13,12 +11,13 @@ use proto::tree::{Entry, Folder, Node};
 use super::cut::CutStreams;
 use super::get::write;
 use super::reader::ResultReader;
+use super::selection::Selection;
 use super::tree::TreeWriter;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 use crate::modes::Modes;
-use crate::output_paths::{OutputAt, output_path};
+use crate::output_paths::OutputAt;
 use crate::tree::TreeProgress;
 use crate::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
 
@@ -45,40 +44,9 @@ impl Client {
         to: &Path,
         cut: &mut CutStreams,
     ) -> Result<(PathBuf, TreeProgress), ClientError> {
-        self.get_results_from(&ResultReader::new(lineage.clone()), path, to, cut)
-    }
-
-    /// Works like [`Client::get_results_with`], with a reader that serves many calls.
-    pub fn get_results_from(
-        &self,
-        reader: &ResultReader,
-        path: &[u8],
-        to: &Path,
-        cut: &mut CutStreams,
-    ) -> Result<(PathBuf, TreeProgress), ClientError> {
-        let found = (!path.is_empty()).then(|| reader.at(self, path, cut)).transpose()?;
-        let (outputs, result) = match found {
-            None => (None, to.to_owned()),
-            Some(OutputAt::Folder(outputs)) => (Some(outputs), to.to_owned()),
-            Some(OutputAt::One(Output {
-                kind: OutputKind::Link,
-                content: OutputContent::Packed(target),
-                ..
-            })) => {
-                return Err(ClientError::IsLink {
-                    target: String::from_utf8_lossy(&target).into_owned(),
-                });
-            }
-            Some(OutputAt::One(output)) => {
-                let name = output_path(&output)
-                    .rsplit(|it| *it == b'/')
-                    .next()
-                    .unwrap_or_default()
-                    .to_vec();
-                let result = to.join(OsStr::from_bytes(&name));
-                (Some(vec![Output { kind: OutputKind::File, name, ..output }]), result)
-            }
-        };
+        let reader = ResultReader::new(lineage.clone());
+        let selection =
+            (!path.is_empty()).then(|| Selection::of(self, &reader, path, cut)).transpose()?;
         let size = fill_new_folder(to, |part| {
             let mut unseen = |_| {};
             let mut fetching = TreeDownload::new(self, Modes::ReadOnly, &mut unseen);
@@ -87,9 +55,9 @@ impl Client {
                 mode: 0o755,
                 modified: None,
             });
-            match &outputs {
-                Some(outputs) => write(&mut fetching, outputs, part)?,
-                None => self.each_result(&reader.whole(), cut, &mut |task, outputs| {
+            match &selection {
+                Some(selection) => write(&mut fetching, &selection.outputs, part)?,
+                None => self.each_result(lineage, cut, &mut |task, outputs| {
                     let path = part.join(task.to_string());
                     fetching.make_folder(FinalAttributes {
                         path: path.clone(),
@@ -101,7 +69,7 @@ impl Client {
             }
             fetching.finish()
         })?;
-        Ok((result, size))
+        Ok((selection.map_or_else(|| to.to_owned(), |it| it.path_in(to)), size))
     }
 
     /// Stores `TASK[/PATH]`, or all tasks if the path is empty, as a file or tree that a name can
@@ -162,7 +130,7 @@ impl Client {
     }
 
     /// Calls `visit` once for each task that is done and has outputs.
-    fn each_result(
+    pub(super) fn each_result(
         &self,
         lineage: &Lineage,
         cut: &mut CutStreams,

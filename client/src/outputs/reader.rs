@@ -13,6 +13,7 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 use crate::output_paths::{OutputAt, all_outputs, at};
+use crate::sections::begin_segment;
 use crate::segment_map::{SegmentCache, SegmentMap};
 
 /// A reader of a whole job's results, which threads may share. It notices tasks that are done later.
@@ -47,6 +48,19 @@ impl ResultReader {
         self.state().whole.clone()
     }
 
+    /// Returns the outputs of a task that is done, as its segment lists them.
+    pub(super) fn outputs(&self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+        // Threads that read other tasks must not wait for this segment.
+        let lacking = self.state().lacking_segment(task);
+        if let Some((job, segment)) = lacking
+            && let Ok(Ok(bytes)) = begin_segment(client, segment).wait()
+            && let Some(segments) = self.state().parts.get_mut(&job)
+        {
+            segments.read.take_copy(segment, &bytes);
+        }
+        self.state().outputs(client, task)
+    }
+
     /// Returns the output at `TASK[/PATH]` of a task that is done.
     pub(super) fn at(
         &self,
@@ -58,8 +72,7 @@ impl ResultReader {
         let mut parts = path.splitn(2, |it| *it == b'/');
         let task = parts.next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
         let task = task.ok_or_else(|| ClientError::NoEntry { path: lossy(path) })?;
-        let (inside, mut outputs) =
-            (parts.next().unwrap_or_default(), self.state().outputs(client, task)?);
+        let (inside, mut outputs) = (parts.next().unwrap_or_default(), self.outputs(client, task)?);
         client.expand(&mut outputs)?;
         let found = at(outputs, inside)
             .ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
@@ -72,6 +85,15 @@ impl ResultReader {
 }
 
 impl State {
+    /// Returns the part and the segment of a task, if that is known and must be fetched whole.
+    fn lacking_segment(&self, task: u64) -> Option<(JobId, FileId)> {
+        let (job, TaskIndex(task)) =
+            (task < self.whole.task_count()).then(|| self.whole.locate(task))?;
+        let segments = self.parts.get(&job)?;
+        let segment = segments.of(task)?;
+        (!segments.read.knows(segment)).then_some((job, segment))
+    }
+
     fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
         if task >= self.whole.task_count() {
             return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
@@ -108,13 +130,15 @@ impl State {
 }
 
 impl Segments {
+    fn of(&self, task: u64) -> Option<FileId> {
+        let listed = self.listed.get(self.listed.partition_point(|(run, _)| run.end <= task));
+        listed.filter(|(run, _)| run.contains(&task)).map(|it| it.1)
+    }
+
     /// Returns `None` if no segment is known for the task.
     fn outputs(&mut self, client: &Client, task: u64) -> Result<Option<Vec<Output>>, ClientError> {
-        let listed = self.listed.get(self.listed.partition_point(|(run, _)| run.end <= task));
-        let Some((_, segment)) = listed.filter(|(run, _)| run.contains(&task)) else {
-            return Ok(None);
-        };
-        let (all, _) = self.read.load(client, *segment, task, all_outputs)?;
+        let Some(segment) = self.of(task) else { return Ok(None) };
+        let (all, _) = self.read.load(client, segment, task, all_outputs)?;
         let found = all.binary_search_by_key(&task, |it| it.task_index);
         Ok(Some(found.map(|at| all[at].outputs.clone()).unwrap_or_default()))
     }

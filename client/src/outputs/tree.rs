@@ -11,12 +11,59 @@ use proto::tree::{Entry, Folder, Node};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::transfer::PutReport;
+use crate::modes::Modes;
 use crate::output_paths::output_path;
 use crate::tree::{Window, deeper};
 
 /// The maximum number of outputs that one tree expands to. A tree can refer to the same subtree
 /// many times.
 const OUTPUTS: usize = 4_000_000;
+
+/// Gives the node of a file with this content.
+type FileNode<'a> = &'a mut dyn FnMut(&OutputContent) -> Result<Node, ClientError>;
+
+/// Builds the folder of one task's outputs.
+pub(super) fn folder_of(
+    outputs: &[Output],
+    modes: Modes,
+    file: FileNode<'_>,
+) -> Result<Folder, ClientError> {
+    nested(outputs.iter().map(|it| (output_path(it), it)).collect(), 1, modes, file)
+}
+
+fn nested(
+    outputs: Vec<(&[u8], &Output)>,
+    depth: usize,
+    modes: Modes,
+    file: FileNode<'_>,
+) -> Result<Folder, ClientError> {
+    let mut entries = Vec::with_capacity(outputs.len());
+    let mut folders: BTreeMap<&[u8], (u16, Vec<_>)> = BTreeMap::new();
+    for (path, output) in outputs {
+        if let Some(at) = path.iter().position(|it| *it == b'/') {
+            let (_, inner) = folders.entry(&path[..at]).or_insert((0o755, Vec::new()));
+            inner.push((&path[at + 1..], output));
+            continue;
+        }
+        let (mode, node) = match (output.kind, &output.content) {
+            (OutputKind::Folder, _) => {
+                folders.entry(path).or_default().0 = output.mode & 0o777;
+                continue;
+            }
+            (OutputKind::Link, OutputContent::Packed(target)) => {
+                (0o777, Node::Link { target: target.clone() })
+            }
+            (OutputKind::Stdout | OutputKind::Stderr, content) => (modes.of(0o644), file(content)?),
+            (_, content) => (modes.of(output.mode & 0o777), file(content)?),
+        };
+        entries.push(Entry { name: path.to_vec(), mode, modified: None, node });
+    }
+    for (name, (mode, inner)) in folders {
+        let node = Node::Folder(nested(inner, deeper(depth)?, modes, file)?);
+        entries.push(Entry { name: name.to_vec(), mode: modes.of(mode), modified: None, node });
+    }
+    Ok(Folder::new(entries)?)
+}
 
 /// A builder of folders from outputs. It stores their packed contents as files.
 pub(crate) struct TreeWriter<'a> {
@@ -31,49 +78,13 @@ impl<'a> TreeWriter<'a> {
 
     /// Builds the folder of one task's outputs.
     pub(crate) fn folder(&mut self, outputs: &[Output]) -> Result<Folder, ClientError> {
-        self.folder_of(outputs.iter().map(|it| (output_path(it), it)).collect(), 1)
+        folder_of(outputs, Modes::Exact, &mut |content| self.file(content))
     }
 
     /// Stores the root folder after all of its content is durable.
     pub(crate) fn finish(mut self, folder: &Folder) -> Result<Pointer, ClientError> {
         self.wait(true)?;
         self.client.put_folder(folder)
-    }
-
-    fn folder_of(
-        &mut self,
-        outputs: Vec<(&[u8], &Output)>,
-        depth: usize,
-    ) -> Result<Folder, ClientError> {
-        let mut entries = Vec::new();
-        let mut folders: BTreeMap<&[u8], (u16, Vec<_>)> = BTreeMap::new();
-        for (path, output) in outputs {
-            if let Some(at) = path.iter().position(|it| *it == b'/') {
-                folders
-                    .entry(&path[..at])
-                    .or_insert((0o755, Vec::new()))
-                    .1
-                    .push((&path[at + 1..], output));
-                continue;
-            }
-            let (mode, node) = match (output.kind, &output.content) {
-                (OutputKind::Folder, _) => {
-                    folders.entry(path).or_default().0 = output.mode & 0o777;
-                    continue;
-                }
-                (OutputKind::Link, OutputContent::Packed(target)) => {
-                    (0o777, Node::Link { target: target.clone() })
-                }
-                (OutputKind::Stdout | OutputKind::Stderr, content) => (0o644, self.file(content)?),
-                (_, content) => (output.mode & 0o777, self.file(content)?),
-            };
-            entries.push(Entry { name: path.to_vec(), mode, modified: None, node });
-        }
-        for (name, (mode, inner)) in folders {
-            let node = Node::Folder(self.folder_of(inner, deeper(depth)?)?);
-            entries.push(Entry { name: name.to_vec(), mode, modified: None, node });
-        }
-        Ok(Folder::new(entries)?)
     }
 
     fn file(&mut self, content: &OutputContent) -> Result<Node, ClientError> {

@@ -11,6 +11,13 @@ use super::lru::Lru;
 /// The allocation unit to which file sizes are rounded up.
 const DISK_UNIT: u64 = 4_096;
 
+/// The largest block that shares a cache file with others from the same fetch, so that a tree of
+/// small files needs few cache files.
+///
+/// The limit is low because a file is evicted as a whole. One fetch of such blocks is half the
+/// size of the largest block.
+pub(crate) const SHARED_BYTES: usize = 64 << 10;
+
 /// A block's ID and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlockName {
@@ -132,6 +139,12 @@ impl DiskIndex {
     pub fn shrink_to(&mut self, bytes: u64) -> Vec<u64> {
         let gone = self.files.shrink_to(bytes);
         self.remove_locations(gone)
+    }
+
+    /// Evicts one file. Returns its number if it was there.
+    pub fn remove(&mut self, file: u64) -> Vec<u64> {
+        let gone = self.files.remove(&file).map(|names| (file, names));
+        self.remove_locations(Vec::from_iter(gone))
     }
 
     /// Removes a block that is unreadable at `place`. Returns its file's number if no block remains

@@ -457,6 +457,7 @@ impl Merge {
             peak_memory_bytes: 0,
             outputs: Vec::new(),
             stored_round: u64::MAX,
+            upload: None,
         })
     }
 }

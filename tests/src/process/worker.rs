@@ -100,11 +100,17 @@ impl Piece {
     }
 }
 
+/// The time for which some tasks with outputs go on storing them after their end.
+const UPLOAD_TIME: Duration = Duration::from_millis(15);
+
 /// A running worker.
 pub(crate) struct WorkerProcess {
     edge: Edge,
     logic: Worker,
     slots: BTreeMap<u32, Piece>,
+    /// The time at which each upload of large outputs ends.
+    uploads: BTreeMap<u64, Instant>,
+    upload_count: u64,
     folder: SimulatedMerger,
     /// True if every task fails on this worker.
     is_faulty: bool,
@@ -146,6 +152,8 @@ impl WorkerProcess {
             edge: Edge::of_node(node, Role::Worker, start),
             logic: Worker::new(setting, Rng::with_seed(start.seed)),
             slots: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            upload_count: 0,
             folder: SimulatedMerger::new(place, start),
             is_faulty,
             witness: Witness::new(incarnation, start.planted),
@@ -184,6 +192,11 @@ impl WorkerProcess {
                 let outputs = if is_over { piece.outputs() } else { Vec::new() };
                 let (start_unix_us, wall) = (piece.began.0, end.since(piece.began));
                 let (cpu, peak_memory_bytes) = (Duration::ZERO, 0);
+                let upload = (!outputs.is_empty() && task.0 % 8 == 3).then(|| {
+                    self.upload_count += 1;
+                    self.uploads.insert(self.upload_count, now + UPLOAD_TIME);
+                    self.upload_count
+                });
                 ends.push(TaskEnd {
                     slot,
                     task,
@@ -196,6 +209,7 @@ impl WorkerProcess {
                     peak_memory_bytes,
                     outputs,
                     stored_round: u64::MAX,
+                    upload,
                 });
                 piece.tasks.start += 1;
                 (piece.began, piece.signalled) = (end, None);
@@ -314,6 +328,13 @@ impl Tier for WorkerProcess {
         for event in self.signals.take(now, self.planted) {
             self.logic.handle(now, event, &mut effects);
         }
+        for upload in Vec::from_iter(self.logic.awaited_uploads()) {
+            if self.uploads[&upload] <= now {
+                self.uploads.remove(&upload);
+                let stamp = Some(u64::MAX);
+                self.logic.handle(now, LogicEvent::Uploaded { upload, stamp }, &mut effects);
+            }
+        }
         if self.lent.is_none() {
             self.lent = self.slots.iter().find(|(_, it)| it.lends(now)).map(|(slot, _)| *slot);
             if let Some(slot) = self.lent {
@@ -363,8 +384,14 @@ impl Tier for WorkerProcess {
     fn next_deadline(&self) -> Option<Instant> {
         let slots = self.slots.values();
         let ends = slots.map(|it| if it.is_cancelled { self.now } else { it.running().1 });
+        let uploads = self.logic.awaited_uploads().map(|it| self.uploads[&it].max(self.now));
         let own = [self.logic.next_deadline(self.now), self.edge.next_deadline(), self.signals.due];
-        own.into_iter().chain([self.folder.next_deadline()]).flatten().chain(ends).min()
+        own.into_iter()
+            .chain([self.folder.next_deadline()])
+            .flatten()
+            .chain(ends)
+            .chain(uploads)
+            .min()
     }
 
     fn check_invariants(&self) {

@@ -66,6 +66,7 @@ mod outputs;
 mod owners;
 mod per_task_inputs;
 mod phases;
+mod pipelines;
 mod pools;
 mod ports;
 mod recovery;

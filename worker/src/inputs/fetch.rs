@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::{Client, ClientError, Resolved};
+use client::{Client, ClientError, Resolved, ResultTree};
 use mount::ResolvedInput;
 use proto::description::{FullDescription, Input, InputSource, Program, Runtime};
 use proto::ids::FileId;
@@ -34,11 +34,14 @@ const EXECUTABLE: u32 = 0o555;
 /// A tree can refer to the same subtree many times, and each copy would be created on disk.
 const ENTRIES: u64 = 4_000_000;
 
-/// The mount's folder for inputs common to all tasks, if the job also has per-task inputs.
+/// The mount's folder for inputs common to all tasks, if the job also has others.
 const COMMON: &str = "common";
 
 /// The mount's folder for the trees that per-task inputs come from.
 const TREES: &str = "trees";
+
+/// Mounts inputs, of which some may be these trees of results.
+type Show<'a> = &'a dyn Fn(NamedInputs, &[Arc<ResultTree>]) -> Result<PathBuf, String>;
 
 /// The context of one fetch.
 pub(super) struct Fetch<'a> {
@@ -50,7 +53,7 @@ pub(super) struct Fetch<'a> {
     /// Returns true while a task still waits for the fetch.
     pub(super) is_wanted: &'a dyn Fn() -> bool,
     /// Mounts inputs and returns their path. `None` if inputs are materialised.
-    pub(super) show: Option<&'a dyn Fn(NamedInputs) -> Result<PathBuf, String>>,
+    pub(super) show: Option<Show<'a>>,
 }
 
 impl Fetch<'_> {
@@ -67,14 +70,14 @@ impl Fetch<'_> {
         fs::create_dir_all(&self.folder)
             .and_then(|()| set_mode(&self.folder, PASSABLE))
             .map_err(|error| self.trouble(&error))?;
+        let (mut results, parts) = JobOutputsInput::prepare(&spec, self)?;
         let (inputs, trees) = match self.show {
-            Some(show) => self.shown(&spec, show)?,
+            Some(show) => self.shown(&spec, &mut results, show)?,
             None => (self.materialised(&spec)?, Trees::Stored(self.client.clone())),
         };
         let program = self.program(&spec)?;
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        let (results, parts) = JobOutputsInput::prepare(&spec, self)?;
         Ok(JobInputs { spec, inputs, trees, program, lines, results, parts })
     }
 
@@ -83,15 +86,16 @@ impl Fetch<'_> {
     fn shown(
         &self,
         spec: &JobSpec,
-        show: &dyn Fn(NamedInputs) -> Result<PathBuf, String>,
+        results: &mut [JobOutputsInput],
+        show: Show<'_>,
     ) -> Result<(PathBuf, Trees), InputError> {
         let inputs = &Vec::from_iter(spec.data_inputs());
-        let has_own = inputs.iter().any(|input| !input.entry.is_empty());
+        let mut shown = NamedInputs::from_iter(results.iter().filter_map(|it| it.to_mount()));
+        let has_own = !shown.is_empty() || spec.per_task_inputs().next().is_some();
         let within = |folder: &str, name: String| match has_own {
             true => format!("{folder}/{name}"),
             false => name,
         };
-        let mut shown = NamedInputs::new();
         for file in unnamed(spec) {
             let length = self.length(file, &format!("the input file {file}"))?;
             let input = ResolvedInput::File { file, length, is_executable: false };
@@ -120,7 +124,9 @@ impl Fetch<'_> {
         }
         let has_common =
             inputs.iter().any(|input| input.entry.is_empty()) || !unnamed(spec).is_empty();
-        let at = show(shown).map_err(InputError::Trouble)?;
+        let trees = Vec::from_iter(results.iter().filter_map(|it| Some(it.tree.clone()?.1)));
+        let at = show(shown, &trees).map_err(InputError::Trouble)?;
+        results.iter_mut().for_each(|it| it.mounted_at(&at));
         let trees = Trees::Shown(at.join(TREES));
         if !has_own {
             return Ok((at, trees));

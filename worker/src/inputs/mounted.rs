@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use client::Client;
 use mount::{
-    FailedReads, ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers,
-    ResolvedInput, Sharing, THREADS, Watchdog,
+    CacheAccess, FailedReads, ImageMountError, Images, Mount, MountConfig, MountError,
+    MountingError, Readers, ResolvedInput, ResultTrees, Sharing, THREADS, Watchdog,
 };
 use proto::ids::{BlockId, JobId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -29,6 +29,15 @@ const MOUNT: &str = "mount";
 
 /// The folder under which images are mounted.
 const TREES: &str = "trees";
+
+/// The number of inputs that are never mounted as an image. All others have higher ones.
+pub(super) const NO_IMAGE: u64 = 0;
+
+/// The name of a file or tree that is shown by itself, and not as an input of a job.
+pub(super) const SHOWN: &str = "stored";
+
+/// The largest such file for which an image costs more than it saves.
+const PLAIN_BYTES: u64 = 32 << 20;
 
 /// The folder that contains the image files.
 const IMAGES: &str = "images";
@@ -56,6 +65,8 @@ pub(super) struct Mounted {
     client: Arc<Client>,
     /// The user and group that own the files in images, if tasks run as a separate user.
     readers: Readers,
+    /// The trees of the results that are mounted.
+    pub(super) results: Arc<ResultTrees>,
     /// True if inputs are mounted as images.
     has_images: bool,
     state: Mutex<State>,
@@ -115,6 +126,7 @@ impl Mounted {
             cache_bytes,
             client,
             readers,
+            results: Arc::default(),
             has_images,
             state,
             mount_table: File::open("/proc/self/mountinfo")?,
@@ -167,7 +179,7 @@ impl Mounted {
         let (at, cache) = (self.data.join(MOUNT), self.data.join("cache"));
         let (at, cache, cache_bytes) = (&*at, &*cache, self.cache_bytes);
         let config = MountConfig { at, cache, cache_bytes, threads: THREADS };
-        let mount = Mount::start(config, self.client.clone())?;
+        let mount = Mount::with_results(config, self.client.clone(), self.results.clone())?;
         *self.sharing.lock().unwrap_or_else(PoisonError::into_inner) = mount.sharing();
         Ok(mount)
     }
@@ -186,6 +198,11 @@ impl Mounted {
         inputs: NamedInputs,
         make_space: &dyn Fn() -> bool,
     ) -> Result<PathBuf, String> {
+        let is_small = |input| matches!(input, &ResolvedInput::File { length: ..=PLAIN_BYTES, .. });
+        if matches!(&inputs[..], [(name, input)] if name == SHOWN && is_small(input)) {
+            self.remount_if_notified();
+            return self.add(job, number, inputs, None);
+        }
         self.remount_if_broken();
         let images = self.state().images.clone();
         // Do not hold the lock here: this may fetch trees from storage.
@@ -197,17 +214,30 @@ impl Mounted {
             };
             shown.map_err(reported).ok()
         });
+        self.add(job, number, inputs, images.zip(image))
+    }
+
+    /// Shows inputs only in the plain mount, under [`NO_IMAGE`].
+    pub(super) fn show_plain(&self, job: JobId, inputs: NamedInputs) -> Result<PathBuf, String> {
+        self.add(job, NO_IMAGE, inputs, None)
+    }
+
+    /// Adds inputs to the plain mount. Returns their path there, unless they have an image.
+    fn add(
+        &self,
+        job: JobId,
+        number: u64,
+        inputs: NamedInputs,
+        image: Option<(Arc<Images>, PathBuf)>,
+    ) -> Result<PathBuf, String> {
         let mut state = self.state();
         let Some(mount) = &state.mount else {
             return Err("the mount that shows inputs is gone".to_owned());
         };
         mount.add_job(job, &inputs).map_err(|error| error.to_string())?;
-        let is_current = || match (&images, &state.images) {
-            (Some(images), Some(current)) => Arc::ptr_eq(images, current),
-            _ => false,
-        };
         // If the connection broke in the meantime, the image is no longer mounted.
-        let image = image.filter(|_| is_current());
+        let is_current = |images| state.images.as_ref().is_some_and(|it| Arc::ptr_eq(it, &images));
+        let image = image.and_then(|(images, path)| is_current(images).then_some(path));
         let is_image = image.is_some();
         let path = image.unwrap_or_else(|| mount.path_of_inputs(job));
         // Keep the old count: running tasks compare it with the value that they read earlier.
@@ -217,6 +247,10 @@ impl Mounted {
         let shown = MountedJob { number, inputs, failed_before, is_image, is_away: false };
         state.jobs.insert(job, shown);
         Ok(path)
+    }
+
+    pub(super) fn cache(&self) -> Option<CacheAccess> {
+        self.state().mount.as_ref().map(Mount::cache_access)
     }
 
     pub(super) fn plain_path(&self, job: JobId) -> Option<PathBuf> {

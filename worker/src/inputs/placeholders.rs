@@ -1,6 +1,6 @@
 //! Finds the values of one task's placeholders.
 
-use proto::description::{JobDescription, Options, PlaceholderValues};
+use proto::description::{Input, JobDescription, Options, PATH_BYTES, PlaceholderValues};
 use proto::ids::TaskIndex;
 use proto::status::Cause;
 
@@ -29,4 +29,11 @@ pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex,
         let text = format!("job {} has no task that task {task} tries again", retry.job);
         InputError::Job(Cause::NotStarted, text)
     })
+}
+
+/// Returns the path of a task's entry in the tree of a per-task input.
+pub(crate) fn entry_path(input: &Input, places: &PlaceholderValues) -> Vec<u8> {
+    // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
+    let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
+    node::text::tidy_path(&path.unwrap_or_else(|| input.entry.clone().into_bytes()))
 }

@@ -1,28 +1,39 @@
-//! Fetches the outputs of other jobs that a job uses as inputs.
+//! Provides the outputs of other jobs that a job uses as inputs.
 //!
-//! An input that is the same for all tasks is fetched once per worker. An input with a placeholder
-//! in its path is fetched for each task.
+//! An input that is the same for all tasks is mounted with the job's other inputs. One with a
+//! placeholder in its path is mounted for each task, or copied if all its files are small. A worker that
+//! cannot mount copies them all.
 
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use client::logic::session::CallFailure;
-use client::{ClientError, CutStreams, ResultReader};
+use client::{ClientError, CutStreams, Lineage, ResultReader, ResultTree, Selection};
+use mount::ResolvedInput;
 use proto::description::{PATH_BYTES, PlaceholderValues, ResultsInput};
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
+use proto::tree::TreeError;
 
 use super::error::{InputError, missing};
 use super::fetch::Fetch;
-use super::read_only;
+use super::mounted::SHOWN;
 use super::view::JobOutputsInput;
+use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
 
+/// The most tasks whose results are mounted as one folder. Its listing stays in memory.
+const MOUNTED_TASKS: u64 = 2_000_000;
+
+/// The task that supplies a reader's index and line, and the values of its placeholders.
+type Reader<'a> = (TaskIndex, &'a PlaceholderValues);
+
 impl JobOutputsInput {
-    /// Resolves all such inputs of a job and fetches the shared ones. Also returns the folder with
-    /// the ordered lists of their parts.
+    /// Resolves all such inputs of a job, and lists or fetches the shared ones. Also returns the folder
+    /// with the ordered lists of their parts.
     pub(super) fn prepare(
         spec: &JobSpec,
         fetch: &Fetch<'_>,
@@ -47,39 +58,104 @@ impl JobOutputsInput {
                     input.name
                 )
             });
-            let (reader, mut shared) = (ResultReader::new(whole), None);
+            let mut results = JobOutputsInput {
+                input: input.clone(),
+                client: client.clone(),
+                reader: Arc::new(ResultReader::new(whole.clone())),
+                tree: None,
+                gap,
+                is_exposed: false,
+                shared: None,
+                chosen,
+            };
             if !input.path.contains('{') {
                 make_folders(&parts).map_err(trouble)?;
-                let to = folder.join(all.len().to_string());
-                let (path, mut cut) = (input.path.as_bytes(), CutStreams::default());
-                let (at, size) =
-                    client.get_results_from(&reader, path, &to, &mut cut).map_err(failed)?;
-                (fetch.reserve)(size.bytes)?;
-                if path.is_empty() {
-                    list_parts(&at, &parts.join(&input.name)).map_err(trouble)?;
+                let name = format!("{}/{}", read_only::RESULTS, all.len());
+                let is_mounted =
+                    fetch.show.is_some() && (done <= MOUNTED_TASKS || !input.path.is_empty());
+                let tasks = match is_mounted.then(|| results.list(&name)) {
+                    None | Some(Err(ClientError::Tree(TreeError::TooLarge { .. }))) => {
+                        results.copy(&whole, &fetch.folder.join(name), fetch)?
+                    }
+                    Some(tasks) => tasks.map_err(failed)?,
+                };
+                if input.path.is_empty() {
+                    write_parts(tasks, &parts.join(&input.name)).map_err(trouble)?;
                 }
-                shared = Some((at, cut.note()));
             }
-            let (input, client, is_exposed) = (input.clone(), client.clone(), shared.is_some());
-            all.push(JobOutputsInput { input, client, reader, gap, is_exposed, shared, chosen });
+            all.push(results);
         }
-        if all.iter().any(|it| it.is_exposed) && read_only::bind(&folder) {
+        if all.iter().any(|it| it.shared.is_some()) && read_only::bind(&folder) {
             all.iter_mut().for_each(|it| it.is_exposed = false);
         }
         Ok((all, parts))
     }
 
-    /// Returns the name and path of the input for one task. Unless the input is shared, fetches it
-    /// into the new folder `to`. Fails if it is a standard output that lacks its middle, and adds a
-    /// remark to `notes` for any other such stream.
+    /// Builds the tree of a shared input, for the folder `name` of the job's mount. If it is the whole job,
+    /// returns the tasks in it.
+    fn list(&mut self, name: &str) -> Result<Vec<u64>, ClientError> {
+        let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
+        let ((tree, tasks), at) = if path.is_empty() {
+            (ResultTree::of_all(&self.client, &self.reader, &mut cut)?, name.into())
+        } else {
+            let selection = Selection::of(&self.client, &self.reader, path, &mut cut)?;
+            ((ResultTree::of_selection(&selection)?, Vec::new()), selection.path_in(name.as_ref()))
+        };
+        (self.tree, self.shared) =
+            (Some((name.to_owned(), Arc::new(tree))), Some((at, cut.note())));
+        Ok(tasks)
+    }
+
+    /// Works like [`JobOutputsInput::list`], but fetches everything into the new folder `to`.
+    fn copy(
+        &mut self,
+        whole: &Lineage,
+        to: &Path,
+        fetch: &Fetch<'_>,
+    ) -> Result<Vec<u64>, InputError> {
+        let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
+        let fetched = self.client.get_results_with(whole, path, to, &mut cut);
+        let (at, size) = fetched.map_err(|error| refused(&self.input, &error))?;
+        (fetch.reserve)(size.bytes)?;
+        (self.shared, self.is_exposed) = (Some((at, cut.note())), true);
+        let names = fs::read_dir(to).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let names = names.map_err(|error| fetch.trouble(&error))?;
+        Ok(names.iter().filter_map(|it| it.file_name().to_str()?.parse().ok()).collect())
+    }
+
+    /// Returns what the job's mount must show for this input.
+    pub(super) fn to_mount(&self) -> Option<(String, ResolvedInput)> {
+        self.tree.as_ref().map(|(name, tree)| (name.clone(), resolved(tree)))
+    }
+
+    pub(super) fn mounted_at(&mut self, mount: &Path) {
+        if let Some((at, _)) = self.shared.as_mut().filter(|_| self.tree.is_some()) {
+            *at = mount.join(&*at);
+        }
+    }
+
+    /// Returns the name and path of the input for one task. Unless the input is shared, adds it to `shown`
+    /// or fetches it into the folder `to`. Fails if it is a standard output that lacks its middle, and adds
+    /// a remark to `notes` for any other such stream.
     pub(crate) fn for_task(
         &self,
-        origin: TaskIndex,
-        places: &PlaceholderValues,
+        reader: Reader<'_>,
         to: &Path,
         notes: &mut Vec<String>,
+        (provider, shown): (&Inputs, &mut Vec<Shown>),
     ) -> Result<(String, PathBuf), InputError> {
-        let (at, cut) = self.shared.clone().map_or_else(|| self.fetch(origin, places, to), Ok)?;
+        let (at, cut) = match self.shared.clone() {
+            Some(shared) => shared,
+            None => {
+                let mut cut = CutStreams::default();
+                let selection = self.select(reader, &mut cut)?;
+                let mounted = self.provide(&selection, to, provider)?;
+                let folder =
+                    mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.join(SHOWN));
+                shown.extend(mounted);
+                (selection.path_in(&folder), cut.note())
+            }
+        };
         let name = self.input.name.clone();
         match cut.map(|it| format!("in the input {name:?}, {it}")) {
             Some(text) if at.ends_with("stdout") => {
@@ -90,27 +166,46 @@ impl JobOutputsInput {
         Ok((name, at))
     }
 
-    fn fetch(
+    /// Returns what one task reads of an input that is not shared.
+    pub(super) fn select(
         &self,
-        origin: TaskIndex,
-        places: &PlaceholderValues,
-        to: &Path,
-    ) -> Result<(PathBuf, Option<String>), InputError> {
+        (origin, places): Reader<'_>,
+        cut: &mut CutStreams,
+    ) -> Result<Selection, InputError> {
         let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
         let path = self.input.path.replace("{task}", &task.to_string());
         let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
-        let mut cut = CutStreams::default();
-        let fetched = self.client.get_results_from(&self.reader, &path, to, &mut cut);
-        Ok((fetched.map_err(|error| refused(&self.input, &error))?.0, cut.note()))
+        Selection::of(&self.client, &self.reader, &path, cut)
+            .map_err(|it| refused(&self.input, &it))
+    }
+
+    /// Mounts a selection, or writes it into the folder `to`.
+    fn provide(
+        &self,
+        selection: &Selection,
+        to: &Path,
+        provider: &Inputs,
+    ) -> Result<Option<Shown>, InputError> {
+        let failed = |error| refused(&self.input, &error);
+        if provider.is_mounted() && selection.stored_files().next().is_some() {
+            let tree = Arc::new(ResultTree::of_selection(selection).map_err(failed)?);
+            return provider.show_alone(SHOWN, resolved(&tree), Some(tree));
+        }
+        let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));
+        make_folders(to).map_err(trouble)?;
+        selection.write(&self.client, to).map_err(failed)?;
+        fs::set_permissions(to, Permissions::from_mode(0o555)).map_err(trouble)?;
+        Ok(None)
     }
 }
 
-/// Writes the numbers of the tasks in a folder of results, in order, one on each line.
-fn list_parts(results: &Path, list: &Path) -> io::Result<()> {
-    let mut tasks: Vec<u64> = Vec::new();
-    for entry in fs::read_dir(results)? {
-        tasks.extend(entry?.file_name().to_str().and_then(|it| it.parse::<u64>().ok()));
-    }
+fn resolved(tree: &ResultTree) -> ResolvedInput {
+    let (tree, length) = tree.root();
+    ResolvedInput::Tree { tree, length }
+}
+
+/// Writes the numbers of tasks in order, one on each line.
+fn write_parts(mut tasks: Vec<u64>, list: &Path) -> io::Result<()> {
     tasks.sort_unstable();
     list.parent().map(make_folders).transpose()?;
     fs::write(list, String::from_iter(tasks.iter().map(|task| format!("{task}\n"))))?;
@@ -120,7 +215,7 @@ fn list_parts(results: &Path, list: &Path) -> io::Result<()> {
 /// Creates folders that the tasks' user can read, with any umask.
 fn make_folders(path: &Path) -> io::Result<()> {
     let new: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
-    fs::create_dir_all(path)?;
+    new.first().map(fs::create_dir_all).transpose()?;
     new.iter().try_for_each(|it| fs::set_permissions(it, Permissions::from_mode(0o755)))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{Client, ResultReader};
+use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
@@ -66,7 +66,9 @@ pub(super) enum Trees {
 pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
-    pub(super) reader: ResultReader,
+    pub(super) reader: Arc<ResultReader>,
+    /// The folder in the job's mount and its content, if all tasks share the input through that.
+    pub(super) tree: Option<(String, Arc<ResultTree>)>,
     /// Says how many tasks are missing from a folder of all results.
     pub(super) gap: Option<String>,
     /// True if it is shared, and only its modes protect it.

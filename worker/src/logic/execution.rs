@@ -92,7 +92,13 @@ impl Worker {
         } else {
             let since = || self.means.get(&job).map_or(now, |means| means.since);
             let job_age = is_call.then(|| now.since(since()));
-            let written = Written { outcome, outputs: end.outputs, job_task_count, job_age };
+            let written = Written {
+                outcome,
+                outputs: end.outputs,
+                upload: end.upload,
+                job_task_count,
+                job_age,
+            };
             let due = match has_process {
                 true => self.interruptions.hold(now, end.wall, self.setting.tenure, written),
                 false => Some(written),

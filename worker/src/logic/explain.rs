@@ -115,6 +115,9 @@ impl Worker {
             return format!("outputs of tasks cannot be stored: {trouble}");
         }
         match (self.masters.is_connected(), &self.last_refusal) {
+            (true, _) if self.awaited_uploads().next().is_some() => {
+                "its outputs are being stored".to_owned()
+            }
             (true, _) => format!("{} bytes of results are on their way", self.result_bytes()),
             (false, Some(refusal)) => format!("no master takes results: {refusal}"),
             (false, None) => "no master can be reached".to_owned(),

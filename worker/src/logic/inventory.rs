@@ -125,6 +125,11 @@ impl TaskInventory {
         self.waiting.front()
     }
 
+    /// Returns the waiting runs in the order in which they start.
+    pub fn waiting(&self) -> impl Iterator<Item = &WaitingRun> {
+        self.waiting.iter()
+    }
+
     /// Hands up to `limit` tasks from the first waiting run to a slot.
     ///
     /// # Panics

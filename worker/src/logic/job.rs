@@ -54,6 +54,11 @@ impl JobSpec {
         self.description.inputs.iter().filter(|it| !self.options.is_software(&it.name))
     }
 
+    /// Returns the trees of which each task sees another entry.
+    pub(crate) fn per_task_inputs(&self) -> impl Iterator<Item = &Input> {
+        self.description.inputs.iter().filter(|it| !it.entry.is_empty())
+    }
+
     /// Decodes the job of a dispatch.
     ///
     /// # Errors

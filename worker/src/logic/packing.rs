@@ -59,6 +59,8 @@ pub struct Written {
     pub outcome: Outcome,
     /// The task's outputs.
     pub outputs: Vec<Output>,
+    /// The upload of its large outputs, until that has ended.
+    pub upload: Option<u64>,
     /// The number of tasks in the job.
     pub job_task_count: u64,
     /// For a call, how long its job has run on this worker.
@@ -73,9 +75,15 @@ impl Written {
     }
 }
 
+fn lost(outcome: Outcome, cause: Cause) -> Outcome {
+    Outcome { state: TaskState::Lost, cause, exit_code: 0, segment: FileId(0), ..outcome }
+}
+
 /// The tasks that wait for a segment, and those in the segment being stored.
 #[derive(Clone, Debug, Default)]
 pub struct OutputPacker {
+    /// The tasks whose large outputs are not durable yet, by their upload. No segment may name those.
+    uploading: BTreeMap<u64, Written>,
     waiting: VecDeque<Written>,
     waiting_bytes: usize,
     /// The outcomes to report once the segment being stored is durable. Empty if none is being
@@ -94,13 +102,30 @@ pub struct OutputPacker {
 
 impl OutputPacker {
     /// Adds a finished task.
-    pub fn add(&mut self, written: Written) {
+    pub fn add(&mut self, mut written: Written) {
+        if let Some(upload) = written.upload.take() {
+            self.uploading.insert(upload, written);
+            return;
+        }
         self.waiting_bytes += written.bytes();
         if let Some(age) = written.job_age {
             let interval = Duration(age.0 / 10).clamp(CALL_INTERVAL, INTERVAL);
             self.call_interval = Some(self.call_interval.map_or(interval, |it| it.min(interval)));
         }
         self.waiting.push_back(written);
+    }
+
+    pub fn awaited_uploads(&self) -> impl Iterator<Item = u64> {
+        self.uploading.keys().copied()
+    }
+
+    /// Lets a task go into a segment. Returns its attempt as lost if the upload has failed.
+    pub fn uploaded(&mut self, upload: u64, stamp: Option<u64>) -> Option<Outcome> {
+        let mut written = self.uploading.remove(&upload)?;
+        let Some(stamp) = stamp else { return Some(lost(written.outcome, Cause::OutputFailed)) };
+        written.outcome.stored_round = written.outcome.stored_round.min(stamp);
+        self.add(written);
+        None
     }
 
     /// Drops the outputs of the selected tasks, and returns their attempts as lost. The segment that
@@ -111,10 +136,7 @@ impl OutputPacker {
         self.waiting_bytes -= dropped.iter().map(Written::bytes).sum::<usize>();
         let count = if self.storing.iter().all(is_selected) { self.storing.len() } else { 0 };
         let outcomes = self.storing.drain(..count).chain(dropped.into_iter().map(|it| it.outcome));
-        let (state, cause) = (TaskState::Lost, Cause::Cancelled);
-        outcomes
-            .map(|it| Outcome { state, cause, exit_code: 0, segment: FileId(0), ..it })
-            .collect()
+        outcomes.map(|it| lost(it, Cause::Cancelled)).collect()
     }
 
     /// Returns true while a segment is being stored.
@@ -136,19 +158,19 @@ impl OutputPacker {
     /// Returns the bytes that wait for a segment.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.waiting_bytes
+        self.waiting_bytes + self.uploading.values().map(Written::bytes).sum::<usize>()
     }
 
     /// Returns true if all outputs are durable.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.storing.is_empty()
+        self.task_count() == 0
     }
 
     /// Returns the number of tasks whose outputs are not durable yet.
     #[must_use]
     pub fn task_count(&self) -> usize {
-        self.waiting.len() + self.storing.len()
+        self.uploading.len() + self.waiting.len() + self.storing.len()
     }
 
     /// Returns the next segment to store, if one is due. Call [`OutputPacker::stored`] when it is
@@ -288,7 +310,7 @@ mod tests {
             replica_count: 0,
             entries: vec![entry],
         };
-        Written { outcome, outputs: vec![output], job_task_count: FEW, job_age: None }
+        Written { outcome, outputs: vec![output], upload: None, job_task_count: FEW, job_age: None }
     }
 
     fn packing(all: impl IntoIterator<Item = Written>) -> OutputPacker {
@@ -375,6 +397,22 @@ mod tests {
             (0..40).map(|task| (u128::from(task % 3), 100 - task, length)).collect();
         wanted.sort_unstable();
         assert_eq!(seen, wanted);
+    }
+
+    #[test]
+    fn a_task_is_in_no_segment_before_its_large_outputs_are_durable() {
+        let uploading = |task| Written { upload: Some(task), ..written(1, task, 1, 5) };
+        let mut packing = packing([uploading(7), uploading(8), written(1, 9, 1, 5)]);
+        let next = |it: &mut OutputPacker| it.next_segment(Instant(5), Some(Instant(5)));
+        assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 9, 5)]);
+        packing.stored(1);
+        assert!(next(&mut packing).is_none() && !packing.is_empty());
+        let lost = packing.uploaded(7, None).unwrap();
+        assert_eq!((lost.tasks, lost.state), (7..8, TaskState::Lost));
+        assert!(packing.uploaded(8, Some(3)).is_none());
+        assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 8, 5)]);
+        assert_eq!(packing.stored(4)[0].stored_round, 3);
+        assert!(packing.is_empty());
     }
 
     #[test]

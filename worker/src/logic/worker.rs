@@ -96,10 +96,12 @@ pub struct TaskEnd {
     pub cpu: Duration,
     /// The peak resident memory, in bytes.
     pub peak_memory_bytes: u64,
-    /// The outputs: either packed, within the limits for one task, or already durable in storage.
+    /// The outputs: either packed, within the limits for one task, or files of their own in storage.
     pub outputs: Vec<Output>,
     /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
     pub stored_round: u64,
+    /// The number for [`Event::Uploaded`], if some of those files are not durable yet.
+    pub upload: Option<u64>,
 }
 
 /// An attempt that was running when an earlier incarnation of this worker died.
@@ -120,6 +122,12 @@ pub enum Event<'a> {
         ends: Vec<TaskEnd>,
         /// The cancelled slots that will not start their remaining tasks.
         given_up: Vec<u32>,
+    },
+    /// One of [`Worker::awaited_uploads`] has ended.
+    Uploaded {
+        upload: u64,
+        /// The lowest stamp of its files; `None` if one could not be stored.
+        stamp: Option<u64>,
     },
     /// A task is running much longer than its predecessors, so the rest of its piece was taken back
     /// from the slot.
@@ -321,6 +329,9 @@ impl Worker {
                 ends.into_iter().for_each(|end| self.on_end(now, end));
                 given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
             }
+            Event::Uploaded { upload, stamp } => {
+                self.packing.uploaded(upload, stamp).into_iter().for_each(|it| self.results.add(it))
+            }
             Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
             Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
@@ -388,6 +399,11 @@ impl Worker {
     #[must_use]
     pub fn held(&self) -> &TaskInventory {
         &self.held
+    }
+
+    /// Returns the uploads for which outcomes wait.
+    pub fn awaited_uploads(&self) -> impl Iterator<Item = u64> {
+        self.packing.awaited_uploads()
     }
 
     /// Returns the worker's named resources.

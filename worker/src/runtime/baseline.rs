@@ -1,7 +1,7 @@
-//! Detects whether a task changed its folder, so that an unchanged folder can be reused for the
-//! next task.
+//! Detects whether a task changed its folder, and removes what it added, so that the folder can be
+//! reused for the next task.
 //!
-//! Creating and removing eight files and folders takes longer than starting a process. The caller
+//! Creating and removing ten files and folders takes longer than starting a process. The caller
 //! must make sure that no process of the task remains, because it could still have any of them
 //! open.
 
@@ -12,11 +12,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, RawDir, SeekFrom, Stat, fstat, lstat, openat, seek};
-use rustix::fs::{flistxattr, ftruncate};
+use rustix::fs::{fchmod, flistxattr, ftruncate};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::removal::clear_except;
 use crate::spawn::processes::{PID_FILE, invalidate_pid_file, pid_file_bytes};
+
+/// The folders that the worker fills with a task's own inputs: the links, and the first results.
+pub(super) const FOR_INPUTS: [&str; 2] = ["links", "results-0"];
 
 /// The size of the buffer for listing a folder. It fits the expected entries.
 const LIST_BYTES: usize = 512;
@@ -31,6 +35,9 @@ const LIVE_SET_BLOCKS: u64 = 2048;
 /// The age in nanoseconds after which a ctime is sure to differ from that of any later change. The
 /// kernel's clock for timestamps stands still for up to 10 ms.
 const SETTLED_NS: i128 = 100_000_000;
+
+/// Judges a folder that should have only these entries, each with its inode.
+type Check = fn(&mut WatchedEntry, &[(&str, u64)]) -> io::Result<bool>;
 
 /// An open file or folder with its original state.
 #[derive(Debug)]
@@ -182,11 +189,14 @@ impl WatchedEntry {
 
     /// Truncates a file. Returns false if it stays larger than it was at creation: not every file
     /// system frees blocks beyond the end.
-    fn clear(&self) -> io::Result<bool> {
+    fn clear(&self, folder: &WatchedEntry, name: &str) -> io::Result<bool> {
         if DiskUsage::of(&fstat(&self.open)?) == self.made {
             return Ok(true);
         }
         ftruncate(&self.open, 0)?;
+        // After a truncation, ext4 writes a file to disk at its next close. Now that costs nothing.
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        drop(openat(&folder.open, name, flags, Mode::empty())?);
         Ok(DiskUsage::of(&fstat(&self.open)?) == self.made)
     }
 
@@ -202,6 +212,19 @@ impl WatchedEntry {
         let is_in_order = self.is_same(&found)? && self.lists_only(wanted)?;
         self.settled = changed.settled(now).filter(|_| is_in_order);
         Ok(is_in_order)
+    }
+
+    /// Removes all other entries of a folder. Returns true if it is then unchanged.
+    fn keep_only(&mut self, wanted: &[(&str, u64)]) -> io::Result<bool> {
+        if self.has_only(wanted)? {
+            return Ok(true);
+        }
+        clear_except(&self.open, &|name| wanted.iter().any(|it| it.0.as_bytes() == name))?;
+        self.has_only(wanted)
+    }
+
+    fn is_at(&self, path: &Path, device: u64) -> io::Result<bool> {
+        lstat(path).map(|it| (it.st_dev, it.st_ino) == (device, self.was.inode)).map_err(Into::into)
     }
 
     fn lists_only(&self, wanted: &[(&str, u64)]) -> io::Result<bool> {
@@ -231,6 +254,7 @@ pub(super) struct FolderBaseline {
     scratch: WatchedEntry,
     outputs: WatchedEntry,
     reported: WatchedEntry,
+    for_inputs: [WatchedEntry; 2],
     temporary: WatchedEntry,
     stdout: WatchedEntry,
     stderr: WatchedEntry,
@@ -248,6 +272,10 @@ impl FolderBaseline {
             scratch: WatchedEntry::folder(&path.join("scratch"))?,
             outputs: WatchedEntry::folder(&path.join("scratch/outputs"))?,
             reported: WatchedEntry::folder(&path.join("reports"))?,
+            for_inputs: [
+                WatchedEntry::folder(&path.join(FOR_INPUTS[0]))?,
+                WatchedEntry::folder(&path.join(FOR_INPUTS[1]))?,
+            ],
             temporary: WatchedEntry::folder(temporary)?,
             stdout: WatchedEntry::file(&path.join("stdout"))?,
             stderr: WatchedEntry::file(&path.join("stderr"))?,
@@ -264,30 +292,7 @@ impl FolderBaseline {
     /// # Errors
     /// Fails if a system call fails. The state is then unknown.
     pub(super) fn look(&mut self, path: &Path) -> io::Result<FolderChange> {
-        let here = lstat(path)?;
-        if here.st_ino != self.root.was.inode || here.st_dev != self.device {
-            // A task that runs as the worker's user can move its folder and put another in its
-            // place.
-            return Ok(FolderChange::Changed);
-        }
-        let root = [
-            ("inputs", self.inputs.was.inode),
-            ("scratch", self.scratch.was.inode),
-            ("reports", self.reported.was.inode),
-            ("stdout", self.stdout.was.inode),
-            ("stderr", self.stderr.was.inode),
-            (PID_FILE, self.mark.was.inode),
-        ];
-        // The next task's PID is written over this file, and must cover all of it.
-        let is_short =
-            |space: DiskUsage| space.bytes <= pid_file_bytes() && space.blocks <= LIVE_SET_BLOCKS;
-        let is_as_it_was = self.root.has_only(&root)?
-            && self.scratch.has_only(&[("outputs", self.outputs.was.inode)])?
-            && self.outputs.has_only(&[])?
-            && self.inputs.has_only(&[])?
-            && self.reported.has_only(&[])?
-            && self.temporary.has_only(&[])?
-            && self.mark.space()?.is_some_and(is_short);
+        let is_as_it_was = self.check_folders(path, WatchedEntry::has_only)?;
         if !is_as_it_was {
             return Ok(FolderChange::Changed);
         }
@@ -298,12 +303,52 @@ impl FolderBaseline {
         })
     }
 
+    /// Removes what a task has added to the folder at `path`. Returns true if then only its streams differ.
+    pub(super) fn restore(&mut self, path: &Path, temporary: &Path) -> io::Result<bool> {
+        for folder in &self.for_inputs {
+            fchmod(&folder.open, Mode::from_raw_mode(folder.was.mode))?;
+        }
+        Ok(self.temporary.is_at(temporary, fstat(&self.temporary.open)?.st_dev)?
+            && self.check_folders(path, WatchedEntry::keep_only)?
+            && self.stdout.look()? != FolderChange::Changed
+            && self.stderr.look()? != FolderChange::Changed)
+    }
+
+    /// Returns true if `check` accepts each folder with its entries. A folder comes after its parent, so
+    /// `check` never gets one that the task has moved elsewhere.
+    fn check_folders(&mut self, path: &Path, check: Check) -> io::Result<bool> {
+        let root = [
+            ("inputs", self.inputs.was.inode),
+            ("scratch", self.scratch.was.inode),
+            ("reports", self.reported.was.inode),
+            (FOR_INPUTS[0], self.for_inputs[0].was.inode),
+            (FOR_INPUTS[1], self.for_inputs[1].was.inode),
+            ("stdout", self.stdout.was.inode),
+            ("stderr", self.stderr.was.inode),
+            (PID_FILE, self.mark.was.inode),
+        ];
+        // The next task's PID is written over this file, and must cover all of it.
+        let is_short =
+            |space: DiskUsage| space.bytes <= pid_file_bytes() && space.blocks <= LIVE_SET_BLOCKS;
+        // A task that runs as the worker's user can move its folder and put another in its place.
+        Ok(self.root.is_at(path, self.device)?
+            && check(&mut self.root, &root)?
+            && check(&mut self.scratch, &[("outputs", self.outputs.was.inode)])?
+            && check(&mut self.outputs, &[])?
+            && check(&mut self.inputs, &[])?
+            && check(&mut self.reported, &[])?
+            && check(&mut self.for_inputs[0], &[])?
+            && check(&mut self.for_inputs[1], &[])?
+            && check(&mut self.temporary, &[])?
+            && self.mark.space()?.is_some_and(is_short))
+    }
+
     /// Truncates the streams. Returns false if that does not restore the original state.
     ///
     /// # Errors
     /// Fails if a stream cannot be truncated.
     pub(super) fn clear_streams(&self) -> io::Result<bool> {
-        Ok(self.stdout.clear()? && self.stderr.clear()?)
+        Ok(self.stdout.clear(&self.root, "stdout")? && self.stderr.clear(&self.root, "stderr")?)
     }
 }
 
@@ -318,7 +363,7 @@ mod tests {
 
     fn made() -> (tempfile::TempDir, FolderBaseline) {
         let folder = tempfile::tempdir().unwrap();
-        for name in ["inputs", "scratch", "scratch/outputs", "reports"] {
+        for name in ["inputs", "scratch", "scratch/outputs", "reports"].iter().chain(&FOR_INPUTS) {
             fs::create_dir(folder.path().join(name)).unwrap();
         }
         for name in ["stdout", "stderr", PID_FILE] {
@@ -402,6 +447,22 @@ mod tests {
     }
 
     #[test]
+    fn what_a_task_added_is_removed_but_not_what_it_moved_away() {
+        let (folder, mut untouched) = made();
+        let (path, elsewhere) = (folder.path(), tempfile::tempdir().unwrap());
+        let restore = |it: &mut FolderBaseline| it.restore(path, &path.join("reports")).unwrap();
+        for added in ["a/b", "scratch/a/b", "scratch/outputs/a", "links/a", "reports/a"] {
+            fs::create_dir_all(path.join(added)).unwrap();
+            fs::write(path.join(added).join("file"), "x").unwrap();
+        }
+        assert!(restore(&mut untouched));
+        assert_eq!(untouched.look(path).unwrap(), FolderChange::Nothing);
+        fs::write(path.join("scratch/outputs/kept"), "x").unwrap();
+        fs::rename(path.join("scratch/outputs"), elsewhere.path().join("moved")).unwrap();
+        assert!(!restore(&mut untouched) && elsewhere.path().join("moved/kept").exists());
+    }
+
+    #[test]
     fn a_folder_is_reused_only_if_allocated_space_is_freed() {
         let (folder, mut untouched) = made();
         for name in ["stdout", "stderr"] {
@@ -442,7 +503,9 @@ mod tests {
         let (folder, _untouched) = made();
         let (path, other) = (folder.path().join("scratch/a"), folder.path().join("scratch/b"));
         let made = || {
-            for name in ["", "inputs", "scratch", "scratch/outputs", "reports"] {
+            for name in
+                ["", "inputs", "scratch", "scratch/outputs", "reports"].iter().chain(&FOR_INPUTS)
+            {
                 fs::create_dir(path.join(name)).unwrap();
             }
             for name in ["stdout", "stderr", PID_FILE] {

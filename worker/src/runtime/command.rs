@@ -22,6 +22,7 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
+use super::listing::Private;
 use super::per_task_inputs::PerTaskInputs;
 use super::program_watch::ProgramWatch;
 use super::software::Wish;
@@ -33,7 +34,7 @@ use super::{outputs, pattern};
 use crate::cgroup::Cgroup;
 use crate::disk_space;
 use crate::inputs::placeholders::{origin, values};
-use crate::inputs::{InputError, Prepared};
+use crate::inputs::{InputError, Prepared, Shown};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::running::RunningTask;
 use crate::spawn::ReportStart;
@@ -46,7 +47,7 @@ pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct CommandRuntime {
     clock: Clock,
     context: RuntimeContext,
-    /// A reusable folder that the last task left unchanged.
+    /// The folder of the last task, if it is like a new one.
     spare: Option<TaskFolder>,
     startup: Arc<Startup>,
     program: ProgramWatch,
@@ -99,9 +100,18 @@ impl CommandRuntime {
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
         let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
-        let own =
-            view.map(|view| PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes));
-        let own = own.transpose()?.unwrap_or_default();
+        let own = view.map(|view| {
+            PerTaskInputs::find(
+                (&context.inputs, view),
+                origin,
+                &places,
+                folder,
+                cancel,
+                &mut notes,
+            )
+        });
+        let mut own = own.transpose()?.unwrap_or_default();
+        stage.shown = std::mem::take(&mut own.shown);
         let inputs = stage.set(task.spec, view, &own, folder, cancel)?;
         if task.spec.options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
@@ -142,12 +152,13 @@ impl CommandRuntime {
         drop(cgroup);
         let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
         let failed_reads = || {
-            if view.is_some() || (software.is_some() && !is_done) {
-                context.inputs.remount_if_broken();
-            } else if software.is_some() {
-                context.inputs.remount_if_notified();
+            match view.is_some() || software.is_some() {
+                true if is_done => context.inputs.remount_if_notified(),
+                true => context.inputs.remount_if_broken(),
+                false => {}
             }
             prepared.failed_reads() - failed_before
+                + stage.shown.iter().map(Shown::failed_reads).sum()
                 + software.map(|it| it.failed_reads()).unwrap_or_default()
         };
         let ended = match ended {
@@ -330,6 +341,9 @@ impl Runtime for CommandRuntime {
         listed.is_at(RunningStage::Outputs);
         let was_lost = ending.state == TaskState::Lost;
         let trace = folder.look(left_no_processes);
+        if left_no_processes && !task.spec.description.keep_scratch {
+            stage.sources.private = Private::All;
+        }
         let ending = match trace {
             FolderChange::Nothing if stage.sources.patterns.is_empty() => ending,
             _ => outputs::gather(
@@ -345,6 +359,7 @@ impl Runtime for CommandRuntime {
             // short task within seconds.
             cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
         }
+        let trace = Some(trace).filter(|_| left_no_processes && !stage.has_layer());
         drop((stage, listed));
         let cleared = match task.spec.description.keep_scratch {
             true => folder.keep().map(|()| None),

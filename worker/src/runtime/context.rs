@@ -19,6 +19,7 @@ use super::error::RunError;
 use super::secrets::SecretCache;
 use super::software::{Software, Wish};
 use super::startup::Startup;
+use super::uploads::Uploads;
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
@@ -45,6 +46,8 @@ pub struct RuntimeContext {
     pub client: Arc<Client>,
     /// The list of running tasks.
     pub running: Running,
+    /// The uploads that go on behind the slots. Without it, each slot waits for its own.
+    pub(crate) uploads: Option<Uploads>,
     /// The provider of the tasks' inputs.
     pub inputs: Inputs,
     /// The comma-separated addresses of the masters, for tasks that act as clients.
@@ -96,6 +99,7 @@ impl RuntimeContext {
             spawner,
             client,
             running,
+            uploads: None,
             inputs,
             cluster,
             worker,
@@ -179,7 +183,7 @@ impl RuntimeContext {
     }
 
     /// Tells the masters why an attempt is lost, for the job's user. It does not wait for them.
-    pub(super) fn tell_trouble(&self, job: JobId, reason: &str) {
+    pub(crate) fn tell_trouble(&self, job: JobId, reason: &str) {
         let (mut told, now) =
             (self.told.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
         told.retain(|_, at| now < *at + TROUBLE_INTERVAL);

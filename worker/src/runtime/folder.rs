@@ -1,7 +1,7 @@
 //! Manages the folder of one task, which holds its scratch folder and its streams.
 //!
 //! While the task runs, the folder is below `tasks` in the data folder. Afterwards it is reused for
-//! the next task if it is unchanged. Otherwise it is removed, or moved to `kept` next to `tasks`.
+//! the next task if it can be put back as it was. Otherwise it is removed, or moved to `kept` next to `tasks`.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use super::baseline::{FolderBaseline, FolderChange};
+use super::baseline::{FOR_INPUTS, FolderBaseline, FolderChange};
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
 use super::streams::Stream;
@@ -40,6 +40,8 @@ pub(super) struct TaskFolder {
     streams: [Stream; 2],
     /// True if the worker has added a notice to the standard error.
     pub(super) has_notice: bool,
+    /// True if a stream is stored as a file. The next task must not write into that.
+    pub(super) has_given_stream: bool,
     /// The state of the folder when it was created.
     untouched: FolderBaseline,
 }
@@ -84,6 +86,10 @@ impl TaskFolder {
                 std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
             }
         }
+        for name in FOR_INPUTS {
+            fs::create_dir(path.join(name))?;
+            fs::set_permissions(path.join(name), Permissions::from_mode(0o755))?;
+        }
         let untouched = FolderBaseline::of(&path, &temporary.0)?;
         Ok(TaskFolder {
             path,
@@ -93,6 +99,7 @@ impl TaskFolder {
             secrets: Secrets::default(),
             streams: Default::default(),
             has_notice: false,
+            has_given_stream: false,
             untouched,
         })
     }
@@ -237,10 +244,16 @@ impl TaskFolder {
         }
     }
 
-    /// Cleans up after the outputs were collected. Returns the folder for reuse if only the streams
-    /// changed, and otherwise removes it.
-    pub(super) fn clear(mut self, trace: FolderChange) -> io::Result<Option<TaskFolder>> {
-        if trace != FolderChange::Changed && self.untouched.clear_streams().unwrap_or(false) {
+    /// Cleans up after the outputs were collected. Returns the folder if it is like a new one, and
+    /// otherwise removes it. `trace` is `None` if a process or a mount of the task may remain.
+    pub(super) fn clear(mut self, trace: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
+        let is_clean = match trace.filter(|_| !self.has_given_stream) {
+            Some(FolderChange::Changed) => {
+                self.untouched.restore(&self.path, &self.temporary.0).unwrap_or(false)
+            }
+            trace => trace.is_some(),
+        };
+        if is_clean && self.untouched.clear_streams().unwrap_or(false) {
             self.forget_cuts();
             return Ok(Some(self));
         }

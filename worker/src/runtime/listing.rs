@@ -55,6 +55,18 @@ pub(super) struct Sources<'a> {
     pub(super) inputs: Vec<PathBuf>,
     /// True if even few and small outputs are stored as a tree.
     pub(super) is_tree: bool,
+    pub(super) private: Private,
+}
+
+/// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Private {
+    #[default]
+    Nothing,
+    /// Those in its scratch folder.
+    Scratch,
+    /// Also its streams.
+    All,
 }
 
 /// An output that has not been read yet.
@@ -76,7 +88,7 @@ pub(super) enum Kind {
 /// An open folder whose own entry no task can replace.
 #[derive(Debug)]
 pub(super) struct Root {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     pub(super) open: OwnedFd,
     /// True if the folder holds inputs, whose files belong to the worker.
     pub(super) is_input: bool,

@@ -39,6 +39,7 @@ mod task;
 mod temporary;
 #[cfg(test)]
 mod tests;
+mod uploads;
 mod writable_inputs;
 
 pub(crate) use self::baseline::Changed;
@@ -53,3 +54,4 @@ pub(crate) use self::runtimes::internal_runtime;
 pub(crate) use self::streams::END_BYTES;
 pub use self::task::{Ending, RemainingTasks, Runtime, Task};
 pub(crate) use self::temporary::TemporaryFolders;
+pub(crate) use self::uploads::Uploads;

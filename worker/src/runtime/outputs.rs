@@ -1,22 +1,19 @@
 //! Collects the streams and outputs of a task whose processes have ended.
 //!
-//! Small files are returned as bytes for a segment. Larger files are made durable first, so that an
-//! outcome never refers to missing data (invariant 7). See `listing.rs` for which files are
-//! outputs.
+//! Small files are returned as bytes for a segment. Larger files are stored by themselves. The slot
+//! waits for that, unless `uploads.rs` takes them over. See `listing.rs` for which files are outputs.
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::future::Future;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd};
-use std::path::Path;
-use std::pin::Pin;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Poll, Wake, Waker};
 use std::thread::Thread;
 
-use client::logic::transfer::{PutReport, TransferError};
-use client::{Client, ClientError, PendingResult};
+use client::logic::transfer::TransferError;
+use client::{Client, ClientError};
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
 use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
@@ -26,8 +23,11 @@ use rustix::fs::{FileType, OFlags, fstat};
 use super::cancel::Cancel;
 use super::context::RuntimeContext;
 use super::folder::TaskFolder;
-use super::listing::{Kind, Listed, Listing, STREAMS, Sources, open_inside, open_root, shown};
+use super::listing::{
+    Kind, Listed, Listing, Private, STREAMS, Sources, open_inside, open_root, shown,
+};
 use super::task::Ending;
+use super::uploads::{Upload, Uploads};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
@@ -83,13 +83,21 @@ pub(super) fn gather(
     match (ending.state, ending.cause) {
         // A task that could not start has the reason on standard error.
         (TaskState::Lost, Cause::Cancelled) | (TaskState::Returned, Cause::NotStarted) => {
-            return streams_only(ending, folder, client, cancel);
+            return streams_only(ending, folder, (context, client), cancel);
         }
         (TaskState::Lost | TaskState::Returned, _) => return ending,
         _ => {}
     }
-    let mut gathering = Gathering::new(client, cancel, folder.user());
-    match gathering.all(folder, sources, ending.state == TaskState::Done) {
+    let mut gathering = Gathering::new((context, client), cancel, folder.user());
+    let is_done = ending.state == TaskState::Done;
+    gathering.private = if is_done { sources.private } else { Private::Nothing };
+    let gathered = gathering.all(folder, sources, is_done).and_then(|has_loss| {
+        let uploads = context.uploads.as_ref();
+        gathering.upload =
+            uploads.and_then(|it| it.take_over(spec.job, &mut gathering.under_way, folder.path()));
+        gathering.finish().map(|()| has_loss)
+    });
+    match gathered {
         Ok(true) if ending.state == TaskState::Done => gathering.add_to(&Ending {
             state: TaskState::Failed,
             cause: Cause::OutputFailed,
@@ -119,7 +127,7 @@ pub(super) fn gather(
                 }
                 _ => ending,
             };
-            streams_only(ending, folder, client, cancel)
+            streams_only(ending, folder, (context, client), cancel)
         }
         Err(OutputError::Machine(why)) => {
             tracing::warn!(folder = %folder.path().display(), why,
@@ -134,26 +142,19 @@ pub(super) fn gather(
 fn streams_only(
     ending: Ending,
     folder: &mut TaskFolder,
-    client: &Client,
+    storage: (&RuntimeContext, &Client),
     cancel: &Cancel,
 ) -> Ending {
     let cancel = cancel.only_killing();
-    let mut gathering = Gathering::new(client, &cancel, folder.user());
+    let mut gathering = Gathering::new(storage, &cancel, folder.user());
     match gathering.begin_streams(folder).and_then(|_| gathering.finish()) {
         Ok(()) => gathering.add_to(&ending),
         Err(_) => ending,
     }
 }
 
-/// A file that is being uploaded.
-struct Upload {
-    name: Vec<u8>,
-    begun: PendingResult<PutReport>,
-    /// Keeps the file open while the upload reads it.
-    _file: File,
-}
-
 struct Gathering<'a> {
+    context: &'a RuntimeContext,
     client: &'a Client,
     cancel: &'a Cancel,
     /// The owner of the task's files, if that is not the worker's own user.
@@ -163,20 +164,38 @@ struct Gathering<'a> {
     stored_round: u64,
     /// Bytes that may still be packed.
     space: usize,
+    private: Private,
     under_way: VecDeque<Upload>,
+    /// The number under which the last uploads go on without the slot.
+    upload: Option<u64>,
 }
 
 impl<'a> Gathering<'a> {
-    fn new(client: &'a Client, cancel: &'a Cancel, user: Option<TaskUser>) -> Gathering<'a> {
-        let (outputs, under_way) = (Vec::new(), VecDeque::new());
-        Gathering { client, cancel, user, outputs, stored_round: u64::MAX, space: SPACE, under_way }
+    fn new(
+        (context, client): (&'a RuntimeContext, &'a Client),
+        cancel: &'a Cancel,
+        user: Option<TaskUser>,
+    ) -> Gathering<'a> {
+        Gathering {
+            context,
+            client,
+            cancel,
+            user,
+            outputs: Vec::new(),
+            stored_round: u64::MAX,
+            space: SPACE,
+            private: Private::Nothing,
+            under_way: VecDeque::new(),
+            upload: None,
+        }
     }
 
     fn add_to(self, ending: &Ending) -> Ending {
-        Ending { outputs: self.outputs, stored_round: self.stored_round, ..*ending }
+        let Gathering { outputs, stored_round, upload, .. } = self;
+        Ending { outputs, stored_round, upload, ..*ending }
     }
 
-    /// Collects all streams and outputs. Returns true if some data is missing.
+    /// Collects all streams and outputs, and begins their uploads. Returns true if some data is missing.
     fn all(
         &mut self,
         folder: &mut TaskFolder,
@@ -184,7 +203,7 @@ impl<'a> Gathering<'a> {
         is_done: bool,
     ) -> Result<bool, OutputError> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
-        let listed = std::mem::take(&mut listing.listed);
+        let (listed, scratch) = (std::mem::take(&mut listing.listed), folder.scratch());
         let names: usize = listed.iter().map(packed_bytes).sum();
         let is_tree = sources.is_tree || listed.len() > OUTPUTS_PER_TASK || names > self.space;
         self.space -= if is_tree { 0 } else { names };
@@ -192,7 +211,7 @@ impl<'a> Gathering<'a> {
         let reserved = self.space.min(2 * PACKED_OUTPUT_BYTES);
         self.space -= reserved;
         for output in listed {
-            self.add(output, &mut listing)?;
+            self.add(output, &mut listing, &scratch)?;
         }
         self.space += reserved;
         if is_tree {
@@ -217,7 +236,6 @@ impl<'a> Gathering<'a> {
             }
         }
         let has_all_streams = self.begin_streams(folder)?;
-        self.finish()?;
         self.outputs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listing.has_loss || !has_all_streams)
     }
@@ -226,6 +244,7 @@ impl<'a> Gathering<'a> {
         &mut self,
         Listed { name, mode, kind }: Listed,
         listing: &mut Listing<'_>,
+        scratch: &Path,
     ) -> Result<(), OutputError> {
         let (kind, content) = match kind {
             Kind::Link(target) => (OutputKind::Link, OutputContent::Packed(target)),
@@ -237,7 +256,8 @@ impl<'a> Gathering<'a> {
                     Ok(file) => file,
                     Err(error) => return Ok(listing.record_unreadable(&name, error)?),
                 };
-                match self.content(file.into(), &name, owner) {
+                let is_private = self.private != Private::Nothing && root.path == scratch;
+                match self.content(file.into(), &name, owner, is_private) {
                     Err(OutputError::Task(note)) => {
                         listing.lose(note);
                         return Ok(());
@@ -270,17 +290,18 @@ impl<'a> Gathering<'a> {
     fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()) else { return Ok(false) };
-        let mut has_all = true;
+        let (mut has_all, is_private) = (true, self.private == Private::All);
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         for ((kind, name), is_cut) in kinds.into_iter().zip(STREAMS).zip(was_cut) {
             let content = match open_inside(root.as_fd(), name, OFlags::empty()) {
-                Ok(file) => self.content(file.into(), name, self.user),
+                Ok(file) => self.content(file.into(), name, self.user, is_private),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => Err(OutputError::Task(error.to_string())),
             };
             match content {
                 Ok(OutputContent::Packed(bytes)) if bytes.is_empty() => {}
                 Ok(content) => {
+                    folder.has_given_stream |= matches!(content, OutputContent::File { .. });
                     self.outputs.push(Output { kind, name: Vec::new(), mode: 0, is_cut, content })
                 }
                 Err(OutputError::Task(_)) => has_all = false,
@@ -296,6 +317,7 @@ impl<'a> Gathering<'a> {
         file: File,
         name: &[u8],
         owner: Option<TaskUser>,
+        is_private: bool,
     ) -> Result<OutputContent, OutputError> {
         if self.cancel.is_cancelled() {
             return Err(OutputError::Cancelled);
@@ -326,10 +348,15 @@ impl<'a> Gathering<'a> {
             self.finish_first()?;
         }
         // Refer to the open file, because its path may lead elsewhere by now.
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let begun = self.client.begin_put_file(Path::new(&path));
-        let (stored, length, begun) = begun.map_err(|error| not_stored(name, &error))?;
-        self.under_way.push_back(Upload { name: name.to_vec(), begun, _file: file });
+        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let plan = self.client.plan_of(&path).map_err(|error| not_stored(name, &error))?;
+        let is_private = is_private && found.st_nlink == 1;
+        if is_private && let Some(cache) = self.context.inputs.cache() {
+            cache.adopt(&path, &plan);
+        }
+        let (stored, length, name) = (plan.file, plan.length, name.to_vec());
+        let begun = self.client.begin_put_planned(plan, &path);
+        self.under_way.push_back(Upload { name, length, begun, _file: file, is_private });
         Ok(OutputContent::File { file: stored, length })
     }
 
@@ -342,22 +369,15 @@ impl<'a> Gathering<'a> {
     }
 
     fn finish_first(&mut self) -> Result<(), OutputError> {
-        let Some(Upload { name, mut begun, _file }) = self.under_way.pop_front() else {
-            return Ok(());
-        };
+        let Some(mut upload) = self.under_way.pop_front() else { return Ok(()) };
         // Both the client and a cancellation wake a parked thread.
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-        let mut context = Context::from_waker(&waker);
         loop {
-            if let Poll::Ready(stored) = Pin::new(&mut begun).poll(&mut context) {
-                let stored = stored.map_err(ClientError::Stopped).flatten();
+            if let Poll::Ready(stamp) = upload.poll(&waker) {
                 // The file is already in the list of outputs, so a note about its loss would not be
                 // enough.
-                let stored = stored.map_err(|error| match not_stored(&name, &error) {
-                    OutputError::Task(why) => OutputError::Machine(why),
-                    other => other,
-                })?;
-                self.stored_round = self.stored_round.min(stored.stamp);
+                self.stored_round = self.stored_round.min(stamp.map_err(OutputError::Machine)?);
+                self.context.uploads.iter().for_each(Uploads::note_success);
                 return Ok(());
             }
             if self.cancel.is_cancelled() {

@@ -10,14 +10,16 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use proto::description::{Input, PATH_BYTES, PlaceholderValues, input_placeholder};
+use proto::description::{Input, PlaceholderValues, input_placeholder};
 use proto::ids::TaskIndex;
 use rustix::process::geteuid;
 
+use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
-use super::copy::{copy, give};
+use super::copy::{copy, give, make_folder};
 use super::folder::TaskFolder;
-use crate::inputs::{InputError, JobInputs, is_link};
+use crate::inputs::placeholders::entry_path;
+use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
 use crate::logic::job::JobSpec;
 
 /// The mode of a folder that all may read and none may write.
@@ -25,7 +27,11 @@ const READABLE_FOLDER: u32 = 0o555;
 
 /// The per-task inputs of one task.
 #[derive(Debug, Default)]
-pub(super) struct PerTaskInputs(Vec<Own>);
+pub(super) struct PerTaskInputs {
+    all: Vec<Own>,
+    /// Those that are mounted for this task alone.
+    pub(super) shown: Vec<Shown>,
+}
 
 #[derive(Debug)]
 struct Own {
@@ -41,30 +47,33 @@ impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
     /// Adds remarks for the task's standard error to `notes`.
     pub(super) fn find(
-        view: &JobInputs,
+        (provider, view): (&Inputs, &JobInputs),
         origin: TaskIndex,
         places: &PlaceholderValues,
         folder: &TaskFolder,
         cancel: &Cancel,
         notes: &mut Vec<String>,
     ) -> Result<PerTaskInputs, InputError> {
-        let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
-        let mut found = Vec::new();
-        for (number, input) in inputs.enumerate() {
+        let (mut found, mut mounted) = (Vec::new(), Vec::new());
+        for (number, input) in view.spec.per_task_inputs().enumerate() {
             let at = folder.path().join(format!("input-{number}"));
-            if let Some((path, shown)) = entry(view, input, places, at, cancel)? {
+            let path = entry_path(input, places);
+            if let Some((path, shown)) =
+                entry((provider, view), input, &path, at, cancel, &mut mounted)?
+            {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
-            let (name, at) = results.for_task(origin, places, &own, notes)?;
+            let (name, at) =
+                results.for_task((origin, places), &own, notes, (provider, &mut mounted))?;
             let is_root = folder.user().map_or(geteuid().is_root(), |user| user.uid == 0);
             if !results.is_exposed || !is_root || view.spec.description.writable_inputs {
                 return Ok((name, at));
             }
             let private = own.join(at.file_name().unwrap_or_default());
-            let copied = fs::create_dir(&own).and_then(|()| copy(&at, &private, None, cancel));
+            let copied = make_folder(&own).and_then(|()| copy(&at, &private, None, cancel));
             copied.map_err(|it| cannot_copy(&name, &it, cancel))?;
             Ok::<_, InputError>((name, private))
         });
@@ -83,7 +92,7 @@ impl PerTaskInputs {
                     .map_err(|it| cannot_copy(&own.name, &it, cancel))?;
             }
         }
-        Ok(PerTaskInputs(found))
+        Ok(PerTaskInputs { all: found, shown: mounted })
     }
 
     /// Adds the path of each input to a task's placeholders. An input that its row does not name has an
@@ -91,7 +100,7 @@ impl PerTaskInputs {
     pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
         let results = spec.options.results.iter().map(|it| &it.name);
         for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
-            let path = match self.0.iter().find(|it| it.name == *name) {
+            let path = match self.all.iter().find(|it| it.name == *name) {
                 Some(own) => own.shown.clone(),
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
                 None => inputs.join(name),
@@ -102,17 +111,17 @@ impl PerTaskInputs {
 
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.0.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
+        self.all.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
     }
 
     /// Returns all paths under which a task may read these inputs.
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.0.iter().flat_map(|it| [&*it.path, &*it.shown])
+        self.all.iter().flat_map(|it| [&*it.path, &*it.shown])
     }
 
     /// Returns the name and path of each input that the task has a writable copy of already.
     pub(super) fn writable(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.0
+        self.all
             .iter()
             .filter(|it| it.is_writable)
             .map(|it| (Path::new(&it.name), it.shown.as_path()))
@@ -121,20 +130,20 @@ impl PerTaskInputs {
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
     /// this is the common folder, and otherwise a new folder of links.
     pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
-        if self.0.is_empty() {
+        if self.all.is_empty() {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
-        let links = folder.path().join("links");
+        let links = folder.path().join(FOR_INPUTS[0]);
         let common = view.common_names().into_iter().map(|name| {
             let at = view.inputs.join(&name);
             (name, at)
         });
-        let own = self.0.iter().map(|it| (it.name.clone(), it.path.clone()));
+        let own = self.all.iter().map(|it| (it.name.clone(), it.path.clone()));
         let all: Vec<(String, PathBuf)> = common.chain(own).collect();
         for (name, at) in &all {
             let link = links.join(name);
-            fs::create_dir_all(link.parent().unwrap_or(&links))?;
+            link.parent().filter(|it| *it != links).map(fs::create_dir_all).transpose()?;
             symlink(at, link)?;
         }
         for around in all.iter().flat_map(|(name, _)| Path::new(name).ancestors().skip(1)) {
@@ -147,38 +156,41 @@ impl PerTaskInputs {
 /// Returns the path of a task's entry of an input and that for its placeholder, or `None` if its row
 /// names none. Unless the entry is mounted, fetches it to `at`.
 fn entry(
-    view: &JobInputs,
+    (provider, view): (&Inputs, &JobInputs),
     input: &Input,
-    places: &PlaceholderValues,
+    path: &[u8],
     mut at: PathBuf,
     cancel: &Cancel,
+    mounted: &mut Vec<Shown>,
 ) -> Result<Option<(PathBuf, PathBuf)>, InputError> {
     let trouble = |error| InputError::Trouble(format!("the input {:?}: {error}", input.name));
-    // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
-    let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
-    let path = node::text::tidy_path(&path.unwrap_or_else(|| input.entry.clone().into_bytes()));
     if view.spec.options.row_inputs.contains(&input.name) {
-        let only = fs::read_dir(view.entry(input, &path, at, cancel)?).map_err(trouble)?.next();
+        let only = fs::read_dir(view.entry(input, path, at, cancel)?).map_err(trouble)?.next();
         let Some(only) = only.transpose().map_err(trouble)? else { return Ok(None) };
         // Never follow a user's link: the worker may have more privileges than the task.
         if only.file_type().map_err(trouble)?.is_symlink() {
-            return Err(is_link(&input.name, &path));
+            return Err(is_link(&input.name, path));
         }
         return Ok(Some((only.path(), only.path())));
     }
-    let name = Path::new(OsStr::from_bytes(&path)).file_name();
+    let name = Path::new(OsStr::from_bytes(path)).file_name();
     let Some(name) = name.filter(|_| view.spec.options.fills_inputs) else {
-        return view.entry(input, &path, at, cancel).map(|it| Some((it.clone(), it)));
+        return view.entry(input, path, at, cancel).map(|it| Some((it.clone(), it)));
     };
     make_open_folder(&at).map_err(trouble)?;
     at.push(name);
-    let found = view.entry(input, &path, at.clone(), cancel)?;
+    let found = view.entry(input, path, at.clone(), cancel)?;
     if found.is_dir() {
         return Ok(Some((found.clone(), found)));
     } else if found != at {
         // Beside a mounted file are those of other tasks, which reuse does not compare. Programs such as
         // tar would not follow a link.
-        copy(&found, &at, None, cancel).map_err(|it| cannot_copy(&input.name, &it, cancel))?;
+        if let Some(shown) = provider.show_entry(input, path, name)? {
+            at = shown.path.join(name);
+            mounted.push(shown);
+        } else {
+            copy(&found, &at, None, cancel).map_err(|it| cannot_copy(&input.name, &it, cancel))?;
+        }
     }
     Ok(Some((found, at)))
 }

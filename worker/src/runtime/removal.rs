@@ -41,6 +41,11 @@ pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Removes the entries of a folder that `is_kept` does not accept. Very deep ones may stay.
+pub(super) fn clear_except(folder: &OwnedFd, is_kept: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
+    clear_some(folder, folder, DEPTH, &mut 0, is_kept)
+}
+
 /// Removes the contents of a folder. Moves folders deeper than `depth` up to `root` and counts them
 /// in `moved`.
 pub(super) fn clear(
@@ -49,11 +54,21 @@ pub(super) fn clear(
     depth: usize,
     moved: &mut u64,
 ) -> io::Result<()> {
+    clear_some(folder, root, depth, moved, &|_| false)
+}
+
+fn clear_some(
+    folder: &OwnedFd,
+    root: &OwnedFd,
+    depth: usize,
+    moved: &mut u64,
+    is_kept: &dyn Fn(&[u8]) -> bool,
+) -> io::Result<()> {
     let list = openat(folder, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     for entry in Dir::read_from(&list)? {
         let entry = entry?;
         let name = entry.file_name();
-        if matches!(name.to_bytes(), b"." | b"..") {
+        if matches!(name.to_bytes(), b"." | b"..") || is_kept(name.to_bytes()) {
             continue;
         }
         let flags = match entry.file_type() {

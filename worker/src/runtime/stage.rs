@@ -16,7 +16,7 @@ use super::folder::TaskFolder;
 use super::listing::{Listing, Sources};
 use super::per_task_inputs::PerTaskInputs;
 use super::writable_inputs::WritableInputs;
-use crate::inputs::JobInputs;
+use crate::inputs::{JobInputs, Shown};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
@@ -25,6 +25,8 @@ use crate::spawn::TaskUser;
 pub(super) struct Stage<'a> {
     pub(super) sources: Sources<'a>,
     layer: Option<WritableInputs>,
+    /// The inputs that are mounted for this task alone.
+    pub(super) shown: Vec<Shown>,
 }
 
 impl<'a> Stage<'a> {
@@ -32,6 +34,7 @@ impl<'a> Stage<'a> {
         Stage {
             sources: Sources { given: patterns, patterns: patterns.into(), ..Sources::default() },
             layer: None,
+            shown: Vec::new(),
         }
     }
 

@@ -53,10 +53,10 @@ pub struct Ending {
     pub cpu: Duration,
     /// The peak resident memory, in bytes.
     pub peak_memory_bytes: u64,
-    /// The outputs: either packed, within the limits for one task, or already durable in storage.
+    /// See [`TaskEnd`] for these three.
     pub outputs: Vec<Output>,
-    /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
     pub stored_round: u64,
+    pub upload: Option<u64>,
 }
 
 impl Ending {
@@ -72,6 +72,7 @@ impl Ending {
             peak_memory_bytes: 0,
             outputs: Vec::new(),
             stored_round: u64::MAX,
+            upload: None,
         }
     }
 
@@ -89,8 +90,16 @@ impl Ending {
         start_unix_us: u64,
         wall: Duration,
     ) -> TaskEnd {
-        let Ending { state, exit_code, cause, cpu, peak_memory_bytes, outputs, stored_round } =
-            self;
+        let Ending {
+            state,
+            exit_code,
+            cause,
+            cpu,
+            peak_memory_bytes,
+            outputs,
+            stored_round,
+            upload,
+        } = self;
         TaskEnd {
             slot,
             task,
@@ -103,6 +112,7 @@ impl Ending {
             peak_memory_bytes,
             outputs,
             stored_round,
+            upload,
         }
     }
 }

@@ -352,7 +352,9 @@ fn a_task_sees_nothing_of_the_previous_task() {
     let mut runtimes = fixture.runtimes();
     let cancel = Cancel::new(std::thread::current());
     let script = "ls -A . .. $REMUDA_OUTPUTS $REMUDA_INPUTS | tr '\\n' ' '; stat -c %a .; pwd";
-    let mut spec = shell(&format!("{script}; test $REMUDA_TASK -lt 4 || touch a ../reports/b"));
+    let changes =
+        "case $REMUDA_TASK in 2|3) touch a ../reports/b $TMPDIR/c;; 4|5) chmod 711 .;; esac";
+    let mut spec = shell(&format!("{script}; ls -A ../reports $TMPDIR | wc -l; {changes}"));
     spec.description.keep_scratch = false;
     let mut printed = Vec::new();
     for index in 0..7 {
@@ -370,8 +372,8 @@ fn a_task_sees_nothing_of_the_previous_task() {
         };
         let text = String::from_utf8(text.clone()).unwrap();
         printed.push(text.replace(&format!("{}-{index}-3", JobId(1)), "TASK"));
-        // The first four tasks leave the folder unchanged.
-        assert_eq!(fixture.folders().len(), usize::from(index < 4));
+        // Only added files are removed from a folder. After another change, it goes as a whole.
+        assert_eq!(fixture.folders().len(), usize::from(!matches!(index, 4 | 5)));
     }
     assert!(printed.iter().all(|text| text == &printed[0]), "{printed:?}");
     assert!(printed[0].contains("TASK/scratch\n"));

@@ -328,6 +328,16 @@ impl Transfer {
         }
     }
 
+    /// Returns true if an owner of the block is on this machine, and its files may be readable.
+    #[must_use]
+    pub fn is_beside(&self, block: BlockId) -> bool {
+        let Some(places) = self.view.places(block) else { return false };
+        places.nodes.iter().take(places.owner_count).any(|node| {
+            self.view.is_on(*node, self.machine)
+                && self.nodes.get(*node).is_none_or(|it| !it.is_closed)
+        })
+    }
+
     pub(super) fn send_gets(&mut self, now: Instant, node: NodeId) {
         loop {
             let Some(&key) = self.nodes.get(node).and_then(|state| state.to_get.front()) else {

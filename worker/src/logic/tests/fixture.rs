@@ -198,6 +198,7 @@ impl Fixture {
             peak_memory_bytes: 0,
             outputs: outputs.clone(),
             stored_round: u64::MAX,
+            upload: None,
         };
         let ends = (first..first + count).map(end).collect();
         self.handle(Event::Ended { ends, given_up: Vec::new() });

@@ -30,6 +30,7 @@ use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
+use crate::runtime::listing::{Private, Sources};
 use crate::runtime::supervision::{EXIT_KILLED, SAMPLE};
 use crate::runtime::task::{Ending, RemainingTasks, Task};
 use crate::runtime::{name_of, outputs};
@@ -91,6 +92,8 @@ pub(super) struct Run<'a> {
     /// The start of the time limit. Starting the interpreter, imports and fetching do not count.
     limit_from: Instant,
     is_preparing: bool,
+    /// True if the interpreter ends after this call.
+    is_fresh: bool,
     long_call: Option<LongCall>,
 }
 
@@ -116,6 +119,7 @@ impl<'a> Run<'a> {
             wall: None,
             limit_from: task.started,
             is_preparing: false,
+            is_fresh: false,
             long_call: None,
         }
     }
@@ -136,7 +140,7 @@ impl<'a> Run<'a> {
         is_fresh: bool,
         wake: &OwnedFd,
     ) -> Result<Ending, RunError> {
-        self.long_call = None;
+        (self.long_call, self.is_fresh) = (None, is_fresh);
         self.load(interpreter);
         self.send_batch(interpreter, !is_fresh)?;
         let ending = self.follow(interpreter, wake)?;
@@ -291,7 +295,11 @@ impl<'a> Run<'a> {
                 if interpreter.has_lost_stdout {
                     return self.abort(interpreter, Cause::DiskFull, wake).map(Step::Return);
                 }
-                let ending = self.gather(interpreter, Ending::exit(has_failed.into()));
+                // The interpreter removes the call's files and empties its streams. An error while it ends
+                // would leave an upload without its task.
+                let goes_on = !is_spent && !self.is_fresh;
+                let private = if goes_on { Private::Scratch } else { Private::Nothing };
+                let ending = self.gather(interpreter, Ending::exit(has_failed.into()), private);
                 let wall = usage.wall + self.context.clock.now().since(began);
                 if is_spent || ending.state == TaskState::Lost {
                     self.give_back();
@@ -426,7 +434,7 @@ impl<'a> Run<'a> {
 
     /// Collects the call's streams and files. A call that failed because of the mount is lost, so
     /// it runs again.
-    fn gather(&self, interpreter: &mut Interpreter, ending: Ending) -> Ending {
+    fn gather(&self, interpreter: &mut Interpreter, ending: Ending, private: Private) -> Ending {
         if ending.state == TaskState::Failed {
             self.context.inputs.remount_if_broken();
         }
@@ -437,7 +445,7 @@ impl<'a> Run<'a> {
         let ending = outputs::gather(
             ending,
             folder,
-            &Default::default(),
+            &Sources { private, ..Sources::default() },
             (self.context, self.task.spec),
             self.cancel,
         );
@@ -484,7 +492,8 @@ impl<'a> Run<'a> {
             return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
         interpreter.folder().explain(&reason)?;
-        let mut ending = self.gather(interpreter, Ending::of(TaskState::Failed, exit_code, cause));
+        let failed = Ending::of(TaskState::Failed, exit_code, cause);
+        let mut ending = self.gather(interpreter, failed, Private::Nothing);
         // A result may be half written.
         ending.outputs.retain(|output| output.name.is_empty());
         Ok(ending)
