@@ -221,13 +221,13 @@ life: setup-tests ## live with a cluster for MINUTES=10, with SEED=1, and compar
 	  timeout $$(( $(or $(MINUTES),10) * 60 + 600 )) cargo test --locked --workspace --test processes -- --nocapture life::
 
 # The benchmarks that `make bench` runs in turn. BENCH="noop" selects one.
-BENCH := noop spawn latency submit speedup files registers idle recover scale
+BENCH := pipeline noop spawn latency submit speedup files registers idle recover scale
 
 bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" selects some
 	@for figure in $(BENCH); do timeout 900 target/release/remuda bench $$figure; done
 
-compare: $(if $(WHEEL),,wheel) ## compare with a process pool, Ray, Dask, Snakemake, joblib and HyperQueue; WHEEL=FILE measures that wheel
-	@timeout 3600 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
+compare: $(if $(WHEEL),,wheel) ## compare with a process pool, Ray, Dask, Snakemake, joblib, GNU parallel and HyperQueue; WHEEL=FILE measures that wheel
+	@timeout 7200 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
 
 # The tag of the container images.
 TAG := latest

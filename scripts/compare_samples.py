@@ -1,4 +1,5 @@
-"""Measures second runs and flows, beside Snakemake, joblib and HyperQueue. `make compare` runs it.
+"""Measures second runs and flows, beside Snakemake, joblib and HyperQueue. `make compare` runs it,
+also for the cases of `compare_pipeline.py`.
 
 usage: compare_samples.py [CASE...]
 """
@@ -21,6 +22,8 @@ import time
 import urllib.request
 from collections.abc import Iterator
 from typing import NamedTuple
+
+import compare_pipeline
 
 import remuda
 
@@ -248,6 +251,7 @@ def long_stages() -> None:
 
 
 CASES = {
+    **compare_pipeline.CASES,
     "samples": lambda: one_more_sample(10_000, True),
     "many-samples": lambda: one_more_sample(100_000, False),
     "objects": one_changed_object,

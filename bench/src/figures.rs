@@ -65,6 +65,7 @@ fn take(
         output::note(work);
     }
     match figure {
+        Figure::Pipeline => super::pipeline::run(runner, flags, printer),
         Figure::Speedup => speedup::run(runner, shape.masters, printer),
         Figure::Dependencies => dependencies::run(runner, shape, printer),
         Figure::Keys => keys::run(runner, shape, printer),
@@ -103,6 +104,7 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
         | Figure::Scale
         | Figure::Dependencies
         | Figure::Gateway => "these tasks start no process and have no output",
+        Figure::Pipeline => "each task runs zstd or md5sum on one file",
         Figure::Spawn => "each task runs /bin/true and has no output",
         Figure::Speedup => "each task sleeps for 50 ms, so the workers do not compete for CPUs",
         Figure::Script => "each call sleeps for 50 ms, so the workers do not compete for CPUs",
@@ -157,7 +159,8 @@ fn run_on_new_cluster(
         Figure::Backup => super::backup::run(&cluster, printer)?,
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
-        Figure::Speedup
+        Figure::Pipeline
+        | Figure::Speedup
         | Figure::Dependencies
         | Figure::Keys
         | Figure::Scale

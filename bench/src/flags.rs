@@ -9,8 +9,10 @@ use terminal::quantity::{number, odd_masters};
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but keys, gateway, workers, hot, python and script, one after the other
+    /// All of them but pipeline, keys, gateway, workers, hot, python and script, one after the other
     All,
+    /// Time to store, pack, sum, merge and fetch files, compared with xargs; needs zstd and 25 GiB
+    Pipeline,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
     /// Tasks per second with empty processes, compared with how many this machine can start
@@ -103,7 +105,11 @@ pub struct Bench {
     /// Tasks per job for noop, python and spawn, and in the largest job of scale and gateway [default: 10^6, 10^6, 10000, 10^8]
     #[arg(long, value_name = "N", value_parser = number(1..=TASKS_PER_JOB, ""))]
     pub(crate) tasks: Option<u64>,
-    /// Jobs to run for noop and spawn; the median is reported
+    /// Size of each file, if pipeline runs only the case with --tasks files
+    #[arg(long, value_name = "N", default_value_t = 16, requires = "tasks")]
+    #[arg(value_parser = number(1..=1u64 << 30, "default: 16"))]
+    pub(crate) kib: u64,
+    /// Runs of pipeline, noop and spawn; the median is reported
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = number(1..=u32::MAX, "default: 3"))]
     pub(crate) repeat: u32,

@@ -24,6 +24,7 @@ mod mounted;
 mod native;
 mod noop;
 mod outside;
+mod pipeline;
 mod processes;
 mod python;
 mod recover;
