@@ -40,6 +40,8 @@ pub(super) struct Grace {
     barrier: Option<Epoch>,
     /// The workers that sent an inventory after seeing the `barrier` epoch.
     listed: BTreeSet<NodeId>,
+    /// The time of the last of those that the log expects. The timeout runs again from then.
+    listed_at: Instant,
     /// True if the epoch was sent to all workers.
     is_announced: bool,
 }
@@ -231,8 +233,14 @@ impl GroupRole {
     /// having listed them yet, including tasks that this process dispatched.
     pub(super) fn begin_grace(&mut self, index: LogIndex) {
         let listed = BTreeSet::new();
-        self.grace =
-            Some(Grace { known_at: None, index, barrier: None, listed, is_announced: false });
+        self.grace = Some(Grace {
+            known_at: None,
+            index,
+            barrier: None,
+            listed,
+            listed_at: Instant(0),
+            is_announced: false,
+        });
     }
 
     /// Records that a worker of the group sent its inventory after seeing `epoch`.
@@ -240,8 +248,10 @@ impl GroupRole {
         let Some(grace) = &mut self.grace else { return };
         let is_barred = grace.barrier.is_some_and(|barrier| epoch >= barrier);
         // An earlier inventory does not count, because its runs of unknown jobs were discarded.
-        if is_barred && grace.known_at.is_some_and(|at| now > at) {
-            grace.listed.insert(worker);
+        let counts = is_barred && grace.known_at.is_some_and(|at| now > at);
+        // While workers still find this balancer, the missing ones may be as alive as these.
+        if counts && grace.listed.insert(worker) && grace.listed.len() as u64 <= self.worker_count {
+            grace.listed_at = now;
         }
     }
 
@@ -266,7 +276,7 @@ impl GroupRole {
             grace.listed.clear();
             return false;
         }
-        let until = *grace.known_at.get_or_insert(now) + length;
+        let until = grace.listed_at.max(*grace.known_at.get_or_insert(now)) + length;
         // A worker that just joined must not count in place of one that is cut off.
         let have_all_listed = worker_count > 0
             && grace.listed.len() as u64 >= worker_count
@@ -294,8 +304,8 @@ impl GroupRole {
     /// Returns when the grace period expires. This deadline also applies without a connection to a
     /// master.
     pub(super) fn grace_deadline(&self) -> Option<Instant> {
-        let known_at = self.grace.as_ref().and_then(|grace| grace.known_at);
-        known_at.map(|at| at + self.grace_length())
+        let grace = self.grace.as_ref()?;
+        Some(grace.listed_at.max(grace.known_at?) + self.grace_length())
     }
 
     /// A restarted balancer hears of a worker only with its next heartbeat.
