@@ -139,6 +139,7 @@ pub use crate::upload::{
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 #[doc(hidden)]
+pub use crate::whole::old_workers::Doubt;
 pub use crate::whole::program_in_place;
 pub use crate::writer::FileWriter;
 

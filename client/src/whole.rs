@@ -2,7 +2,7 @@
 
 mod details;
 mod notices;
-mod old_workers;
+pub(crate) mod old_workers;
 mod readers;
 mod versions;
 

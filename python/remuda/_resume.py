@@ -241,6 +241,8 @@ class NamedMap:
             return self._start_anew(history, "the job whose results it takes has started anew")
         if any(jobs.has_lost_results(part.job) for part in history.parts):
             return self._start_anew(history, "some of its results are lost")
+        if self._resume != "anyway" and (doubt := jobs.doubt(history.parts[0].job)):
+            return self._start_anew(history, doubt)
         changes = self._changes(history, mark, record, function)
         if changes and self._resume == "auto":
             self._start_anew(history, f"this has changed: {changes}")

@@ -141,6 +141,9 @@ class ReusingMap:
         is_lost = any(self._connection.jobs.has_lost_results(it.job) for it in parts)
         if is_lost or not (goes_on or summary.state == "done"):
             return []
+        if doubt := self._connection.jobs.doubt(job):
+            say(f"the results of the job {job} are not reused, because {doubt}")
+            return []
         warn_of_newer_secrets(self._connection, job, self._options)
         self.ended = [it.job for it in parts if it.job not in active]
         rest = f"; {summary.total - summary.done} still to come" if goes_on else ""

@@ -167,6 +167,12 @@ impl Jobs {
         self.0.run(py, move |client| client.has_lost_results(job))
     }
 
+    /// Returns the reason not to trust the results of a job.
+    fn doubt(&self, py: Python<'_>, job: &str) -> PyResult<Option<&'static str>> {
+        let job = id(job)?;
+        self.0.run(py, move |client| Ok(client.doubt(&client.whole(job)?)?.map(|it| it.reason)))
+    }
+
     fn note_of_newer_secrets(
         &self,
         py: Python<'_>,

@@ -1,5 +1,7 @@
 //! Collects the streams that have lost their middle, so that no copy of them passes for whole.
 
+use std::ops::Range;
+
 use proto::segment::Output;
 use proto::status::OutputKind;
 
@@ -33,8 +35,12 @@ impl CutStreams {
 
 impl Client {
     /// Returns true if the standard output of a task lacks its middle. Workers before 0.4.0 cut it.
-    pub(crate) fn has_cut_stdout(&self, whole: &Lineage) -> Result<bool, ClientError> {
-        let mut sections = self.sections_in(whole, Lineage::ALL);
+    pub(crate) fn has_cut_stdout(
+        &self,
+        whole: &Lineage,
+        tasks: &[Range<u64>],
+    ) -> Result<bool, ClientError> {
+        let mut sections = self.sections_in(whole, tasks);
         while let Some(section) = sections.next_section()? {
             let mut outputs = section.outputs()?.into_iter().flat_map(|it| it.outputs);
             if outputs.any(|it| it.is_cut && it.kind == OutputKind::Stdout) {

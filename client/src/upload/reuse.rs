@@ -133,7 +133,7 @@ impl Client {
                 }));
             }
         }
-        if self.has_cut_stdout(equal)? {
+        if self.has_cut_stdout(equal, Lineage::ALL)? {
             return Ok(Err("the middle of a standard output is missing"));
         } else if let Some(doubt) = self.doubt(equal)? {
             return Ok(Err(doubt.reason));

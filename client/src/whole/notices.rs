@@ -48,9 +48,15 @@ impl Client {
         let (tally, trouble) = self.tally(whole)?;
         let lost = count_of(whole.summary().lost_attempts, "lost attempt");
         let trouble = trouble.map(|reason| format!("{lost}; the last reason: {reason}"));
-        let doubt = self.doubt(whole)?.map(|it| {
+        let doubt = match self.doubt(whole)? {
+            Some(own) => Some((String::new(), own)),
+            None => {
+                self.doubted_source(whole)?.map(|(job, it)| (format!(" of its source {job}"), it))
+            }
+        };
+        let doubt = doubt.map(|(whose, it)| {
             let tasks = count_of(it.task_count, "task");
-            format!("{tasks}: {}; upgrade all nodes, and run the job again", it.reason)
+            format!("{tasks}{whose}: {}; upgrade all nodes, and run that job again", it.reason)
         });
         Ok(tally.sentences().chain(trouble).chain(doubt).collect())
     }

@@ -1,6 +1,12 @@
 //! Finds results that a worker before 0.4.0 may have got wrong without a word.
 
-use proto::description::{IMAGE_INPUT, InputSource, JobDescription, Options, ResultsInput};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use proto::description::{
+    IMAGE_INPUT, InputSource, JobDescription, Options, ResultsInput, Runtime,
+};
+use proto::ids::JobId;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -14,17 +20,22 @@ const CUT_INPUT: &str =
 /// The folder that only the image of a `.sif` has.
 const SIF_FOLDER: &[u8] = b".singularity.d";
 
+/// The most earlier jobs of a flow that are looked at.
+const SOURCES: usize = 32;
+
 /// A reason not to trust some done tasks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Doubt {
-    pub(crate) task_count: u64,
-    pub(crate) reason: &'static str,
+pub struct Doubt {
+    /// The number of those tasks.
+    pub task_count: u64,
+    /// The reason, as a clause.
+    pub reason: &'static str,
 }
 
 impl Client {
     /// Returns the doubt about a job's results, if there is one. A job that was done since the upgrade
     /// costs no request.
-    pub(crate) fn doubt(&self, whole: &Lineage) -> Result<Option<Doubt>, ClientError> {
+    pub fn doubt(&self, whole: &Lineage) -> Result<Option<Doubt>, ClientError> {
         let mut doubt: Option<Doubt> = None;
         for (_, part) in whole.counted_parts() {
             let trusted_count = part.entry.current_count + part.entry.reused_count;
@@ -44,6 +55,41 @@ impl Client {
         Ok(doubt)
     }
 
+    /// Returns the first job with a doubt whose results this one has read, also through other jobs.
+    pub(super) fn doubted_source(
+        &self,
+        whole: &Lineage,
+    ) -> Result<Option<(JobId, Doubt)>, ClientError> {
+        let (mut open, mut seen) = (self.sources(whole)?, BTreeSet::new());
+        while let Some(job) = open.pop().filter(|_| seen.len() < SOURCES) {
+            let source = match seen.insert(job).then(|| self.whole(job)).transpose() {
+                Ok(Some(source)) => source,
+                Err(error) if !error.is_of_missing_job() => return Err(error),
+                _ => continue,
+            };
+            if let Some(doubt) = self.doubt(&source)? {
+                return Ok(Some((job, doubt)));
+            }
+            open.extend(self.sources(&source)?);
+        }
+        Ok(None)
+    }
+
+    /// Returns the jobs whose results a job reads.
+    fn sources(&self, whole: &Lineage) -> Result<Vec<JobId>, ClientError> {
+        let first = &whole.parts()[0];
+        if first.entry.ready_us == 0 && first.entry.current_count > 0 {
+            // The masters would have recorded its wait.
+            return Ok(Vec::new());
+        }
+        let (full, _) = self.describe_fully(first.id())?;
+        let options = full.options();
+        Ok(match full.description.runtime {
+            Runtime::Calls(_) => options.needed_jobs().collect(),
+            _ => options.results.iter().map(|it| it.job).collect(),
+        })
+    }
+
     /// Returns what an old worker would do wrong with a job.
     fn risk(
         &self,
@@ -58,11 +104,13 @@ impl Client {
                 return Ok(Some(OTHER_VARIABLES));
             }
         }
-        for input in options.results.iter().filter(|it| may_show_stdout(it)) {
-            match self.lineage(input.job) {
-                Ok(read) if self.has_cut_stdout(&read)? => return Ok(Some(CUT_INPUT)),
+        for input in &options.results {
+            let Some(tasks) = tasks_with_stdout(input) else { continue };
+            match self.lineage(input.job).and_then(|it| self.has_cut_stdout(&it, &[tasks])) {
+                Ok(false) => {}
                 Err(error) if !error.is_of_missing_job() => return Err(error),
-                _ => {}
+                // Nobody can tell any more what a forgotten job has printed.
+                _ => return Ok(Some(CUT_INPUT)),
             }
         }
         Ok(None)
@@ -80,7 +128,10 @@ impl Client {
     }
 }
 
-fn may_show_stdout(input: &ResultsInput) -> bool {
-    let inside = input.path.split_once('/').map_or("", |it| it.1);
-    matches!(inside, "" | "stdout") || inside.starts_with('{')
+/// Returns the tasks whose standard output an input may show.
+fn tasks_with_stdout(input: &ResultsInput) -> Option<Range<u64>> {
+    let (task, inside) = input.path.split_once('/').unwrap_or((&input.path, ""));
+    let may_be_stdout =
+        matches!(inside, "" | "stdout") || inside.starts_with('{') && inside.ends_with('}');
+    may_be_stdout.then(|| task.parse().map_or(0..u64::MAX, |it: u64| it..it.saturating_add(1)))
 }

@@ -247,6 +247,7 @@ fn a_job_that_reads_results_avoids_a_released_worker_once_it_has_a_choice() {
     let read = "remuda submit --wait --reuse --stdin job:a/0/stdout -- true";
     lab.site.says(read, 0, "1 task: workers before 0.4.0 may have passed on a standard output");
     lab.site.says(read, 0, "is the same, but workers before 0.4.0");
+    lab.site.says("submit --input earlier=job:last -- true", 0, "1 task of its source");
     lab.site.await_ok("remuda health | grep '1 before 0.4.0'");
     lab.site.ok("remuda submit --name parts --input a=job:a -- sh -c 'cat $REMUDA_PARTS/a'");
     lab.site.await_ok("remuda explain parts | grep -i upgrade");
