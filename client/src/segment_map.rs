@@ -171,7 +171,7 @@ impl<T> SegmentCache<T> {
 
     /// Takes the verified content of a segment that will be loaded.
     pub(crate) fn take_copy(&mut self, file: FileId, content: &[u8]) {
-        if !self.knows(file) && self.coming.len() < self.ahead.0 {
+        if self.coming.len() < self.ahead.0 {
             let (reply, pending) = completion();
             reply.complete(Ok(content.to_vec()));
             self.coming.insert(file, pending);

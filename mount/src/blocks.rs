@@ -93,6 +93,7 @@ struct Counters {
     from_disk: AtomicU64,
     damaged: AtomicU64,
     failed: AtomicU64,
+    shrunk: AtomicU64,
 }
 
 /// The block cache and its fetch threads.
@@ -456,6 +457,7 @@ impl Blocks {
                     return;
                 }
                 // The disk is full and shared with others, so evict half of the cache.
+                self.counters.shrunk.fetch_add(1, Ordering::SeqCst);
                 let half = state.on_disk.bytes() / 2;
                 state.on_disk.shrink_to(half)
             }
@@ -478,6 +480,16 @@ impl Blocks {
         }
         drop(state);
         gone.into_iter().for_each(|file| self.cache.remove(file));
+    }
+
+    pub(crate) fn shrink_to(&self, bytes: u64) {
+        let gone = self.state().on_disk.shrink_to(bytes);
+        self.counters.shrunk.fetch_add(gone.len().min(1) as u64, Ordering::SeqCst);
+        gone.into_iter().for_each(|file| self.cache.remove(file));
+    }
+
+    pub(crate) fn shrunk_count(&self) -> u64 {
+        self.counters.shrunk.load(Ordering::SeqCst)
     }
 
     pub(crate) fn limit(&self) -> u64 {

@@ -23,11 +23,11 @@ type File = (FileId, u64);
 pub struct CacheAccess(pub(crate) Arc<Files>);
 
 impl CacheAccess {
-    /// Returns the file at a path of a tree, and whether it is executable.
+    /// Returns the file at a path of a tree, and its mode.
     #[must_use]
-    pub fn file_at(&self, tree: File, path: &[u8]) -> Option<(File, bool)> {
+    pub fn file_at(&self, tree: File, path: &[u8]) -> Option<(File, u16)> {
         let (tree, number) = self.find(tree, path)?;
-        Some((file_of(&tree, number)?, tree.item(number)?.mode & 0o100 != 0))
+        Some((file_of(&tree, number)?, tree.item(number)?.mode))
     }
 
     /// Returns the first files that a reader of a path of a tree will make the kernel ask for.
@@ -59,6 +59,23 @@ impl CacheAccess {
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.0.blocks().limit()
+    }
+
+    /// Returns the bytes that the cache takes on its disk.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.0.blocks().counters().disk_bytes
+    }
+
+    /// Returns how often the cache has shrunk for lack of disk space.
+    #[must_use]
+    pub fn shrunk_count(&self) -> u64 {
+        self.0.blocks().shrunk_count()
+    }
+
+    /// Removes the blocks that were used longest ago, until the cache takes at most `bytes`.
+    pub fn shrink_to(&self, bytes: u64) {
+        self.0.blocks().shrink_to(bytes);
     }
 
     /// Begins to fetch the files of one block each, all together.

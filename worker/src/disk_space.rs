@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use mount::CacheAccess;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
 
@@ -27,6 +28,9 @@ const NOTHING_BYTES: u64 = 1 << 20;
 
 /// The same threshold for free inodes.
 const NOTHING_FILES: u64 = 16;
+
+/// A task that takes this many times the size of the cache would not have been saved by its room.
+const CACHE_FACTOR: u64 = 16;
 
 /// The maximum number of entries visited to measure a folder.
 const ENTRIES: usize = 100_000;
@@ -65,6 +69,12 @@ pub(crate) fn is_full(folder: &Path) -> bool {
     FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
 }
 
+/// Returns true if a cache of this size leaves tasks too little of its disk.
+pub(crate) fn is_crowded_by(cached_bytes: u64, folder: &Path) -> bool {
+    let wanted = (cached_bytes / 8).max(ENOUGH * FEW_BYTES);
+    cached_bytes > 0 && FreeSpace::on_disk_of(folder).is_some_and(|left| left.bytes < wanted)
+}
+
 /// Returns true if a long standard output is about to fill its disk. The room that is left must last
 /// until the next look, so that other tasks do not suffer.
 pub(crate) fn is_outgrown_by(stdout: &Path) -> bool {
@@ -81,12 +91,31 @@ pub(crate) fn cause_of(error: &io::Error) -> Cause {
     }
 }
 
-/// Returns true if the task folder `own` takes at least half the space of all task folders in
-/// `all`.
-pub(crate) fn took_most(own: &Path, all: &Path) -> bool {
+/// The cache of inputs as a task found it at its start.
+pub(crate) struct FoundCache {
+    pub(crate) access: CacheAccess,
+    pub(crate) bytes: u64,
+    shrunk_count: u64,
+}
+
+impl FoundCache {
+    pub(crate) fn new(access: CacheAccess) -> FoundCache {
+        FoundCache { bytes: access.bytes(), shrunk_count: access.shrunk_count(), access }
+    }
+
+    /// Returns true if the cache has since given up blocks that the task found there.
+    pub(crate) fn has_shrunk(&self) -> bool {
+        self.bytes > 0 && self.access.shrunk_count() != self.shrunk_count
+    }
+}
+
+/// Returns true if a task's `own` folders take at least as much as the other task folders in `all`, and
+/// far more than the `cached_bytes` that it could have had too.
+pub(crate) fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
     let others = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
-    let others = others.filter(|path| path != own).map(|path| blocks_in(&path));
-    blocks_in(own) >= others.fold(0, u64::saturating_add)
+    let others = others.filter(|path| !own.contains(&&**path)).map(|path| blocks_in(&path));
+    let others = others.fold(0, u64::saturating_add).max(cached_bytes / 512 * CACHE_FACTOR);
+    own.into_iter().map(blocks_in).sum::<u64>() >= others
 }
 
 /// Returns the disk blocks used by the first [`ENTRIES`] entries below a folder. Does not follow
@@ -124,11 +153,11 @@ mod tests {
         fs::write(few.join("file"), vec![1; 10_000]).unwrap();
         fs::write(much.join("a/b/file"), vec![1; 1_000_000]).unwrap();
         std::os::unix::fs::symlink(&much, few.join("link")).unwrap();
-        assert!(took_most(&much, place.path()));
-        assert!(!took_most(&few, place.path()));
+        assert!(took_most([&much, Path::new("")], place.path(), 0));
+        assert!(!took_most([&few, Path::new("")], place.path(), 0));
         // A task that runs alone is always to blame.
         fs::remove_dir_all(&much).unwrap();
-        assert!(took_most(&few, place.path()));
+        assert!(took_most([&few, Path::new("")], place.path(), 0));
     }
 
     #[test]

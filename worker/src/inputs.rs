@@ -52,6 +52,7 @@ use self::mounted::{Mounted, SHOWN};
 pub(crate) use self::shown::Shown;
 pub(crate) use self::view::JobInputs;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
+use crate::disk_space::is_crowded_by;
 use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::{OWNER, TaskUser};
@@ -499,7 +500,8 @@ impl Shared {
         self.state().used -= job.bytes;
     }
 
-    /// Removes the leftovers of earlier incarnations, then periodically removes idle inputs.
+    /// Removes the leftovers of earlier incarnations, then periodically removes idle inputs, and cached
+    /// blocks whose room tasks need.
     fn sweep(&self, all: &Path) {
         if let Err(error) = remove_others(all, &self.folder) {
             tracing::warn!(folder = %all.display(), %error,
@@ -515,6 +517,11 @@ impl Shared {
             drop(state);
             old.iter().for_each(|(id, job)| self.remove(*id, job));
             self.mounted.iter().for_each(Mounted::remount_if_broken);
+            if let Some(cache) = self.mounted.as_ref().and_then(Mounted::cache) {
+                while is_crowded_by(cache.bytes(), all) {
+                    cache.shrink_to(cache.bytes() / 2);
+                }
+            }
             let waited = self.changed.wait_timeout(self.state(), SWEEP);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }

@@ -141,6 +141,7 @@ impl Balancer {
                 }
                 Some(FeedKind::JobChanged) => {
                     self.tasks.change(item.job_uuid.into(), item.priority, item.is_held == 1);
+                    self.recall_held(now, item.job_uuid.into(), effects);
                 }
                 Some(FeedKind::Shares) => {
                     let offset = usize::try_from(item.job_offset).unwrap_or(usize::MAX);

@@ -55,6 +55,21 @@ impl Balancer {
         }
     }
 
+    /// Recalls the tasks of a held job that wait at workers while their inputs arrive.
+    pub(super) fn recall_held(&self, now: Instant, id: JobId, effects: &mut Vec<NetworkEffect>) {
+        let Some(role) = self.role.as_ref().filter(|role| role.holds_lease(now)) else { return };
+        let Some(job) = self.tasks.job(id).filter(|it| it.is_held && it.fetches_ahead) else {
+            return;
+        };
+        let recall = TaskRecall { epoch: role.epoch.0, ..TaskRecall::default() };
+        for (&first, run) in job.dispatched.iter().filter(|it| it.1.stage == DispatchState::Busy) {
+            let record =
+                encode(&recall, &[bytes_of(&[run_of(id, &(first..run.end), run.attempt)])]);
+            let to = self.workers.get(run.worker).map(|it| Peer::Inbound(it.peer));
+            effects.extend(to.map(|to| NetworkEffect::Send { to, record }));
+        }
+    }
+
     /// Returns true if an idle worker could start a task of the job. Any other task would only return
     /// to the same worker.
     fn is_movable(&self, now: Instant, job: JobId, idle: &[WorkerView]) -> bool {

@@ -55,6 +55,7 @@ impl ResultReader {
         if let Some((job, segment)) = lacking
             && let Ok(Ok(bytes)) = begin_segment(client, segment).wait()
             && let Some(segments) = self.state().parts.get_mut(&job)
+            && !segments.read.knows(segment)
         {
             segments.read.take_copy(segment, &bytes);
         }

@@ -10,7 +10,7 @@ use proto::digest::Digest;
 use proto::ids::{BlockId, FileId};
 use proto::segment::OutputContent;
 use proto::status::BlockKind;
-use proto::tree::{Entry, Folder, Node};
+use proto::tree::{Entry, Folder, ModificationTime, Node};
 
 use super::cut::CutStreams;
 use super::reader::ResultReader;
@@ -46,7 +46,7 @@ impl ResultTree {
     pub fn of_selection(selection: &Selection) -> Result<ResultTree, ClientError> {
         let mut tree = ResultTree::default();
         let mut node = |content: &OutputContent| Ok(tree.node(content, None));
-        let folder = folder_of(&selection.outputs, Modes::ReadOnly, &mut node)?;
+        let folder = folder_of(&selection.outputs, (Modes::ReadOnly, now()), &mut node)?;
         tree.with_root(&folder)
     }
 
@@ -58,12 +58,12 @@ impl ResultTree {
         cut: &mut CutStreams,
     ) -> Result<(ResultTree, Vec<u64>), ClientError> {
         let mut tree = ResultTree { reader: Some(reader.clone()), ..ResultTree::default() };
-        let (mut entries, mut tasks) = (Vec::new(), Vec::new());
+        let (mut entries, mut tasks, modified) = (Vec::new(), Vec::new(), now());
         client.each_result(&reader.whole(), cut, &mut |task, outputs| {
             let mut node = |content: &OutputContent| Ok(tree.node(content, Some(task)));
-            let node = Node::Folder(folder_of(&outputs, Modes::ReadOnly, &mut node)?);
+            let node = Node::Folder(folder_of(&outputs, (Modes::ReadOnly, modified), &mut node)?);
             let name = task.to_string().into_bytes();
-            entries.push(Entry { name, mode: 0o555, modified: None, node });
+            entries.push(Entry { name, mode: 0o555, modified, node });
             tasks.push(task);
             Ok(())
         })?;
@@ -132,4 +132,10 @@ impl ResultTree {
 
 fn block_of(content: &[u8]) -> BlockId {
     Digest::of(BlockKind::Content, content).block_id()
+}
+
+/// Returns the time that a copy would have. With an old one, `make` and `cp -u` would skip new results.
+fn now() -> Option<ModificationTime> {
+    let now = node::clock::time_of_day().to_std();
+    Some(ModificationTime { seconds: now.as_secs().cast_signed(), nanoseconds: now.subsec_nanos() })
 }

@@ -6,7 +6,7 @@ use proto::ids::FileId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
-use proto::tree::{Entry, Folder, Node};
+use proto::tree::{Entry, Folder, ModificationTime, Node};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -19,22 +19,25 @@ use crate::tree::{Window, deeper};
 /// many times.
 const OUTPUTS: usize = 4_000_000;
 
+/// The modes and the time that the entries of a folder get.
+type Look = (Modes, Option<ModificationTime>);
+
 /// Gives the node of a file with this content.
 type FileNode<'a> = &'a mut dyn FnMut(&OutputContent) -> Result<Node, ClientError>;
 
 /// Builds the folder of one task's outputs.
 pub(super) fn folder_of(
     outputs: &[Output],
-    modes: Modes,
+    look: Look,
     file: FileNode<'_>,
 ) -> Result<Folder, ClientError> {
-    nested(outputs.iter().map(|it| (output_path(it), it)).collect(), 1, modes, file)
+    nested(outputs.iter().map(|it| (output_path(it), it)).collect(), 1, look, file)
 }
 
 fn nested(
     outputs: Vec<(&[u8], &Output)>,
     depth: usize,
-    modes: Modes,
+    look @ (modes, modified): Look,
     file: FileNode<'_>,
 ) -> Result<Folder, ClientError> {
     let mut entries = Vec::with_capacity(outputs.len());
@@ -56,11 +59,11 @@ fn nested(
             (OutputKind::Stdout | OutputKind::Stderr, content) => (modes.of(0o644), file(content)?),
             (_, content) => (modes.of(output.mode & 0o777), file(content)?),
         };
-        entries.push(Entry { name: path.to_vec(), mode, modified: None, node });
+        entries.push(Entry { name: path.to_vec(), mode, modified, node });
     }
     for (name, (mode, inner)) in folders {
-        let node = Node::Folder(nested(inner, deeper(depth)?, modes, file)?);
-        entries.push(Entry { name: name.to_vec(), mode: modes.of(mode), modified: None, node });
+        let node = Node::Folder(nested(inner, deeper(depth)?, look, file)?);
+        entries.push(Entry { name: name.to_vec(), mode: modes.of(mode), modified, node });
     }
     Ok(Folder::new(entries)?)
 }
@@ -78,7 +81,7 @@ impl<'a> TreeWriter<'a> {
 
     /// Builds the folder of one task's outputs.
     pub(crate) fn folder(&mut self, outputs: &[Output]) -> Result<Folder, ClientError> {
-        folder_of(outputs, Modes::Exact, &mut |content| self.file(content))
+        folder_of(outputs, (Modes::Exact, None), &mut |content| self.file(content))
     }
 
     /// Stores the root folder after all of its content is durable.

@@ -369,7 +369,8 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     if !has(Need::Fuse) {
         return;
     }
-    let cluster = Cluster::start(SMALL);
+    // Blocks of a storage node on the same machine are not cached at once.
+    let cluster = Cluster::start(&[SMALL, &["--machines", "apart"]].concat());
     let (gib, block) = (1u64 << 30, BLOCK_BYTES as u64);
     let sparse = fs::File::create(cluster.place().join("sparse")).unwrap();
     sparse.set_len(10 * gib).unwrap();

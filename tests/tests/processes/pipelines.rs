@@ -6,6 +6,7 @@ use cluster_tests::wait::until;
 
 use crate::cluster::{Cluster, Frozen, LONG};
 use crate::counters::storage_counters;
+use crate::small_disk::SmallDisk;
 
 /// Starts a cluster whose workers have one slot each, and read storage through sockets.
 fn apart(workers: &str) -> Cluster {
@@ -41,6 +42,37 @@ fn a_merge_reads_results_that_are_larger_than_the_cache_and_fetches_only_what_it
 }
 
 #[test]
+fn the_cache_gives_way_to_tasks_on_a_small_disk() {
+    if !has(Need::Fuse) || !has(Need::Root) {
+        return;
+    }
+    let cluster = apart("0");
+    let _disk = SmallDisk::mount(cluster.place().join("own"), "120m");
+    cluster.prints(
+        r#"REMUDA_NODE_DATA=own/data REMUDA_WORKER_SLOTS=1 REMUDA_WORKER_USER=0 remuda serve worker --cluster .remuda >log 2>&1 &
+           trap 'kill $!; wait' EXIT
+           submit --name a --array 1-7 --output z -- sh -c 'head -c 15000000 /dev/urandom >z'
+           run --array 1-7 --input z=job:a/{task}/z -- sh -c 'cd $REMUDA_INPUTS; cat z z z >$TMPDIR/z && wc -c <$TMPDIR/z' | uniq -c"#,
+        "      7 45000000\n",
+    );
+}
+
+#[test]
+fn a_task_fails_at_once_if_storage_lacks_its_own_input() {
+    let cluster = apart("1");
+    ["block", "could not be read", "cannot be executed"]
+        .into_iter()
+        .for_each(|it| cluster.allow_warning(it));
+    cluster.shell("submit --name a --output z -- sh -c 'head -c 1M /dev/urandom >z'").ok();
+    cluster
+        .shell("find .remuda/storage-1 .remuda/worker-1 -xdev -type f -size 1048576c -delete")
+        .ok();
+    for how in ["-- sh -c 'cat $REMUDA_INPUTS/z | wc -c'", "--writable-inputs -- true"] {
+        cluster.says(&format!("submit --input z=job:a/{{task}}/z {how}"), 1, "input_failed");
+    }
+}
+
+#[test]
 fn results_look_the_same_whether_they_are_mounted_or_copied() {
     if !has(Need::Fuse) {
         return;
@@ -49,7 +81,7 @@ fn results_look_the_same_whether_they_are_mounted_or_copied() {
             echo "echo ran" >tool; chmod 700 tool; : >nothing; ln -s d/big link; echo {index}'
         run --array 1-2 --input all=job:a --input own=job:a/{task} --input d=job:a/{task}/d --input t=job:a/0/tool \
             --input big=job:a/{task}/d/big -- sh -c 'cd $REMUDA_INPUTS; ./t; basename {input:big}; ls $(dirname {input:big})
-            find -L . -printf "%p %y %m\n" | sort; find -L . -type f | sort | xargs md5sum' | sort"#;
+            find -L . -type f -mmin +30; find -L . -printf "%p %y %m\n" | sort; find -L . -type f | sort | xargs md5sum' | sort"#;
     let [copied, mounted, plain] = ["materialise", "mount", "plain"].map(|way| {
         let shape = ["--masters", "1", "--storage", "1", "--workers", "1", "--inputs", way];
         // The top folders of a read-only mount have the mode 755.
@@ -86,7 +118,11 @@ fn the_own_input_of_the_next_task_arrives_early_but_a_shared_one_does_not() {
             -- sh -c 'sleep 0.1; until [ {index} = 0 -o -e $0/go ]; do sleep 0.02; done' $PWD";
     cluster.shell(submit).ok();
     until("the input of a waiting task", LONG, || (sent_mib(&cluster) >= 6).then_some(()));
-    cluster.shell("touch go; remuda wait last").ok();
+    // A held job starts no task, not even that one.
+    cluster.shell("remuda hold last").ok();
+    let is_held = || cluster.shell("remuda explain last 2").ok().contains("on hold").then_some(());
+    until("the recall of the waiting task", LONG, is_held);
+    cluster.shell("touch go; remuda release last; remuda wait last").ok();
     assert!(sent_mib(&cluster) <= 18);
 }
 

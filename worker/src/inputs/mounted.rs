@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use client::Client;
+use client::{Client, ResultTree};
 use mount::{
     CacheAccess, FailedReads, ImageMountError, Images, Mount, MountConfig, MountError,
     MountingError, Readers, ResolvedInput, ResultTrees, Sharing, THREADS, Watchdog,
@@ -41,6 +41,11 @@ const PLAIN_BYTES: u64 = 32 << 20;
 
 /// The folder that contains the image files.
 const IMAGES: &str = "images";
+
+pub(super) fn input_of(tree: &ResultTree) -> ResolvedInput {
+    let (tree, length) = tree.root();
+    ResolvedInput::Tree { tree, length }
+}
 
 /// Unmounts everything that a dead worker left in its data folder, for any kind of mount. Returns
 /// an error for each mount that remains.

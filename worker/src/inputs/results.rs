@@ -20,7 +20,7 @@ use proto::tree::TreeError;
 
 use super::error::{InputError, missing};
 use super::fetch::Fetch;
-use super::mounted::SHOWN;
+use super::mounted::input_of;
 use super::view::JobOutputsInput;
 use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
@@ -125,7 +125,7 @@ impl JobOutputsInput {
 
     /// Returns what the job's mount must show for this input.
     pub(super) fn to_mount(&self) -> Option<(String, ResolvedInput)> {
-        self.tree.as_ref().map(|(name, tree)| (name.clone(), resolved(tree)))
+        self.tree.as_ref().map(|(name, tree)| (name.clone(), input_of(tree)))
     }
 
     pub(super) fn mounted_at(&mut self, mount: &Path) {
@@ -150,8 +150,7 @@ impl JobOutputsInput {
                 let mut cut = CutStreams::default();
                 let selection = self.select(reader, &mut cut)?;
                 let mounted = self.provide(&selection, to, provider)?;
-                let folder =
-                    mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.join(SHOWN));
+                let folder = mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.clone());
                 shown.extend(mounted);
                 (selection.path_in(&folder), cut.note())
             }
@@ -188,8 +187,7 @@ impl JobOutputsInput {
     ) -> Result<Option<Shown>, InputError> {
         let failed = |error| refused(&self.input, &error);
         if provider.is_mounted() && selection.stored_files().next().is_some() {
-            let tree = Arc::new(ResultTree::of_selection(selection).map_err(failed)?);
-            return provider.show_alone(SHOWN, resolved(&tree), Some(tree));
+            return provider.show_alone(selection);
         }
         let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));
         make_folders(to).map_err(trouble)?;
@@ -197,11 +195,6 @@ impl JobOutputsInput {
         fs::set_permissions(to, Permissions::from_mode(0o555)).map_err(trouble)?;
         Ok(None)
     }
-}
-
-fn resolved(tree: &ResultTree) -> ResolvedInput {
-    let (tree, length) = tree.root();
-    ResolvedInput::Tree { tree, length }
 }
 
 /// Writes the numbers of tasks in order, one on each line.

@@ -4,13 +4,14 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::ResultTree;
-use mount::{FailedReads, ResolvedInput};
+use client::{ResultTree, Selection};
+use mount::FailedReads;
 use proto::description::{Input, InputSource};
 use proto::ids::JobId;
 use proto::limits::PACKED_OUTPUT_BYTES;
 
-use super::{InputError, Inputs, Shared};
+use super::mounted::{NO_IMAGE, SHOWN, input_of};
+use super::{InputError, Inputs, Shared, missing};
 
 /// A folder of the mount that lasts as long as this value.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(crate) struct Shown {
     shared: Arc<Shared>,
     /// The made-up job that has this input.
     job: JobId,
-    _tree: Option<Arc<ResultTree>>,
+    _tree: Arc<ResultTree>,
 }
 
 impl Inputs {
@@ -33,25 +34,22 @@ impl Inputs {
     ) -> Result<Option<Shown>, InputError> {
         let InputSource::Tree { tree, length } = input.source else { return Ok(None) };
         let found = self.cache().and_then(|it| it.file_at((tree, length), path));
-        let large = found.filter(|((_, length), _)| *length > PACKED_OUTPUT_BYTES as u64);
-        let Some((((file, length), is_executable), name)) = large.zip(name.to_str()) else {
+        let Some((file, mode)) = found.filter(|it| it.0.1 > PACKED_OUTPUT_BYTES as u64) else {
             return Ok(None);
         };
-        self.show_alone(name, ResolvedInput::File { file, length, is_executable }, None)
+        self.show_alone(&Selection::of_file(name.as_encoded_bytes(), mode, file))
     }
 
-    /// Shows a folder with one input. Returns `None` if inputs are not mounted.
-    pub(super) fn show_alone(
-        &self,
-        name: &str,
-        input: ResolvedInput,
-        tree: Option<Arc<ResultTree>>,
-    ) -> Result<Option<Shown>, InputError> {
+    /// Shows a folder with a selection. Returns `None` if inputs are not mounted.
+    pub(super) fn show_alone(&self, selection: &Selection) -> Result<Option<Shown>, InputError> {
         let (shared, job) = (self.owner.0.clone(), JobId(fastrand::u128(..)));
         let Some(mounted) = &shared.mounted else { return Ok(None) };
-        tree.iter().for_each(|it| mounted.results.add(it));
-        let path = mounted.show_plain(job, vec![(name.to_owned(), input)]);
-        Ok(Some(Shown { path: path.map_err(InputError::Trouble)?, shared, job, _tree: tree }))
+        let tree = ResultTree::of_selection(selection).map_err(|it| missing("an input", &it))?;
+        let tree = Arc::new(tree);
+        mounted.results.add(&tree);
+        let path = mounted.show_plain(job, vec![(SHOWN.to_owned(), input_of(&tree))]);
+        let path = path.map_err(InputError::Trouble)?.join(SHOWN);
+        Ok(Some(Shown { path, shared, job, _tree: tree }))
     }
 }
 
@@ -64,6 +62,6 @@ impl Shown {
 
 impl Drop for Shown {
     fn drop(&mut self) {
-        self.shared.mounted.iter().for_each(|it| it.hide(self.job, super::mounted::NO_IMAGE));
+        self.shared.mounted.iter().for_each(|it| it.hide(self.job, NO_IMAGE));
     }
 }

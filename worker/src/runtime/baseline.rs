@@ -103,6 +103,8 @@ struct FileAttributes {
     space: Option<DiskUsage>,
     /// The names of the extended attributes, including access control lists.
     attributes: Vec<u8>,
+    /// The flags of `chattr`, if the file system has them.
+    flags: Option<u32>,
 }
 
 /// The size of a file or folder. A file may have blocks allocated beyond its end.
@@ -136,6 +138,7 @@ impl FileAttributes {
             links: found.st_nlink as _,
             space: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
             attributes: names.get(..length).unwrap_or_default().to_vec(),
+            flags: rustix::fs::ioctl_getflags(open).ok().map(|it| it.bits()),
         })
     }
 }

@@ -32,7 +32,7 @@ use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use super::{outputs, pattern};
 use crate::cgroup::Cgroup;
-use crate::disk_space;
+use crate::disk_space::{self, FoundCache};
 use crate::inputs::placeholders::{origin, values};
 use crate::inputs::{InputError, Prepared, Shown};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
@@ -41,6 +41,8 @@ use crate::spawn::ReportStart;
 
 /// How long a slot pauses after the machine, not the task, caused a failure.
 pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+const LACKING: &str = "storage lacks some of this job's inputs: see `remuda check`";
 
 /// Executes tasks as processes.
 #[derive(Debug)]
@@ -89,6 +91,7 @@ impl CommandRuntime {
     ) -> Result<Ended, RunError> {
         let wake = self.wake.register_with(cancel)?;
         let failed_before = prepared.failed_reads();
+        let cache = self.context.inputs.cache().map(FoundCache::new);
         let description = &task.spec.description;
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
@@ -101,17 +104,10 @@ impl CommandRuntime {
         }
         let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
         let own = view.map(|view| {
-            PerTaskInputs::find(
-                (&context.inputs, view),
-                origin,
-                &places,
-                folder,
-                cancel,
-                &mut notes,
-            )
+            let (view, shown) = ((&context.inputs, view), &mut stage.shown);
+            PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes, shown)
         });
-        let mut own = own.transpose()?.unwrap_or_default();
-        stage.shown = std::mem::take(&mut own.shown);
+        let own = own.transpose()?.unwrap_or_default();
         let inputs = stage.set(task.spec, view, &own, folder, cancel)?;
         if task.spec.options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
@@ -173,7 +169,7 @@ impl CommandRuntime {
         }
         notes.iter().for_each(|note| explain(folder, note));
         let ended = self.blame_inputs(task, folder, ended, failed_reads);
-        Ok(self.blame_disk(task, folder, ended))
+        Ok(self.blame_disk(task, folder, ended, cache))
     }
 
     /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
@@ -189,7 +185,7 @@ impl CommandRuntime {
         let is_its_own = state != TaskState::Lost && matches!(cause, Cause::None | Cause::Signal);
         let failed = if is_its_own { failed_reads() } else { return ended };
         if failed.lasting > 0 {
-            explain(folder, "storage lacks some of this job's inputs: see `remuda check`");
+            explain(folder, LACKING);
         }
         if !failed.spoil(state == TaskState::Done) {
             return ended;
@@ -201,15 +197,52 @@ impl CommandRuntime {
         Ended { ending: Ending { state, cause, ..ended.ending }, ..ended }
     }
 
-    /// Sets the cause of a task that failed on a full disk. If other tasks filled the disk, marks
-    /// the task as lost so that it runs again.
-    fn blame_disk(&self, task: &Task<'_>, folder: &TaskFolder, ended: Ended) -> Ended {
+    /// Fails a lost attempt if storage lacks a block of an input that only this task reads. Another
+    /// attempt would do no better.
+    fn blame_lost_input(
+        &self,
+        ending: Ending,
+        task: &Task<'_>,
+        folder: &mut TaskFolder,
+        stage: &Stage<'_>,
+        cancel: &Cancel,
+    ) -> Ending {
+        let is_lost = ending.state == TaskState::Lost && ending.cause != Cause::Cancelled;
+        if !is_lost || stage.shown.iter().all(|it| it.failed_reads().lasting == 0) {
+            return ending;
+        } else if !folder.has_notice {
+            explain(folder, LACKING);
+        }
+        let failed = Ending::of(TaskState::Failed, EXIT_NOT_STARTED, Cause::InputFailed);
+        let client = self.context.client.with_replicas(task.spec.description.output_replicas());
+        outputs::streams_only(failed, folder, (&self.context, &client), cancel)
+    }
+
+    /// Sets the cause of a task that failed on a full disk. If other tasks filled the disk, or the cache
+    /// that it found there, marks the task as lost so that it runs again.
+    fn blame_disk(
+        &self,
+        task: &Task<'_>,
+        folder: &TaskFolder,
+        ended: Ended,
+        cache: Option<FoundCache>,
+    ) -> Ended {
         let (state, cause) = (ended.ending.state, ended.ending.cause);
         let is_it = state == TaskState::Failed && matches!(cause, Cause::None | Cause::Signal);
-        if cause != Cause::DiskFull && !(is_it && ended.was_full) {
+        let was_full = cause == Cause::DiskFull || is_it && ended.was_full;
+        // Then the disk may have been full for a moment.
+        let has_shrunk = is_it && cache.as_ref().is_some_and(FoundCache::has_shrunk);
+        if !was_full && !has_shrunk {
             return ended;
         }
-        let is_own_fault = disk_space::took_most(folder.path(), self.context.spawner.folder());
+        let (own, tasks) = ([folder.path(), folder.temporary()], self.context.spawner.folder());
+        let is_own_fault =
+            disk_space::took_most(own, tasks, cache.as_ref().map_or(0, |it| it.bytes));
+        if is_own_fault && !was_full {
+            return ended;
+        } else if !is_own_fault {
+            cache.inspect(|it| it.access.shrink_to(0));
+        }
         tracing::warn!(job = %task.spec.job, task = %task.index, is_own_fault,
             "a task failed while the disk was full");
         let state = if is_own_fault { TaskState::Failed } else { TaskState::Lost };
@@ -354,6 +387,7 @@ impl Runtime for CommandRuntime {
                 cancel,
             ),
         };
+        let ending = self.blame_lost_input(ending, task, &mut folder, &stage, cancel);
         if ending.state == TaskState::Lost && !was_lost {
             // Without a pause, storage that refuses immediately would use up all attempts of a
             // short task within seconds.

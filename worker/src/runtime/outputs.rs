@@ -139,7 +139,7 @@ pub(super) fn gather(
 }
 
 /// Adds the streams if they can be stored.
-fn streams_only(
+pub(super) fn streams_only(
     ending: Ending,
     folder: &mut TaskFolder,
     storage: (&RuntimeContext, &Client),

@@ -27,11 +27,7 @@ const READABLE_FOLDER: u32 = 0o555;
 
 /// The per-task inputs of one task.
 #[derive(Debug, Default)]
-pub(super) struct PerTaskInputs {
-    all: Vec<Own>,
-    /// Those that are mounted for this task alone.
-    pub(super) shown: Vec<Shown>,
-}
+pub(super) struct PerTaskInputs(Vec<Own>);
 
 #[derive(Debug)]
 struct Own {
@@ -45,7 +41,7 @@ struct Own {
 
 impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
-    /// Adds remarks for the task's standard error to `notes`.
+    /// Adds remarks for the task's standard error to `notes`, and what is mounted for it alone to `mounted`.
     pub(super) fn find(
         (provider, view): (&Inputs, &JobInputs),
         origin: TaskIndex,
@@ -53,13 +49,13 @@ impl PerTaskInputs {
         folder: &TaskFolder,
         cancel: &Cancel,
         notes: &mut Vec<String>,
+        mounted: &mut Vec<Shown>,
     ) -> Result<PerTaskInputs, InputError> {
-        let (mut found, mut mounted) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
         for (number, input) in view.spec.per_task_inputs().enumerate() {
             let at = folder.path().join(format!("input-{number}"));
             let path = entry_path(input, places);
-            if let Some((path, shown)) =
-                entry((provider, view), input, &path, at, cancel, &mut mounted)?
+            if let Some((path, shown)) = entry((provider, view), input, &path, at, cancel, mounted)?
             {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
@@ -67,7 +63,7 @@ impl PerTaskInputs {
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
-                results.for_task((origin, places), &own, notes, (provider, &mut mounted))?;
+                results.for_task((origin, places), &own, notes, (provider, mounted))?;
             let is_root = folder.user().map_or(geteuid().is_root(), |user| user.uid == 0);
             if !results.is_exposed || !is_root || view.spec.description.writable_inputs {
                 return Ok((name, at));
@@ -92,7 +88,7 @@ impl PerTaskInputs {
                     .map_err(|it| cannot_copy(&own.name, &it, cancel))?;
             }
         }
-        Ok(PerTaskInputs { all: found, shown: mounted })
+        Ok(PerTaskInputs(found))
     }
 
     /// Adds the path of each input to a task's placeholders. An input that its row does not name has an
@@ -100,7 +96,7 @@ impl PerTaskInputs {
     pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
         let results = spec.options.results.iter().map(|it| &it.name);
         for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
-            let path = match self.all.iter().find(|it| it.name == *name) {
+            let path = match self.0.iter().find(|it| it.name == *name) {
                 Some(own) => own.shown.clone(),
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
                 None => inputs.join(name),
@@ -111,17 +107,17 @@ impl PerTaskInputs {
 
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.all.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
+        self.0.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
     }
 
     /// Returns all paths under which a task may read these inputs.
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.all.iter().flat_map(|it| [&*it.path, &*it.shown])
+        self.0.iter().flat_map(|it| [&*it.path, &*it.shown])
     }
 
     /// Returns the name and path of each input that the task has a writable copy of already.
     pub(super) fn writable(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.all
+        self.0
             .iter()
             .filter(|it| it.is_writable)
             .map(|it| (Path::new(&it.name), it.shown.as_path()))
@@ -130,7 +126,7 @@ impl PerTaskInputs {
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
     /// this is the common folder, and otherwise a new folder of links.
     pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
-        if self.all.is_empty() {
+        if self.0.is_empty() {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
@@ -139,7 +135,7 @@ impl PerTaskInputs {
             let at = view.inputs.join(&name);
             (name, at)
         });
-        let own = self.all.iter().map(|it| (it.name.clone(), it.path.clone()));
+        let own = self.0.iter().map(|it| (it.name.clone(), it.path.clone()));
         let all: Vec<(String, PathBuf)> = common.chain(own).collect();
         for (name, at) in &all {
             let link = links.join(name);
