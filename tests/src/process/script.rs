@@ -112,7 +112,10 @@ impl Steps<'_> {
     /// Returns the stamp that blocks get from now on.
     pub(super) fn sweep_round(&mut self) -> Result<u64, Stop> {
         let ring = self.ask(encode(&RingQuery::default(), &[]))?;
-        Ok(Record::first(&ring).expect("a reply").number("sweep_round"))
+        let round = Record::first(&ring).expect("a reply").number("sweep_round");
+        // As in the real client, later puts ask for this stamp. A storage node may not know the round yet.
+        self.driver.logic.transfer_mut().learn_round(round);
+        Ok(round)
     }
 
     pub(super) fn read(&mut self, block: BlockId) -> Result<Vec<u8>, Stop> {
