@@ -48,6 +48,8 @@ pub(crate) struct MasterProcess {
     reported_ring: RingVersion,
     reported_ended: (usize, u64),
     reported_access: LogIndex,
+    /// The number of names, and the newest version among them.
+    reported_names: (usize, Option<LogIndex>),
     /// The last segment of each job that was reported to the checkers, as of index `listed`.
     reported_segments: BTreeMap<JobId, u64>,
     listed: LogIndex,
@@ -132,6 +134,7 @@ impl MasterProcess {
             reported_ring: RingVersion(0),
             reported_ended: (0, 0),
             reported_access: LogIndex(0),
+            reported_names: (0, None),
             reported_segments: BTreeMap::new(),
             listed: LogIndex(0),
             applied,
@@ -162,11 +165,15 @@ impl MasterProcess {
         let is_new = is_new_job || ring != self.reported_ring || ended != self.reported_ended;
         // The first frame after a revocation must not hide in the same state.
         let is_new = is_new || cluster.access.index() != self.reported_access;
+        // Garbage collection may soon delete what a name has let go of.
+        let names = || cluster.keyspace.range(proto::name::PREFIX, &[]).map(|it| it.1.version);
+        let names = (names().count(), names().max());
+        let is_new = is_new || names != self.reported_names;
         let is_due = now.since(self.reported_at) >= STATE_CHECK_INTERVAL || is_new;
         if cluster.applied > self.reported && is_due {
             self.logic.member().check_invariants();
             (self.reported, self.reported_at) = (cluster.applied, now);
-            self.reported_access = cluster.access.index();
+            (self.reported_access, self.reported_names) = (cluster.access.index(), names);
             (self.reported_job, self.reported_ring, self.reported_ended) = (newest, ring, ended);
             requests.push(Request::Note(Observation::State(Box::new(cluster.clone()))));
         }

@@ -60,9 +60,13 @@ fn the_cache_gives_way_to_tasks_on_a_small_disk() {
 #[test]
 fn a_task_fails_at_once_if_storage_lacks_its_own_input() {
     let cluster = apart("1");
-    ["block", "could not be read", "cannot be executed"]
-        .into_iter()
-        .for_each(|it| cluster.allow_warning(it));
+    [
+        "a block cannot be read",
+        "inputs could not be read while a task ran",
+        "a task cannot be executed here",
+    ]
+    .into_iter()
+    .for_each(|it| cluster.allow_warning(it));
     cluster.shell("submit --name a --output z -- sh -c 'head -c 1M /dev/urandom >z'").ok();
     cluster
         .shell("find .remuda/storage-1 .remuda/worker-1 -xdev -type f -size 1048576c -delete")
@@ -103,7 +107,7 @@ fn a_slot_goes_on_while_outputs_are_stored_and_no_task_is_done_before() {
     until("the last task", LONG, || cluster.place().join("ran-3").exists().then_some(()));
     assert_eq!(cluster.job(&job)["done"], 0);
     drop(frozen);
-    cluster.allow_warning("storage");
+
     cluster.prints("remuda wait last; remuda logs last | wc -l", "600000\n");
 }
 

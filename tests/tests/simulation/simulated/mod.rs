@@ -146,6 +146,15 @@ fn a_job_finishes_whichever_record_is_lost() {
 }
 
 #[test]
+fn a_name_may_change_just_before_a_round_of_garbage_collection() {
+    for seed in [1_798_729_478_116_816, 1_798_729_478_116_819, 1_798_731_744_671_184] {
+        let run = |seed| World::Folders.run(seed, Print::Nothing);
+        let (_, failures) = run_while(World::Folders, seed, |it| it == seed, run);
+        assert!(failures.is_empty(), "{}", failures[0]);
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in [3, 77, 1_000_003] {
         assert_eq!(quietly(seed), quietly(seed));
