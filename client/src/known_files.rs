@@ -45,7 +45,7 @@ fn entry_of(state: &[u8], blocks: &[u8]) -> Vec<u8> {
 }
 
 /// Opens a file that is large enough to be remembered, and lies where its state can be trusted.
-fn open_large(path: &Path) -> Option<(File, Metadata)> {
+fn open_memorable(path: &Path) -> Option<(File, Metadata)> {
     path.metadata().ok().filter(|it| it.is_file() && it.len() > SMALL_BYTES)?;
     let file = File::open(path).ok()?;
     let (kind, metadata) = (rustix::fs::fstatfs(&file).ok()?.f_type, file.metadata().ok()?);
@@ -59,7 +59,7 @@ impl KnownFiles {
     }
 
     fn plan_at(&self, path: &Path, unix_seconds: i64) -> Result<FilePlan, ClientError> {
-        let Some((file, before)) = open_large(path) else { return plan_file(path) };
+        let Some((file, before)) = open_memorable(path) else { return plan_file(path) };
         let (place, state) = (self.place_of(&before), state_of(&before));
         if let Some(known) = read_entry(&place, &before) {
             return Ok(known);
@@ -109,7 +109,7 @@ mod tests {
         std::fs::write(&path, vec![1; BLOCK_BYTES]).unwrap();
         let (file, plan) = (path.metadata().unwrap(), plan_file(&path).unwrap());
         assert_eq!(known.plan_at(&path, i64::MAX).unwrap(), plan);
-        assert_eq!(read_entry(&known.place_of(&file), &file), open_large(&path).map(|_| plan));
+        assert_eq!(read_entry(&known.place_of(&file), &file), open_memorable(&path).map(|_| plan));
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(known.plan_at(&path, late - 1).unwrap(), true_plan);
         assert!(!place.exists(), "a change within the clock's tick could go unnoticed");
         assert_eq!(known.plan_at(&path, late).unwrap(), true_plan);
-        if open_large(&path).is_none() {
+        if open_memorable(&path).is_none() {
             return assert!(!place.exists());
         }
         assert_eq!(read_entry(&place, &first).as_ref(), Some(&true_plan));

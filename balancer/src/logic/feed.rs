@@ -170,7 +170,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     }
     let job = full.as_ref().ok().map(|it| &it.description);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
-    let fetches_ahead = has_entries || options.results.iter().any(|it| it.path.contains('{'));
+    let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
     let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {

@@ -1,8 +1,8 @@
 //! Tracks which machine holds most of the input bytes of each waiting task, or which worker has made them.
 //!
-//! See `makers.rs` for the workers. For the machines, the balancer asks a worker about one window of tasks at a time, and about the next window when
-//! few tasks are left. This bounds the state and picks up ring changes. See `plan.rs` for how tasks
-//! are assigned to workers.
+//! See `makers.rs` for the workers. For the machines, the balancer asks a worker about one window of
+//! tasks at a time, and about the next window when few tasks are left. This bounds the state and picks
+//! up ring changes. See `plan.rs` for how tasks are assigned to workers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

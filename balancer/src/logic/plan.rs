@@ -273,10 +273,9 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         let is_shared = jobs.iter().any(|job| job.owner.id != first.owner.id);
         idle_count -= workers[at].idle_slots();
         let Some(job) = next_job(&workers[at], &mut jobs) else { continue };
-        let is_by_worker =
-            job.near.iter().flatten().take(1).any(|it| matches!(it.0, Site::Worker(_)));
-        let site = Site::of(is_by_worker, workers[at].worker, workers[at].machine);
-        let near = job.near.as_ref().map(|near| near.get(&site).copied().unwrap_or(0));
+        // A job has sites of only one kind.
+        let sites = [Site::Worker(workers[at].worker), Site::Machine(workers[at].machine)];
+        let near = job.near.as_ref().map(|near| sites.iter().filter_map(|it| near.get(it)).sum());
         // If the first job has no local tasks, a separate plan serves this worker after the workers
         // with better locality.
         let mut task_count = share(&workers[at], job, idle_count).min(near.unwrap_or(u64::MAX));
@@ -292,8 +291,10 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         let worker = &mut workers[at];
         let is_only_near = near.is_some();
         dispatches.push(Dispatch { worker: worker.worker, job: job.job, task_count, is_only_near });
-        if let Some(left) = job.near.as_mut().and_then(|near| near.get_mut(&site)) {
-            *left -= task_count;
+        if let Some(near) = &mut job.near {
+            for site in sites {
+                near.entry(site).and_modify(|left| *left -= task_count);
+            }
         }
         worker.busy_count += task_count;
         worker.used = worker.used.plus(&job.needs.times(task_count));

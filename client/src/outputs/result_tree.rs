@@ -37,8 +37,11 @@ pub struct ResultTree {
 #[derive(Debug)]
 enum Block {
     Held(Box<[u8]>),
-    /// A packed output of this task. Its segment may change, because segments are merged.
-    OfTask(u64),
+    /// A packed output of a task. Its segment may change, because segments are merged.
+    OfTask {
+        task: u64,
+        length: usize,
+    },
 }
 
 impl ResultTree {
@@ -84,13 +87,17 @@ impl ResultTree {
 
     /// Returns a block that this tree [has](ResultTree::has).
     pub fn block(&self, client: &Client, block: BlockId) -> Result<Vec<u8>, ClientError> {
-        let outputs = match (self.blocks.get(&block), &self.reader) {
+        let (outputs, length) = match (self.blocks.get(&block), &self.reader) {
             (Some(Block::Held(bytes)), _) => return Ok(bytes.to_vec()),
-            (Some(Block::OfTask(task)), Some(reader)) => reader.outputs(client, *task)?,
-            _ => Vec::new(),
+            (Some(&Block::OfTask { task, length }), Some(reader)) => {
+                (reader.outputs(client, task)?, length)
+            }
+            _ => (Vec::new(), 0),
         };
         let found = outputs.into_iter().find_map(|output| match output.content {
-            OutputContent::Packed(bytes) if block_of(&bytes) == block => Some(bytes),
+            OutputContent::Packed(bytes) if bytes.len() == length && block_of(&bytes) == block => {
+                Some(bytes)
+            }
             _ => None,
         });
         found.ok_or(ClientError::Transfer(TransferError::NotFound { block }))
@@ -104,8 +111,10 @@ impl ResultTree {
         let block = block_of(bytes);
         self.blocks.entry(block).or_insert_with(|| {
             self.held_bytes += bytes.len();
-            let task = task.filter(|_| self.held_bytes > HELD_BYTES);
-            task.map_or_else(|| Block::Held(bytes[..].into()), Block::OfTask)
+            match task.filter(|_| self.held_bytes > HELD_BYTES) {
+                Some(task) => Block::OfTask { task, length: bytes.len() },
+                None => Block::Held(bytes[..].into()),
+            }
         });
         // A file of one block has the UUID of that block.
         Node::File { file: FileId(block.0), length: bytes.len() as u64 }

@@ -213,6 +213,14 @@ pub struct ResultsInput {
     pub path: String,
 }
 
+impl ResultsInput {
+    /// Returns true if each task reads another part of the results.
+    #[must_use]
+    pub fn is_per_task(&self) -> bool {
+        self.path.contains('{')
+    }
+}
+
 /// Encoded settings, sorted by number and without duplicates, so that equal jobs have equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings(Vec<(u16, Vec<u8>)>);

@@ -75,7 +75,7 @@ impl Prefetcher {
     pub(crate) fn want<'a>(&self, waiting: impl Iterator<Item = &'a WaitingRun>) {
         let has_own = |spec: &JobSpec| {
             spec.per_task_inputs().next().is_some()
-                || spec.options.results.iter().any(|it| it.path.contains('{'))
+                || spec.options.results.iter().any(|it| it.is_per_task())
         };
         let runs = waiting.take(RUNS).filter(|run| has_own(&run.spec));
         let runs = Vec::from_iter(runs.map(|run| (run.spec.clone(), run.tasks.clone())));

@@ -68,7 +68,7 @@ impl JobOutputsInput {
                 shared: None,
                 chosen,
             };
-            if !input.path.contains('{') {
+            if !input.is_per_task() {
                 make_folders(&parts).map_err(trouble)?;
                 let name = format!("{}/{}", read_only::RESULTS, all.len());
                 let is_mounted =
