@@ -41,6 +41,8 @@ nav:
       - guides/outputs.md
       - guides/files.md
       - guides/resources.md
+      - guides/memory.md
+      - guides/checkpoints.md
       - guides/images.md
       - guides/remote-data.md
       - guides/secrets.md
@@ -49,6 +51,7 @@ nav:
       - guides/scripting.md
       - guides/http.md
       - guides/rust.md
+      - guides/debugging.md
       - guides/troubleshooting.md
       - Python:
           - guides/python/calls.md

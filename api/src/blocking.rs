@@ -18,6 +18,7 @@
 mod cluster;
 mod content;
 mod control;
+mod debug;
 mod feed;
 mod files;
 mod job;
@@ -29,6 +30,8 @@ mod waiting;
 
 pub use self::cluster::Cluster;
 pub use self::content::Content;
+#[doc(hidden)]
+pub use self::debug::Debugged;
 pub use self::feed::Feed;
 pub use self::job::Job;
 pub(crate) use self::waiting::Look;

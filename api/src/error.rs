@@ -124,7 +124,8 @@ impl Error {
         Error { text, ..self }
     }
 
-    pub(crate) fn invalid(text: impl Into<String>) -> Error {
+    #[doc(hidden)]
+    pub fn invalid(text: impl Into<String>) -> Error {
         Error::new(ErrorKind::Invalid, text)
     }
 

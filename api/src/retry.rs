@@ -32,6 +32,7 @@ pub struct Retry {
     pub(crate) repair: Repair,
     pub(crate) front_end: FrontEnd,
     pub(crate) spares_done_tasks: bool,
+    pub(crate) is_fresh: bool,
 }
 
 impl Retry {
@@ -49,6 +50,7 @@ impl Retry {
             repair: Repair::default(),
             front_end: FrontEnd::Rust,
             spares_done_tasks: false,
+            is_fresh: false,
         }
     }
 
@@ -74,6 +76,12 @@ impl Retry {
     /// cause, it leaves out the tasks that a limit or a fault has ended.
     pub fn exit_code(&mut self, exit_code: i32) -> &mut Retry {
         self.exit_code = Some(exit_code);
+        self
+    }
+
+    /// Starts the tasks from nothing, and not from their checkpoints.
+    pub fn fresh(&mut self, is_fresh: bool) -> &mut Retry {
+        self.is_fresh = is_fresh;
         self
     }
 

@@ -65,6 +65,7 @@ fn take(
         output::note(work);
     }
     match figure {
+        Figure::Difficult => super::difficult::run(runner, flags, printer),
         Figure::Pipeline => super::pipeline::run(runner, flags, printer),
         Figure::Speedup => speedup::run(runner, shape.masters, printer),
         Figure::Dependencies => dependencies::run(runner, shape, printer),
@@ -104,6 +105,7 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
         | Figure::Scale
         | Figure::Dependencies
         | Figure::Gateway => "these tasks start no process and have no output",
+        Figure::Difficult => "the tasks sleep, or write random bytes",
         Figure::Pipeline => "each task runs zstd or md5sum on one file",
         Figure::Spawn => "each task runs /bin/true and has no output",
         Figure::Speedup => "each task sleeps for 50 ms, so the workers do not compete for CPUs",
@@ -161,6 +163,7 @@ fn run_on_new_cluster(
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Pipeline
         | Figure::Speedup
+        | Figure::Difficult
         | Figure::Dependencies
         | Figure::Keys
         | Figure::Scale

@@ -9,10 +9,12 @@ use terminal::quantity::{number, odd_masters};
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but pipeline, keys, gateway, workers, hot, python and script, one after the other
+    /// All of them but pipeline, difficult, keys, gateway, workers, hot, python and script, one after the other
     All,
     /// Time to store, pack, sum, merge and fetch files, compared with xargs; needs zstd and 25 GiB
     Pipeline,
+    /// Checkpoints under a dying worker, two sizes of memory, and the start of `remuda debug`; needs 10 GiB
+    Difficult,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
     /// Tasks per second with empty processes, compared with how many this machine can start

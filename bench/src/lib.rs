@@ -9,6 +9,7 @@ mod accounting;
 mod backup;
 mod cluster;
 mod dependencies;
+mod difficult;
 mod disk;
 mod figures;
 mod files;

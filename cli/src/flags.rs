@@ -32,7 +32,7 @@ pub(crate) use self::cluster::{BackupPlace, Check, Cluster, Setting};
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
 pub(crate) use self::events::Events;
-pub(crate) use self::live::{Logs, Progress};
+pub(crate) use self::live::{Checkpoint, Logs, Progress};
 pub(crate) use self::machines::{
     Doctor, DrainNodes, ForgetNodes, Health, NodeLog, Nodes, NodesCommand, Probe, Workers,
 };
@@ -40,7 +40,7 @@ pub(crate) use self::overview::{command, parse};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use self::ring::{Ring, Waiting};
 pub(crate) use self::secret::{Secret, SecretName, TrustWorkers};
-pub(crate) use self::why::{Accounting, Explain};
+pub(crate) use self::why::{Accounting, DebugTask, Explain};
 use remuda::flags::Submit;
 use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
@@ -72,6 +72,8 @@ pub(crate) enum Command {
     Logs(Logs),
     /// Explain why a job or task is not progressing, and what to do about it
     Explain(Explain),
+    /// Rebuild a task on this machine, and open a shell there or run it
+    Debug(DebugTask),
     /// List the time, CPU and memory that each task used, its worker and its attempts
     Accounting(Accounting),
     /// Group the failures of a job, show its use of time and memory, and give advice
@@ -84,6 +86,8 @@ pub(crate) enum Command {
     Events(Events),
     /// Report the progress of a task, from inside the task
     Progress(Progress),
+    /// Save the files of a task for its next attempt, from inside the task
+    Checkpoint(Checkpoint),
     /// Cancel a job, or some of its tasks
     Cancel(Cancel),
     /// Start no more tasks of a job until it is released; running tasks continue

@@ -16,6 +16,7 @@ fn main() -> ExitCode {
     let first = std::env::args_os().nth(1);
     match first.as_ref().and_then(|first| first.to_str()) {
         Some(worker::spawn::ENTRY) => return worker::spawn::helper_main(),
+        Some(worker::spawn::FOREGROUND_ENTRY) => return worker::spawn::foreground_main(),
         Some(::mount::WATCHDOG) => return ::mount::watchdog_main(),
         Some(proto::description::TRANSFER_ENTRY) => return transfer::task_main(),
         _ => {}

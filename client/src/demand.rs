@@ -31,6 +31,7 @@ impl Client {
                     size: TaskSize {
                         cpu_milli: entry.cpu_milli,
                         memory_bytes: entry.memory_bytes,
+                        second_memory_bytes: entry.second_memory_bytes,
                         time: Duration(entry.time_us),
                         resources: amounts(&resources),
                     },

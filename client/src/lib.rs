@@ -49,6 +49,7 @@ mod accounting;
 mod awaited;
 mod blocking;
 mod census;
+mod checkpoints;
 mod checks;
 mod checkup;
 mod completion;
@@ -140,7 +141,7 @@ pub use crate::upload::{
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 #[doc(hidden)]
 pub use crate::whole::old_workers::Doubt;
-pub use crate::whole::program_in_place;
+pub use crate::whole::{checkpoint_version, program_in_place};
 pub use crate::writer::FileWriter;
 
 /// The name of [`PendingResult`] in release 0.1.0.

@@ -20,7 +20,7 @@ use proto::record::Records;
 use proto::status::ErrorCode;
 use proto::wire::{bytes_of, items_of};
 
-pub use self::versions::program_in_place;
+pub use self::versions::{checkpoint_version, program_in_place};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::{JobSummary, OutcomeRun, read_job};
@@ -222,7 +222,7 @@ impl Client {
         Ok(self.retried_tasks(job)?.filter(|it| it.job.is_nil()))
     }
 
-    pub(crate) fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
+    pub fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
         let description = self.describe(JobSelector::Id(job))?.description;
         let Some(retry) = &description.retry else { return Ok(None) };
         if let Runtime::Stored { .. } = description.runtime {

@@ -29,6 +29,7 @@ export type Advice = {
 };
 export type Attempt = {
   ending: string;
+  memory_limit_bytes: number | null;
   number: number;
 };
 export type Bar = {
@@ -38,6 +39,12 @@ export type Bar = {
   wall_us: number;
 };
 export type Cause = "time_limit" | "memory_limit" | "cancelled" | "not_started" | "input_failed" | "shutdown" | "cut_off" | "output_failed" | "signal" | "process_limit" | "disk_full";
+export type Checkpoint = {
+  address: string;
+  age_us: number;
+  size_bytes: number;
+  task: number;
+};
 export type Code = "invalid" | "no_login" | "not_allowed" | "not_found" | "wrong_method" | "too_slow" | "not_ended" | "stuck" | "wrong_range" | "too_large" | "busy" | "unreachable" | "failed" | "outcome_unknown";
 export type Description = {
   command: string;
@@ -50,6 +57,7 @@ export type Description = {
   options: Settings;
   resources: Record<string, unknown>;
   retries: number;
+  second_memory_bytes: number | null;
   time_limit_seconds: number | null;
 };
 export type Distribution = {
@@ -96,6 +104,7 @@ export type Extreme = {
 };
 export type FailureGroup = {
   cause: Cause | null;
+  debug: string | null;
   exit_code: number;
   messages: Array<FailureMessage>;
   sampled: number;
@@ -272,6 +281,7 @@ export type PlannedInput = {
 };
 export type Pool = {
   error: string | null;
+  first_sizes?: Array<number>;
   max: number;
   name: string;
   owner: string;
@@ -371,6 +381,8 @@ export type RingNode = {
 export type RingState = "spare" | "member" | "draining" | "drained" | "removed";
 export type RunningTask = {
   attempt: number;
+  checkpoint: Checkpoint | null;
+  memory_limit_bytes: number | null;
   progress: number | null;
   row: string | null;
   start_unix_us: number;
@@ -386,6 +398,7 @@ export type Secret = {
 export type Settings = {
   access?: boolean;
   at_most?: number | Record<string, unknown> | null;
+  checkpoint?: number | string | null;
   cpus?: number | string | null;
   duplicate_after?: number | null;
   grace?: number | string | null;
@@ -442,6 +455,8 @@ export type Tail = {
 };
 export type Task = {
   attempts: Array<Attempt>;
+  checkpoint: Checkpoint | null;
+  debug: string;
   earlier_attempts: number;
   failure: string | null;
   index: string;
@@ -465,6 +480,7 @@ export type TaskMap = {
 };
 export type TaskRun = {
   cause?: Cause;
+  checkpoints?: Array<Checkpoint>;
   earlier_attempts: number;
   exit_code: number;
   failed_on?: Array<string>;
@@ -548,6 +564,7 @@ export type UsageSummary = {
 };
 export type Used = {
   cpu_us: number;
+  memory_limit_bytes: number | null;
   peak_memory_bytes: number;
   start_unix_us: number;
   wall_us: number;

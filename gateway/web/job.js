@@ -7,7 +7,7 @@ import { controls, retry } from "./actions.js";
 import { taskMap } from "./charts.js";
 import { element, h } from "./dom.js";
 import { flowSection } from "./flow.js";
-import { ago, count, counted, span } from "./format.js";
+import { ago, bytes, count, counted, span } from "./format.js";
 import {
     badge,
     bar,
@@ -141,8 +141,15 @@ function runningSection(job, running, address) {
     if (tail) followed.shown = output(tail, `Output of task ${followed.task}`);
     const oldest = byAge.slice(0, 5);
     const rows = oldest.map((it) => [
-        [link(address(it.task, 1), `Task ${it.task}`), it.row && h("small", " ", named(it.row))],
-        named(it.worker_name),
+        [
+            link(address(it.task, 1), `Task ${it.task}`),
+            it.row && h("small", " ", named(it.row)),
+            it.checkpoint && h("small", ` checkpoint ${span(it.checkpoint.age_us / 1e6)} ago`),
+        ],
+        [
+            named(it.worker_name),
+            it.memory_limit_bytes !== null && h("small", ` with ${bytes(it.memory_limit_bytes)}`),
+        ],
         h("div.meter", it.progress !== null && bar([["running", it.progress]], 1), named(it.text)),
         span(Date.now() / 1e3 - it.start_unix_us / 1e6),
     ]);

@@ -40,6 +40,7 @@ export function failures({ failures }, address, action) {
                 action(group),
             ),
             h("ul", messages),
+            group.debug && command(group.debug),
         );
     };
     const more = failures.length > 20 && `the largest 20 of ${count(failures.length)} groups`;
@@ -75,7 +76,8 @@ export function usage({ status, description, usage, rows }, running, address, re
             link(address(it.task, 1), rows[it.task] ? named(`${rows[it.task]}`) : `Task ${it.task}`),
             text(it.value),
         ]);
-    const { time_limit_seconds: timeLimit, memory_bytes: memory, cpus } = description;
+    const { time_limit_seconds: timeLimit, cpus } = description;
+    const memory = description.second_memory_bytes ?? description.memory_bytes;
     return [
         (usage.tasks > 0 || running.length > 0) && section(
             "Timeline",

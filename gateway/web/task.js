@@ -4,8 +4,8 @@
 /** @import { Polled } from "./server.js" */
 import { download } from "./actions.js";
 import { element, h } from "./dom.js";
-import { bytes, count, counted, date, rough, sentence, time } from "./format.js";
-import { badge, button, head, link, named, section, table, tiles, titleOf } from "./parts.js";
+import { bytes, count, counted, date, rough, sentence, span, time } from "./format.js";
+import { badge, button, command, head, link, named, section, table, tiles, titleOf } from "./parts.js";
 import { use } from "./server.js";
 
 /** The stages through which the tasks of a running job pass all the time. */
@@ -34,7 +34,7 @@ export function taskPage(id, number, query) {
             "aria-current": toStream === stream && toAttempt === attempt && "true",
         }, label);
     const attempts = task.attempts.map((it) =>
-        tab(`Attempt ${it.number}: ${it.ending}`, stream, `${it.number}`)
+        tab(`Attempt ${it.number}${limit(" with", it)}: ${it.ending}`, stream, `${it.number}`)
     );
     /** @type {Polled<Tail>} */
     const { value: tail } = use(`${path}/log?stream=${stream}${attempt && `&attempt=${attempt}`}`);
@@ -51,11 +51,13 @@ export function taskPage(id, number, query) {
             (job.retries.length > 0 || task.version > 1) && `version ${task.version}`,
             task.failure && h("span.bad", task.failure.replace("_", " ")),
             task.earlier_attempts > 0 && counted(task.earlier_attempts, "earlier attempt"),
+            task.checkpoint &&
+            `checkpoint of ${bytes(task.checkpoint.size_bytes)}, ${span(task.checkpoint.age_us / 1e6)} ago`,
         ]),
         explanation && h("div.card.waiting", reasons(explanation)),
         used && tiles([
             ["Time", time(used.wall_us / 1e6), date(used.start_unix_us)],
-            ["Memory", bytes(used.peak_memory_bytes), "at its peak"],
+            ["Memory", bytes(used.peak_memory_bytes), `at its peak${limit(", of", used)}`],
             ["CPUs", rough(used.cpu_us / (used.wall_us || 1)), `${time(used.cpu_us / 1e6)} of CPU time`],
             ["Worker", named(used.worker)],
         ]),
@@ -74,8 +76,20 @@ export function taskPage(id, number, query) {
             h("div.card.flush", output(tail)),
         ),
         files(path, task),
+        section(
+            "Debug",
+            null,
+            h(
+                "div.card.rows",
+                h("div.heading", h("p", "Rebuild this task on your machine."), command(task.debug)),
+            ),
+        ),
     ];
 }
+
+/** @param {string} word @param {{ memory_limit_bytes: number | null }} attempt */
+const limit = (word, { memory_limit_bytes }) =>
+    memory_limit_bytes ? `${word} ${bytes(memory_limit_bytes)}` : "";
 
 /** The reasons why a job or task waits. @param {Explanation} explanation */
 export function reasons({ task, state, reasons, silent, share, pools }) {

@@ -65,6 +65,19 @@ struct cause_count {
     uint64_t task_count;
 };
 
+/* The checkpoint of one version of a task. See `checkpoint_save` for the fields. */
+struct checkpoint_entry {
+    uint64_t origin;
+    uint64_t version_uuid_upper;
+    uint64_t version_uuid_lower;
+    uint64_t tree_uuid_upper;
+    uint64_t tree_uuid_lower;
+    uint64_t size_bytes;
+    uint64_t work_us;
+    uint64_t age_us;
+    uint8_t is_foreign;
+};
+
 /* The dispatch limit of a granted range. */
 struct deal_bound {
     uint64_t job_uuid_upper;
@@ -2276,6 +2289,7 @@ struct demand_entry {
     uint64_t time_us;
     uint64_t owner_length;
     uint64_t resources_length;
+    uint64_t second_memory_bytes;
 };
 
 /* Sets or removes a secret of the sender. */
@@ -2422,6 +2436,7 @@ struct job_details {
     uint64_t noticed_count;
     uint64_t retried_count;
     uint64_t overtaken_count;
+    uint64_t largest_memory_bytes;
 };
 
 /* Sets the labels of a job: names for people, which do not change what it computes. */
@@ -2485,6 +2500,45 @@ struct reuse_submit {
     uint64_t oldest_us;
     uint64_t submit_length;
     uint64_t run_count;
+};
+
+/* Records a stored tree as the checkpoint of a task. It has no effect if the task is done, or
+ * has a checkpoint of this version with as much work. */
+struct checkpoint_save {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t task_index;
+    uint64_t origin;
+    uint64_t version_uuid_upper;
+    uint64_t version_uuid_lower;
+    uint64_t tree_uuid_upper;
+    uint64_t tree_uuid_lower;
+    uint64_t tree_length;
+    uint64_t size_bytes;
+    uint64_t work_us;
+    uint64_t stored_round;
+};
+
+/* Requests the checkpoints that a job shares with its retries. Answered by `checkpoint_list`. */
+struct checkpoint_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+    uint64_t first_origin;
+    uint64_t end_origin;
+};
+
+/* Answers `checkpoint_query`. */
+struct checkpoint_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t entry_count;
 };
 
 #pragma pack(pop)
@@ -2678,6 +2732,9 @@ enum remuda_message_type {
     REMUDA_TASK_CANCEL = 0xf7,
     REMUDA_JOB_TROUBLE = 0xf8,
     REMUDA_REUSE_SUBMIT = 0xf9,
+    REMUDA_CHECKPOINT_SAVE = 0xfa,
+    REMUDA_CHECKPOINT_QUERY = 0xfb,
+    REMUDA_CHECKPOINT_LIST = 0xfc,
 };
 
 enum remuda_role {
@@ -2925,6 +2982,8 @@ enum remuda_verdict {
     REMUDA_VERDICT_FINAL = 0,
     /* The run is unfinished and returns to the queue for a new attempt. */
     REMUDA_VERDICT_AGAIN = 1,
+    /* Like `again`, and the new attempt gets the job's second size of memory. */
+    REMUDA_VERDICT_LARGER = 2,
 };
 
 enum remuda_order {
@@ -3119,6 +3178,7 @@ static_assert(sizeof(struct generic_message) == 25, "packed");
 static_assert(sizeof(struct attempt_log) == 50, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
 static_assert(sizeof(struct cause_count) == 9, "packed");
+static_assert(sizeof(struct checkpoint_entry) == 65, "packed");
 static_assert(sizeof(struct deal_bound) == 32, "packed");
 static_assert(sizeof(struct explanation) == 45, "packed");
 static_assert(sizeof(struct failed_task) == 8, "packed");
@@ -3323,7 +3383,7 @@ static_assert(sizeof(struct log_query) == 57, "packed");
 static_assert(sizeof(struct log_lines) == 65, "packed");
 static_assert(sizeof(struct demand_query) == 73, "packed");
 static_assert(sizeof(struct demand_list) == 81, "packed");
-static_assert(sizeof(struct demand_entry) == 117, "packed");
+static_assert(sizeof(struct demand_entry) == 125, "packed");
 static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");
@@ -3337,12 +3397,15 @@ static_assert(sizeof(struct loss_state) == 136, "packed");
 static_assert(sizeof(struct part_query) == 73, "packed");
 static_assert(sizeof(struct part_list) == 81, "packed");
 static_assert(sizeof(struct detail_query) == 89, "packed");
-static_assert(sizeof(struct job_details) == 105, "packed");
+static_assert(sizeof(struct job_details) == 113, "packed");
 static_assert(sizeof(struct job_label) == 89, "packed");
 static_assert(sizeof(struct job_reuse) == 90, "packed");
 static_assert(sizeof(struct retry_tasks) == 89, "packed");
 static_assert(sizeof(struct task_cancel) == 89, "packed");
 static_assert(sizeof(struct job_trouble) == 89, "packed");
 static_assert(sizeof(struct reuse_submit) == 89, "packed");
+static_assert(sizeof(struct checkpoint_save) == 161, "packed");
+static_assert(sizeof(struct checkpoint_query) == 97, "packed");
+static_assert(sizeof(struct checkpoint_list) == 73, "packed");
 
 #endif

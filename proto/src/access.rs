@@ -13,8 +13,8 @@ use crate::ids::NodeId;
 use crate::layout::Message;
 use crate::messages::access::PermitItem;
 use crate::messages::{
-    access, file, history, job, keyspace, loss, node, owner, part, register, session, summary,
-    task, telemetry,
+    access, checkpoint, file, history, job, keyspace, loss, node, owner, part, register, session,
+    summary, task, telemetry,
 };
 use crate::status::{KeyRole, Role};
 use crate::wire::WireUuid;
@@ -241,6 +241,7 @@ pub const VIEWED: &[u8] = &[
     job::AttemptQuery::TYPE,
     part::PartQuery::TYPE,
     part::DetailQuery::TYPE,
+    checkpoint::CheckpointQuery::TYPE,
     summary::JobSearch::TYPE,
     summary::TaskMapQuery::TYPE,
     summary::FailureQuery::TYPE,

@@ -9,6 +9,7 @@ use crate::messages::access::{
     AccessEntry, AccessInvite, AccessJoin, AccessJoined, AccessPull, AccessQuery, AccessRevoke,
     AccessToken, AccessUpdate, AccessVouch, ClusterSecure, KeyOffer, KeyRequest, TokenQuery,
 };
+use crate::messages::checkpoint::{CheckpointList, CheckpointQuery, CheckpointSave};
 use crate::messages::demand::{DemandEntry, DemandList, DemandQuery};
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
@@ -318,6 +319,9 @@ catalogue! {
     0xf7 task_cancel                TaskCancel               client   -> master: Again => Done;
     0xf8 job_trouble                JobTrouble               runner   -> master: Again => Done;
     0xf9 reuse_submit               ReuseSubmit              client   -> master: Again => JobAccepted;
+    0xfa checkpoint_save            CheckpointSave           runner   -> master: Again => Done;
+    0xfb checkpoint_query           CheckpointQuery          reader   -> master: Read => CheckpointList;
+    0xfc checkpoint_list            CheckpointList           master   -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

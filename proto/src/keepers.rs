@@ -39,10 +39,10 @@ pub struct Keeper {
     /// The name, or the name of the job.
     pub name: String,
     pub owner: String,
-    /// The target of a name, or the program and inputs of a job.
+    /// The target of a name, or the program, inputs and checkpoints of a job.
     pub files: Vec<NamedFile>,
     pub segments: Vec<(FileId, SegmentUse)>,
-    /// The segments that a merge has replaced, and that a backup still lists. Their loss harms
+    /// The segments and checkpoints that were replaced, and that a backup still lists. Their loss harms
     /// nobody now.
     pub replaced: Vec<NamedFile>,
 }

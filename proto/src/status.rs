@@ -362,6 +362,8 @@ wire_enum! {
         Final = 0 "final",
         /// The run is unfinished and returns to the queue for a new attempt.
         Again = 1 "again",
+        /// Like `again`, and the new attempt gets the job's second size of memory.
+        Larger = 2 "larger",
     }
 }
 

@@ -139,7 +139,9 @@ class Client:
 
         cpus: CPUs of a task, such as 0.5, or "all". Default 1.
         gpus: GPUs of a task. resources: other amounts and labels, such as {"a100": 1}.
-        mem: the memory limit, in bytes or as "4G". The interpreter counts too.
+        mem: the memory limit, in bytes or as "4G". The interpreter counts too. With two sizes, as in
+            ("4G", "32G"), a call that exceeds the first runs again with the second.
+        checkpoint: the least time between two saves of `current_task().checkpoint()`.
         time_limit: for each attempt, in seconds or as "1h30m".
         retries: how often a failed task runs again. A lost worker costs no retry.
         duplicate_after: a task that has run this many times as long as the median runs a second time.

@@ -91,6 +91,7 @@ class RetryArguments(_RetryOptions, total=False):
     cancelled: bool
     cause: str | None
     exit_code: int | None
+    fresh: bool
     args: Sequence[StrPath]
     script: StrPath | bytes | None
 
@@ -163,6 +164,7 @@ class RetryRequest:
     cancelled: bool = False
     cause: str | None = None
     exit_code: int | None = None
+    fresh: bool = False
     args: Sequence[str] = ()
     script: bytes | None = None
 
@@ -297,7 +299,7 @@ def _jobs(value: Any) -> list[str]:
 
 
 _READERS: dict[str, Any] = {
-    **dict.fromkeys(["upload", "directives", "keep_links", "cancelled"], bool),
+    **dict.fromkeys(["upload", "directives", "keep_links", "cancelled", "fresh"], bool),
     "reuse": reused_unit,
     "each_file": lambda it: list(
         map(os.fspath, [it] if isinstance(it, (str, os.PathLike)) else it)

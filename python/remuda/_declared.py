@@ -17,16 +17,20 @@ class LimitArguments(TypedDict, total=False):
     # with `all`, a task is alone on its worker [default: 1]
     cpus: float | str | None
     # Memory limit of a task, in bytes or such as 512M or 4G
-    # a task that exceeds it is killed [default: none]
-    mem: int | str | None
+    # a task that exceeds it is killed
+    # with two sizes, as in 4G,32G, it then runs again with the second [default: none]
+    mem: int | str | tuple[int | str, int | str] | None
     # A GPU, amount or label that a task needs, such as gpu=1 or a100
     resources: Mapping[str, int]
     # Time limit of each attempt, such as 90s or 1h30m [default: none]
     time_limit: float | str | datetime.timedelta | None
-    # Start a task only on a worker that has this much time left [default: the time limit]
+    # Start a task only on a worker that has this much time left [default: the time limit, or two intervals of checkpoints]
     time_request: float | str | datetime.timedelta | None
     # Time between SIGTERM and SIGKILL of a program, at the time limit or a cancellation [default: 10s]
     grace: float | str | datetime.timedelta | None
+    # Let tasks save their files with `remuda checkpoint`, at most this often
+    # the next attempt goes on from there [default: none]
+    checkpoint: float | str | datetime.timedelta | None
     # Run at most this many tasks at once: of this job, or of all jobs that use the same name
     at_most: int | Mapping[str, int] | None
     # Run a failed task again up to this many times [default: 0]
@@ -94,6 +98,7 @@ FORMS = {
     "time_limit": "number",
     "time_request": "number",
     "grace": "number",
+    "checkpoint": "number",
     "at_most": "amounts",
     "retries": "whole",
     "duplicate_after": "whole",

@@ -6,8 +6,10 @@ compares the generator before and after the call.
 
 from __future__ import annotations
 
+import contextlib
 import pickle
 import sys
+from collections.abc import Iterator
 from typing import Any, Callable
 
 # The most generators that are compared after each call. One comparison takes about 20 µs.
@@ -52,6 +54,16 @@ def module_of_global(generator: object) -> str | None:
 def reseed_globals() -> None:
     for generator in _global_generators().values():
         generator.seed()
+
+
+@contextlib.contextmanager
+def globals_kept() -> Iterator[None]:
+    """Gives the global generators their present states again after the block."""
+    with contextlib.ExitStack() as stack:
+        for it in _global_generators().values():
+            get = "getstate" if hasattr(it, "getstate") else "get_state"
+            stack.callback(getattr(it, get.replace("get", "set")), getattr(it, get)())
+        yield
 
 
 def was_sent_before(generator: object) -> bool:

@@ -6,7 +6,7 @@ import os
 import stat
 from collections.abc import Iterator
 
-from . import _notices, _task
+from . import _checkpoint, _notices, _task
 from ._parcels import Pointer
 
 # The copy of `workdir`, inside the interpreter's own folder, which the agent empties after a call.
@@ -20,6 +20,7 @@ class Folder:
         self._agent, self._in_place, self._workdir = agent, in_place, workdir
         self._own = agent.outputs.rpartition(os.sep)[0]
         self.is_empty = not (in_place or workdir)
+        self._is_saved = _checkpoint.VARIABLE in os.environ
 
     def enter_to_import(self) -> None:
         if not self.is_empty:
@@ -29,7 +30,8 @@ class Folder:
         if self._workdir:
             copy = os.path.join(self._own, _COPY)
             self._agent.has_outputs = True
-            _copy(self._agent.path(*self._workdir), copy)
+            if not (self._is_saved and os.path.isdir(copy)):
+                _copy(self._agent.path(*self._workdir), copy)
             os.chdir(copy)
         elif self._in_place:
             os.chdir(self._in_place)
@@ -42,7 +44,7 @@ class Folder:
     def warn_of_files_left(self) -> None:
         top = os.path.join(self._own, _COPY) if self._workdir else self._own
         names = [it for _, it in zip(range(5), self._new_files(top))]
-        if names:
+        if names and not self._is_saved:
             _notices.note_once(
                 f"a call left {', '.join(names)} in its working folder, which is deleted when the "
                 "call ends. Write files into remuda.current_task().outputs to keep them, or use "

@@ -216,6 +216,18 @@ class Job(Generic[T]):
         decoder, task, entry = self._entry(index)
         return decoder.output(task, entry)
 
+    def debug(self, index: int, *, fresh: bool = False, trust_owner: bool = False) -> T:
+        """Runs one call in this process, so that a debugger works. Returns its value, and records nothing.
+
+        It has the job's code, arguments, variables and folder, and its checkpoint unless `fresh` is set.
+        Warnings name what is missing. The code of another owner runs only with `trust_owner`.
+        """
+        from ._debug import debug
+
+        part = next(it for it in self._parts_of(index) if it.pieces)
+        value: T = debug(self._connection, part.job, part.pieces[0][0], fresh, trust_owner)
+        return value
+
     @overload
     def results(
         self, *, errors: Literal["raise"] = "raise", timeout: float | None = None
@@ -287,12 +299,15 @@ class Job(Generic[T]):
             how = f"cannot start: {why}" if why else "goes on"
             raise futures.TimeoutError(f"{self!r} has not ended in time, and {how}")
 
-    def _entry(self, index: int) -> tuple[Decoder, int, Entry]:
+    def _parts_of(self, index: int) -> list[Part]:
         position = operator.index(index)
         if not -len(self) <= position < len(self):
             raise IndexError(f"the job has {len(self)} tasks, and no task {index}")
         position %= len(self)
-        parts = [part.only_items([(position, position + 1)]) for part in self._current_parts()]
+        return [part.only_items([(position, position + 1)]) for part in self._current_parts()]
+
+    def _entry(self, index: int) -> tuple[Decoder, int, Entry]:
+        parts = self._parts_of(index)
         with _Interruptible(self), contextlib.closing(self._read(parts, True)) as chunks:
             _, decoder, task, entries = next(filter(None, chunks))
         self._tell_notices(only_at_end=True)
@@ -516,7 +531,8 @@ class Job(Generic[T]):
 
         This handle then has their new outcomes too. `cancelled` also takes cancelled tasks; `cause` and
         `exit_code` take only some. Limits such as `mem` replace the old ones. A job of a program also
-        takes a repair: `args`, `script`, `env` or `workdir`.
+        takes a repair: `args`, `script`, `env` or `workdir`. Tasks go on from their checkpoints, unless
+        `fresh` is set.
         """
         connection, request = self._connection, RetryRequest.of(keywords)
         parts = []

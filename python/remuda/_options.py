@@ -179,6 +179,13 @@ def _number(value: Any) -> float | str:
     return value if isinstance(value, str) else float(value)
 
 
+def _sizes(value: Any) -> Any:
+    if isinstance(value, (tuple, list)):
+        return ",".join(str(_sizes(it)) for it in value)
+    # A small number is probably meant as megabytes.
+    return value if isinstance(value, str) else _whole(value, 1 << 20, 2**63)
+
+
 def _texts(value: Any) -> list[str]:
     texts = [value] if isinstance(value, (str, os.PathLike)) else value
     return [os.fspath(it) for it in texts]
@@ -196,8 +203,7 @@ _TO_JSON: dict[str, Callable[[Any], object]] = {
     "whole": operator.index,
     "wholes": lambda value: list(map(operator.index, value)),
     "number": _number,
-    # A small number is probably meant as megabytes.
-    "size": lambda value: value if isinstance(value, str) else _whole(value, 1 << 20, 2**63),
+    "size": _sizes,
     "texts": _texts,
     "amounts": _amounts,
 }

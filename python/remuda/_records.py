@@ -35,3 +35,14 @@ class Listed(NamedTuple):
     kind: str
     length: int
     uuid: str
+
+
+class DebuggedCall(NamedTuple):
+    job: str
+    origin: int
+    python: str
+    program: bytes
+    item: bytes
+    variables: list[tuple[str, str]]
+    checkpoint: str | None
+    notes: list[str]

@@ -198,7 +198,15 @@ class NamedMap:
             try:
                 retry = (parts[0].job, missing) if parts else None
                 is_repair = bool(parts and self._changes(history, mark, record, function))
-                calls.submit(job, self._name, resume=mark, retry=retry, is_repair=is_repair)
+                continues = self._continued(history, record) if parts else None
+                calls.submit(
+                    job,
+                    self._name,
+                    resume=mark,
+                    retry=retry,
+                    is_repair=is_repair,
+                    continues=continues,
+                )
             except ClusterError as error:
                 if error.code not in ("job_differs", "forgotten"):
                     raise
@@ -270,6 +278,12 @@ class NamedMap:
             return listed(record.changes(self._record(last)), function)
         is_same = last.get("function") == mark.get("function")
         return "" if is_same else f"the function {function}, or a value that it uses"
+
+    def _continued(self, history: History, record: Record) -> str | None:
+        """Returns the last part, if its checkpoints are from the same code and files."""
+        last = history.marks[-1]
+        is_same = "record" in last and not record.changes_for_reuse(self._record(last))[0]
+        return history.parts[-1].job if is_same else None
 
     def _start_anew(self, history: History, reason: str) -> list[Part]:
         say(f"{self._name!r} starts anew, because {reason}")

@@ -7,12 +7,13 @@ by any later version; see `_output.py`.
 from __future__ import annotations
 
 import gc
+import os
 import sys
 import types
 from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
-from . import _draws, _notices, _parcels, _script, _settings, _tally, _task
+from . import _checkpoint, _draws, _notices, _parcels, _script, _settings, _tally, _task
 from ._constant import ATOMS
 from ._errors import ClusterError, NotPicklable
 from ._folder import Folder
@@ -97,6 +98,10 @@ class Runner:
             imports.after("multiprocessing.spawn", _script.pass_to_children)
         _task.agent, _task.header = agent, header
         _notices.begin_job()
+        if os.environ.get(_checkpoint.VARIABLE):
+            # The interpreter has one call, and a checkpoint may have brought outputs.
+            agent.has_outputs = True
+            _checkpoint.defer_sigterm()
         self._agent, self._header = agent, header
         self._numbers: range | None = header["numbers"]
         self._items: list[bytes] | None = header["items"]
@@ -144,6 +149,14 @@ class Runner:
             from ._report import report
 
             return True, {ERROR: report(error)}
+
+    def call_here(self, index: int, item: bytes) -> Any:
+        """Returns the value of a call, or lets its exception pass."""
+        try:
+            return self._call_carefully(index, item if self._items is None else self._items[index])
+        finally:
+            while _task.before_end:
+                _task.before_end.pop()()
 
     def last_files(self) -> dict[str, bytes]:
         """Returns more files for a call that has any output but a small result."""

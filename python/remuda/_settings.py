@@ -131,6 +131,29 @@ def call_strictly(settings: dict[str, Any], function: Callable[[], Any]) -> Any:
         return function()
 
 
+@contextlib.contextmanager
+def lent(variables: dict[str, str], first: list[str], last: list[str]) -> Iterator[None]:
+    """Lends this process to a call, with further variables and module folders, and takes it back."""
+    own, environment, path = of_script(True), dict(os.environb), list(sys.path)
+    logging = importlib.import_module("logging")
+    last_resort = logging.lastResort.level
+    os.environ.update(variables)
+    _variables.clear()
+    _variables.update(os.environb)
+    sys.path[:] = _path[:] = [*first, *map(os.path.abspath, path), *last]
+    with warnings.catch_warnings():
+        try:
+            yield
+        finally:
+            _variables.clear()
+            _variables.update(environment)
+            _path[:] = path
+            apply(own)
+            _levels.clear()
+            sys.setrecursionlimit(own["recursion"])
+            logging.lastResort.setLevel(last_resort)
+
+
 def show_packages(folders: list[str]) -> None:
     """Lets the processes that calls start find the modules and commands of `packages`."""
     with kept():

@@ -66,6 +66,7 @@ class CallsJob:
     items: tuple[Pointer, Pointer] | None
     retry: tuple[str, list[tuple[int, int]]] | None
     is_repair: bool
+    continues: str | None
     after: Sequence[str]
     after_each: Sequence[str]
     reused: _native.Reused | None
@@ -139,11 +140,12 @@ class Calls:
         resume: dict[str, Any] | None = None,
         retry: tuple[str, list[tuple[int, int]]] | None = None,
         is_repair: bool = False,
+        continues: str | None = None,
         reuse: tuple[dict[str, Any], _native.Reused] | None = None,
     ) -> None:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
-        if "grace" in options.plain:
+        if "grace" in options.plain and "checkpoint" not in options.plain:
             warn("grace has no effect on calls: an interpreter is stopped at once")
         needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         software = {name: it.pointer for name, it in self.code.software.items()}
@@ -186,6 +188,7 @@ class Calls:
                 software=software,
                 retry=retry,
                 is_repair=is_repair,
+                continues=continues,
                 after=self.after,
                 after_each=self.after_each,
                 reused=reuse and reuse[1],

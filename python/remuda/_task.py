@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, Protocol
 
+from . import _checkpoint
 from ._modules import attributes
 
 if TYPE_CHECKING:
@@ -84,6 +85,15 @@ class Task:
         with open(new, "w", encoding="utf-8", errors="replace") as file:
             file.write(f"{done:f} {text}\n")
         os.replace(new, self._agent.progress)
+
+    def checkpoint(self, now: bool = False) -> bool:
+        """Saves the working folder, the outputs and both streams. The next attempt starts with them.
+
+        Call it whenever your files are consistent. Within the interval of `options(checkpoint=...)` it
+        returns False at once, unless `now` is set or the call is about to be stopped. If the save fails,
+        it raises `ClusterError`, and the last checkpoint stays.
+        """
+        return _checkpoint.request(now)
 
 
 def current_task() -> Task:

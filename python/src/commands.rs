@@ -161,6 +161,7 @@ pub(crate) struct RetryRequest {
     cancelled: bool,
     cause: Option<String>,
     exit_code: Option<i32>,
+    fresh: bool,
     args: Vec<OsString>,
     script: Option<Vec<u8>>,
     env: Vec<(String, String)>,
@@ -176,6 +177,7 @@ impl RetryRequest {
         let cause = cause.map_err(|it| PyValueError::new_err(format!("cause: {it}")))?;
         cause.map(|it| retry.cause(it));
         self.exit_code.map(|it| retry.exit_code(it));
+        retry.fresh(self.fresh);
         self.workdir.map(|folder| retry.workdir(folder));
         for (name, value) in self.env {
             retry.env(name, value);

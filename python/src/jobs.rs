@@ -54,6 +54,8 @@ struct CallsJob {
     retry: Option<(String, Runs)>,
     /// True if the retry has another function than the newest part.
     is_repair: bool,
+    /// The part whose checkpoints a retry takes, because it has the same calls.
+    continues: Option<String>,
     /// The jobs whose results the calls read.
     after: Vec<String>,
     /// Those of them that the job follows task by task.
@@ -125,8 +127,16 @@ impl Jobs {
         }
         let valid = description.validate().and_then(|()| options.validate(&description));
         valid.map_err(|error| PyValueError::new_err(FrontEnd::Python.spell(&error.to_string())))?;
-        let job_id = id(&job.id)?;
+        let (job_id, continued) = (id(&job.id)?, job.continues.as_deref().map(id).transpose()?);
         self.0.run(py, move |client| {
+            if let Some(retry) = &description.retry
+                && (options.checkpoint.is_some()
+                    || !client.checkpoints(retry.job, 0..u64::MAX)?.is_empty())
+            {
+                let earlier = continued.map(|it| client.describe_fully(it)).transpose()?;
+                let earlier = earlier.map(|it| it.0.options());
+                options.fresh_from = earlier.map_or(Some(job_id), |it| it.fresh_from);
+            }
             let submission =
                 client.submission_with(job_id, job.count, (description, &options), job.program)?;
             match (submission.with_files_of(job.round), job.reused) {

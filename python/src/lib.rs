@@ -10,6 +10,7 @@
 //! - `jobs.rs`, `files.rs`, `lock.rs`, `results.rs` and `reuse.rs` use the client itself, for calls.
 
 mod commands;
+mod debug;
 mod errors;
 mod exit;
 mod files;

@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::commands::{Request, RetryRequest};
 use crate::errors::{pairs, transfer_exception};
 use crate::link::{Connection, Link, id};
+use crate::records::DebuggedCall;
 
 /// A job's UUID, and the kind and text of each note.
 type Receipt = (String, Vec<(&'static str, String)>);
@@ -86,6 +87,16 @@ impl Library {
     fn check_dependencies(&self, py: Python<'_>, job: &str) -> PyResult<bool> {
         let job = id(job)?;
         self.transfer(py, move |cluster, _| cluster.job_with_id(job).check_dependencies())
+    }
+
+    fn debugged(
+        &self,
+        py: Python<'_>,
+        job: &str,
+        task: u64,
+        is_trusted: bool,
+    ) -> PyResult<DebuggedCall> {
+        self.of_job(py, job, move |job| crate::debug::call(job, task, is_trusted))
     }
 
     fn hold(&self, py: Python<'_>, job: &str) -> PyResult<()> {

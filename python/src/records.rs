@@ -41,3 +41,14 @@ record!(Summary {
 record!(Outcome { start: u64, end: u64, state: &'static str, cause: &'static str, exit_code: i32 });
 
 record!(Listed { name: OsString, kind: &'static str, length: u64, uuid: String });
+
+record!(DebuggedCall {
+    job: String,
+    origin: u64,
+    python: String,
+    program: Vec<u8>,
+    item: Vec<u8>,
+    variables: Vec<(String, String)>,
+    checkpoint: Option<String>,
+    notes: Vec<String>
+});

@@ -80,6 +80,16 @@ mistakes! {
     KeptGrants = "kept-grants" Pipeline "keeps only open grants",
     /// A client reuses a stored output without stamping it.
     NoStamp = "no-stamp" Folders "invariant 16",
+    /// An attempt puts a file of an earlier checkpoint into its own without stamping it.
+    UnstampedCheckpoint = "unstamped-checkpoint" Folders "nothing of a listed checkpoint",
+    /// An attempt in a retry asks for its checkpoint by its position, and not by its origin.
+    CheckpointByPosition = "checkpoint-by-position" Folders "invariant 18",
+    /// A balancer gives the second size of memory to tasks whose attempts were lost.
+    LossEnlarges = "loss-enlarges" Pipeline "only a task that has exceeded the first size",
+    /// The masters take every attempt that exceeds its memory for one of the second size.
+    FinalFirstSize = "final-first-size" Pipeline "final only at the second size",
+    /// A worker takes the uploads that go on behind its slots for finished.
+    EarlyUpload = "early-upload" Pipeline "before its large outputs are stored",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

@@ -182,6 +182,7 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         retries,
         changes: changes(rng),
         is_forgotten: chance(rng, 250),
+        has_two_sizes: noop.seed % 7 == 3,
         // Long tasks on one GPU would not fit in the time after the faults end.
         gpus: u64::from(longest <= Duration::from_millis(5) && noop.seed.is_multiple_of(2)),
         lends: noop.seed.is_multiple_of(5),

@@ -14,6 +14,7 @@ use proto::status::RingAction;
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
+use crate::checkers::sizes::SIZES;
 use crate::injected_bugs::InjectedBug;
 use crate::process::id::node_id;
 
@@ -56,6 +57,10 @@ pub(crate) struct JobPlan {
     pub(crate) at_most: Option<u64>,
     /// The factor of `--duplicate-after`, or 0.
     pub(crate) duplicate_after: u32,
+    /// True if it has two sizes of memory, and some tasks need the second.
+    pub(crate) has_two_sizes: bool,
+    /// True if it is held for good, and a client saves checkpoints in place of its tasks.
+    pub(crate) has_checkpoints: bool,
 }
 
 impl JobPlan {
@@ -80,6 +85,8 @@ impl JobPlan {
             retry_of: None,
             at_most: None,
             duplicate_after: 0,
+            has_two_sizes: false,
+            has_checkpoints: false,
         }
     }
 
@@ -99,7 +106,10 @@ impl JobPlan {
     }
 
     pub(crate) fn submission(&self) -> Submission {
+        let [memory_bytes, second_memory_bytes] = if self.has_two_sizes { SIZES } else { [0; 2] };
         let description = JobDescription {
+            memory_bytes,
+            is_held: self.has_checkpoints,
             retries: self.retries,
             // Faults may kill workers any number of times.
             max_crashes: 1_000,
@@ -113,6 +123,8 @@ impl JobPlan {
         options.after_each.extend(self.awaits.filter(|_| self.follows));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.duplicate_after = self.duplicate_after;
+        options.second_memory_bytes = second_memory_bytes;
+        options.checkpoint = self.has_checkpoints.then_some(Duration::ZERO);
         let short = "a noop description is short";
         let plain = Submission::new(self.job, &description, self.task_count, Vec::new());
         let description = FullDescription::new(description, &options).encode().expect(short);

@@ -18,6 +18,7 @@ pub(crate) mod id;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 mod locks;
+mod long_task;
 pub(crate) mod master;
 pub(crate) mod member;
 mod merging;
@@ -30,8 +31,10 @@ mod signals;
 mod spec;
 pub(crate) mod storage;
 pub(crate) mod storage_jobs;
+mod stored_folder;
 mod third_party;
 mod tier;
+mod uploads;
 mod walking;
 mod watcher;
 mod witness;
@@ -117,7 +120,9 @@ impl Process {
             ProcessSpec::Person { place } => {
                 Process::Tier(Box::new(PersonClient::start(*place, start, requests)))
             }
-            ProcessSpec::FolderClient => Process::Tier(Box::new(FolderClient::start(start))),
+            ProcessSpec::FolderClient { has_checkpoints } => {
+                Process::Tier(Box::new(FolderClient::start(*has_checkpoints, start)))
+            }
             ProcessSpec::LockClient { place } => {
                 Process::Tier(Box::new(LockClient::start(*place, start, requests)))
             }

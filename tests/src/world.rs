@@ -282,7 +282,7 @@ impl World {
             ProcessSpec::Client { .. }
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
-            | ProcessSpec::FolderClient
+            | ProcessSpec::FolderClient { .. }
             | ProcessSpec::LockClient { .. }
             | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }

@@ -93,7 +93,14 @@ fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
         may_hand_back: false,
     };
     let started = context.clock.now();
-    let task = Task { spec: &spec, index: TaskIndex(0), attempt: 1, devices: &[], started };
+    let task = Task {
+        spec: &spec,
+        index: TaskIndex(0),
+        attempt: 1,
+        memory_bytes: spec.description.memory_bytes,
+        devices: &[],
+        started,
+    };
     let cancel = Cancel::new(std::thread::current());
     let end = Runtimes::new(context.clone()).execute(0, task, Duration::ZERO, &cancel);
     let output = |kind| end.outputs.iter().find(|it| it.kind == kind);

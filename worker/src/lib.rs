@@ -17,6 +17,7 @@
 
 mod allocation;
 pub mod cgroup;
+pub mod checkpoint;
 pub mod checks;
 pub mod config;
 mod crash_reports;

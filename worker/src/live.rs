@@ -187,6 +187,7 @@ mod tests {
         fn begin(&mut self, job: JobId, task: u64, attempt: u64) {
             let file = |what: &str| self.folder.path().join(format!("{what}-{task}"));
             let task = RunningTask {
+                has_checkpoints: false,
                 job,
                 task: TaskIndex(task),
                 attempt,

@@ -17,6 +17,8 @@ pub struct RunningTask {
     pub job: JobId,
     pub task: TaskIndex,
     pub attempt: u64,
+    /// True if its job has `--checkpoint`.
+    pub has_checkpoints: bool,
     /// The start time by this machine's clock, in microseconds since 1970.
     pub start_unix_us: u64,
     /// The file with the standard output so far. It may be missing until the process starts.
@@ -113,6 +115,7 @@ mod tests {
 
     fn task(task: u64, attempt: u64) -> RunningTask {
         RunningTask {
+            has_checkpoints: false,
             job: JobId(7),
             task: TaskIndex(task),
             attempt,

@@ -155,6 +155,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
     context.uploads = Some(Uploads::new(setting.slot_count, waker.clone()));
+    context.leaves_at = leaves_at;
     context.runs_as_owners = worker.user == OWNER;
     context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {

@@ -350,6 +350,7 @@ impl<W: Fn()> Executor<W> {
                     spec,
                     index: TaskIndex(index),
                     attempt,
+                    memory_bytes: spec.description.memory_bytes,
                     devices: &piece.devices,
                     started: Instant(0),
                 };

@@ -9,6 +9,7 @@
 //! See `docs/internals/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
+mod foreground;
 mod home;
 pub(crate) mod host_files;
 mod launch;
@@ -44,7 +45,9 @@ use rustix::process::{
 
 use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
+pub use foreground::{FOREGROUND_ENTRY, foreground_main};
 use node::process::ProcessHandle;
+pub(crate) use pipes::{await_copying, named_pipe};
 use processes::PID_FILE;
 pub use processes::children;
 use room::Room;
@@ -251,6 +254,16 @@ impl Spawner {
     /// Returns a spawner that shares the helpers, and starts processes in this root.
     pub(crate) fn in_root(&self, root: Root) -> Spawner {
         Spawner { root: Some(root), ..self.clone() }
+    }
+
+    /// Runs a command on the terminal of this process, without a helper and without limits.
+    pub(crate) fn run_in_foreground(
+        &self,
+        command: &Command,
+    ) -> io::Result<std::process::ExitStatus> {
+        let room =
+            self.root.clone().map(|it| Room::make(it, None, self.temporary())).transpose()?;
+        foreground::run(command, room.as_ref().map(|it| &it.entrance), self.folder())
     }
 
     /// Returns true if processes run as a job's owner.

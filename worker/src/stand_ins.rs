@@ -222,7 +222,14 @@ impl StandIns {
             let mut runtime =
                 client.and_then(|it| internal_runtime(kind, it, (node, INCARNATION), folder));
             for index in tasks.map(TaskIndex) {
-                let task = Task { spec: &spec, index, attempt, devices: &[], started: clock.now() };
+                let task = Task {
+                    spec: &spec,
+                    index,
+                    attempt,
+                    memory_bytes: spec.description.memory_bytes,
+                    devices: &[],
+                    started: clock.now(),
+                };
                 let ending = match &mut runtime {
                     Some(runtime) => runtime.execute(&task, &Cancel::new(std::thread::current())),
                     None => Ending::of(TaskState::Failed, 1, Cause::NotStarted),

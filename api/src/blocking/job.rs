@@ -78,7 +78,9 @@ impl Job {
         Source::job(self.id())
     }
 
-    pub(crate) fn client(&self) -> &Client {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client(&self) -> &Client {
         self.cluster.client()
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use client::logic::answers::JobSummary;
 use client::{CheckedDraft, Client, ClientError, EarlierJobs, NoteKind, Notes};
+use node::display::format_bytes;
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
 use proto::ids::JobId;
@@ -176,8 +177,19 @@ impl Cluster {
             notes.add(NoteKind::Cluster, client::too_few_nodes(settings.replica_count, node_count));
         }
         if settings.cpu_milli > DEFAULT_CPU_MILLI || settings.memory_bytes > 0 {
-            notes.add(NoteKind::Cluster, self.size_note(job));
+            let note = self
+                .size_note(job)
+                .or_else(|| self.second_size_note(job, options.second_memory_bytes));
+            notes.add(NoteKind::Cluster, note);
         }
+    }
+
+    pub(super) fn second_size_note(&self, job: JobId, second: u64) -> Option<String> {
+        let largest = (second > 0).then(|| self.client().largest_memory_bytes(job))?.ok()?;
+        (1..second).contains(&largest).then(|| {
+let [largest, second] = [largest, second].map(format_bytes);
+format!("no worker has the second size of {second}: the largest has {largest}; tasks that exceed the first will wait for a larger one")
+})
     }
 
     fn size_note(&self, job: JobId) -> Option<String> {
@@ -257,7 +269,14 @@ impl Job {
         if retry.front_end != FrontEnd::Http {
             draft.look_in_place();
         }
+        if retry.is_fresh && draft.options.checkpoint.is_some() {
+            draft.options.fresh_from = Some(job);
+        } else {
+            notes.extend(client.checkpoint_notes(self.id, &draft)?);
+        }
+        let second = draft.options.second_memory_bytes;
         client.submit_retry(draft, job)?;
+        notes.extend(self.cluster.second_size_note(job, second));
         let state = whole.summary().state;
         notes.extend((!state.is_final()).then(|| {
             format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)

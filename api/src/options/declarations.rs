@@ -70,12 +70,12 @@ impl Declaration {
 }
 
 /// Declares options as `KEY: KIND, default "WORDS" => FIELD, METHOD(TYPE);`. A method without a type
-/// is written by hand.
+/// is written by hand. `FIELD & FIELD` stores a pair.
 macro_rules! declare {
     ($($scope:ident under $heading:ident {$(
         $(#[doc = $comment:literal])+
         $key:ident: $kind:expr $(, default $default:literal)?
-            => $part:ident.$field:ident, $method:ident$(($value:ty))?;
+            => $part:ident.$field:ident $(& $other:ident.$second:ident)?, $method:ident$(($value:ty))?;
     )+})+) => {
         pub(crate) static DECLARATIONS: &[Declaration] = &[$($(Declaration {
             key: stringify!($key),
@@ -85,9 +85,10 @@ macro_rules! declare {
             heading: $heading,
             comment: concat!($($comment),+),
             default: concat!($($default)?),
-            load: |it| serde_json::json!(it.$part.$field),
+            load: |it| serde_json::json!((&it.$part.$field $(, &it.$other.$second)?)),
             store: |it, value| {
-                it.$part.$field = serde_json::from_value(value).expect("the kind suits the field");
+                (it.$part.$field $(, it.$other.$second)?) =
+                    serde_json::from_value(value).expect("the kind suits the field");
             },
         },)+)+];
 
@@ -143,17 +144,21 @@ declare! {
     Limit under LIMITS {
         /// CPUs for each task, from 0.001 on; with `all`, a task is alone on its worker
         cpus: Kind::Cpus, default "1" => job.cpu_milli, cpus(f64);
-        /// Memory limit of a task, in bytes or such as 512M or 4G; a task that exceeds it is killed
-        mem: Kind::Size, default "none" => job.memory_bytes, memory(u64);
+        /// Memory limit of a task, in bytes or such as 512M or 4G; a task that exceeds it is killed; with
+        /// two sizes, as in 4G,32G, it then runs again with the second
+        mem: Kind::Sizes, default "none" => job.memory_bytes & options.second_memory_bytes, memory;
         /// A GPU, amount or label that a task needs, such as gpu=1 or a100
         resources: Kind::Amounts => job.resources, resource;
         /// Time limit of each attempt, such as 90s or 1h30m
         time_limit: Kind::Time, default "none" => job.time_limit, time_limit(Duration);
         /// Start a task only on a worker that has this much time left
-        time_request: Kind::Time, default "the time limit"
+        time_request: Kind::Time, default "the time limit, or two intervals of checkpoints"
             => options.time_request, time_request(Duration);
         /// Time between SIGTERM and SIGKILL of a program, at the time limit or a cancellation
         grace: Kind::TimeOrZero, default "10s" => options.grace, grace(Duration);
+        /// Let tasks save their files with `remuda checkpoint`, at most this often; the next attempt
+        /// goes on from there
+        checkpoint: Kind::TimeOrZero, default "none" => options.checkpoint, checkpoint(Duration);
         /// Run at most this many tasks at once: of this job, or of all jobs that use the same name
         at_most: Kind::Caps => options.at_most, at_most;
         /// Run a failed task again up to this many times

@@ -15,7 +15,8 @@ pub(crate) enum Kind {
         most: i128,
     },
     Cpus,
-    Size,
+    /// A size, and a larger one or 0.
+    Sizes,
     Time,
     TimeOrZero,
     /// A list. The word stands for an item in the help.
@@ -40,7 +41,7 @@ impl Kind {
     pub(super) fn value_name(self) -> &'static str {
         match self {
             Kind::Switch | Kind::Whole { .. } | Kind::Cpus => "N",
-            Kind::Size => "SIZE",
+            Kind::Sizes => "SIZE",
             Kind::Time | Kind::TimeOrZero => "DURATION",
             Kind::Texts(name) => name,
             Kind::Registers => "ADDR",
@@ -67,7 +68,7 @@ impl Kind {
             Kind::Cpus | Kind::Time | Kind::TimeOrZero => {
                 (vec!["number", "string"], json!({ "format": "double" }))
             }
-            Kind::Size => (vec!["integer", "string"], amount),
+            Kind::Sizes => (vec!["integer", "string"], amount),
             Kind::Texts(_) => {
                 (vec!["array"], json!({ "items": { "type": "string" }, "default": [] }))
             }
@@ -96,7 +97,7 @@ impl Kind {
             Kind::Whole { least, most } => within(word.parse().ok(), least, most)?,
             Kind::Cpus if word == "all" => json!(ALL_CPUS),
             Kind::Cpus => cpu_milli(units::scaled(word, 1_000))?,
-            Kind::Size => json!(units::bytes(word)?),
+            Kind::Sizes => sizes(word)?,
             Kind::Time => json!(units::duration(word)?),
             Kind::TimeOrZero => json!(units::duration_or_zero(word)?),
             Kind::Texts(_) => json!([word]),
@@ -119,7 +120,7 @@ impl Kind {
             |unit: f64| given.as_f64().filter(|it| *it >= 0.0).map(|it| (it * unit).round() as u64);
         let are_amounts = |all: &Map<String, Value>| all.values().all(Value::is_u64);
         match (self, given) {
-            (Kind::Cpus | Kind::Size | Kind::Time | Kind::TimeOrZero, Value::String(word)) => {
+            (Kind::Cpus | Kind::Sizes | Kind::Time | Kind::TimeOrZero, Value::String(word)) => {
                 self.of_word(word)
             }
             (Kind::Switch, Value::Bool(_)) => Ok(given.clone()),
@@ -129,7 +130,7 @@ impl Kind {
                 within(given.as_number().and_then(|it| it.as_i128()), least.min(0), most)
             }
             (Kind::Cpus, _) => cpu_milli(scaled(1e3)),
-            (Kind::Size, _) => {
+            (Kind::Sizes, _) => {
                 self.of_word(&given.as_u64().map_or(String::new(), |it| it.to_string()))
             }
             (Kind::Time | Kind::TimeOrZero, _) => {
@@ -162,6 +163,8 @@ impl Kind {
         match self {
             Kind::Cpus if *stored == ALL_CPUS => json!("all"),
             Kind::Cpus => divided(1e3),
+            Kind::Sizes if stored[1] == 0 => stored[0].clone(),
+            Kind::Sizes => json!(format!("{},{}", stored[0], stored[1])),
             Kind::Time | Kind::TimeOrZero => divided(1e6),
             Kind::Caps => items(stored).iter().map(|it| (name_of(it), it[1].clone())).collect(),
             _ => stored.clone(),
@@ -191,7 +194,7 @@ impl Kind {
             (Value::Object(older), Value::Object(newer)) => {
                 older.into_iter().chain(newer).collect()
             }
-            (Value::Array(mut older), Value::Array(newer)) => {
+            (Value::Array(mut older), Value::Array(newer)) if self != Kind::Sizes => {
                 let is_same = |a: &Value, b: &Value| a == b || self == Kind::Caps && a[0] == b[0];
                 older.retain(|old| !newer.iter().any(|new| is_same(old, new)));
                 older.into_iter().chain(newer).collect()
@@ -221,6 +224,21 @@ fn name_of(cap: &Value) -> String {
 fn within(number: Option<i128>, least: i128, most: i128) -> Parsed {
     let number = number.filter(|it| (least..=most).contains(it));
     number.map(|it| json!(it)).ok_or(format!("expected a whole number from {least} to {most}"))
+}
+
+fn sizes(word: &str) -> Parsed {
+    // A few digits before a comma are part of a number, as in 1,5G.
+    let is_size = |first: &str| first.len() > 3 || !first.bytes().all(|it| it.is_ascii_digit());
+    let Some((first, second)) = word.split_once(',').filter(|it| is_size(it.0)) else {
+        return Ok(json!([units::bytes(word)?, 0]));
+    };
+    if second.contains(',') {
+        return Err("expected at most two sizes, as in 4G,32G".into());
+    }
+    match [units::bytes(first.trim())?, units::bytes(second.trim())?] {
+        [first, second] if first < second => Ok(json!([first, second])),
+        _ => Err("the second size must be above the first, as in 4G,32G".into()),
+    }
 }
 
 fn cpu_milli(milli: Option<u64>) -> Parsed {

@@ -30,6 +30,26 @@ macro_rules! methods {
 
 all_methods!();
 
+macro_rules! memory_methods {
+    ($($owner:ident),+) => {$(
+        impl $owner {
+            /// Limits the memory of a task, in bytes. A task that exceeds it is killed. Default: none.
+            pub fn memory(&mut self, value: u64) -> &mut $owner {
+                self.memory_sizes(value, 0)
+            }
+
+            /// Limits the memory of a task to `first` bytes. A task that exceeds that runs again with
+            /// `second`, which uses no retry.
+            pub fn memory_sizes(&mut self, first: u64, second: u64) -> &mut $owner {
+                self.settings.give("mem", json!([first, second]));
+                self
+            }
+        }
+    )+};
+}
+
+memory_methods!(Limits, Command);
+
 /// The argument of a method in Rust.
 trait Given {
     fn stored(self) -> Value;

@@ -21,7 +21,7 @@ fn python(kind: Kind) -> (&'static str, &'static str) {
         Kind::Switch => ("bool", "switch"),
         Kind::Whole { .. } => ("int | None", "whole"),
         Kind::Cpus => ("float | str | None", "number"),
-        Kind::Size => ("int | str | None", "size"),
+        Kind::Sizes => ("int | str | tuple[int | str, int | str] | None", "size"),
         Kind::Time | Kind::TimeOrZero => ("float | str | datetime.timedelta | None", "number"),
         Kind::Texts(_) => ("Iterable[str]", "texts"),
         Kind::Registers => ("Iterable[int]", "wholes"),

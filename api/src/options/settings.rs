@@ -94,8 +94,9 @@ impl Settings {
             ("cpus", "a task takes from 0.001 to 4,000,000 CPUs"),
             ("mem", "a memory limit is at least 1 byte"),
         ];
-        let found =
-            zeros.into_iter().find(|(key, _)| self.values.get(key).is_some_and(|it| it == 0));
+        let found = zeros
+            .into_iter()
+            .find(|(key, _)| self.values.get(key).is_some_and(|it| it == 0 || it[0] == 0));
         found.map_or(Ok(()), |(key, text)| Err(Error::invalid(text).about(key)))
     }
 
@@ -162,7 +163,7 @@ mod tests {
             Kind::Switch => "true".into(),
             Kind::Whole { most, .. } => most.to_string(),
             Kind::Cpus => "0.25".into(),
-            Kind::Size | Kind::Registers => "4096".into(),
+            Kind::Sizes | Kind::Registers => "4096".into(),
             Kind::Time | Kind::TimeOrZero => "1.5s".into(),
             Kind::Texts(_) | Kind::Amounts | Kind::Caps => "a=2".into(),
         }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::description::Description;
 use super::failures::FailureGroup;
 use super::jobs::JobStatus;
+use super::memory_needs::limit_for;
 use super::usage::Usage;
 use super::words::Cause;
 
@@ -44,7 +45,7 @@ pub(super) fn advice(
             cause: Some(cause),
         })
     };
-    let memory = job.memory_bytes.map(|bytes| {
+    let memory = job.memory_bytes.max(job.second_memory_bytes).map(|bytes| {
         (format!("memory limit of {}", format_bytes(bytes)), memory_flag(bytes.saturating_mul(2)))
     });
     let time = job.time_limit.map(Duration::from_std).map(|time| {
@@ -53,9 +54,20 @@ pub(super) fn advice(
             time_flag(time.as_micros().div_ceil(500_000)),
         )
     });
-    let memory = limit(Cause::MemoryLimit, memory).or_else(|| less_memory(status, job, usage));
+    let memory = limit(Cause::MemoryLimit, memory);
+    let sizes = match memory {
+        Some(_) => second_size(status, job),
+        None => two_sizes(status, job, usage).or_else(|| less_memory(status, job, usage)),
+    };
     let time = limit(Cause::TimeLimit, time);
-    let all = [memory, time, cpus(job, usage), short_tasks(status, job, usage), slow_worker(usage)];
+    let all = [
+        memory,
+        sizes,
+        time,
+        cpus(job, usage),
+        short_tasks(status, job, usage),
+        slow_worker(usage),
+    ];
     all.into_iter().flatten().collect()
 }
 
@@ -63,12 +75,40 @@ fn hint(text: String, flag: String) -> Advice {
     Advice { text, flag, cause: None }
 }
 
+/// Advises a pair for a job of which most tasks have kept the limit that others have reached.
+fn second_size(status: &JobStatus, job: &Description) -> Option<Advice> {
+    let first = job
+        .memory_bytes
+        .filter(|_| job.second_memory_bytes.is_none() && status.done > status.tasks / 2)?;
+    let text = "Most tasks kept that limit. With a second size, only the others get more.";
+    Some(hint(text.to_owned(), pair_flag([first, first.saturating_mul(4)])))
+}
+
+/// Advises the pair that would have reserved least, if the job's own sizes have reserved far more.
+fn two_sizes(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
+    let (pair, large_count) =
+        usage.needs.best_pair().filter(|_| status.success() && usage.tasks == status.tasks)?;
+    // A task that has kept the job's first size with little room to spare has not run twice.
+    let own = job
+        .memory_bytes
+        .zip(job.second_memory_bytes)
+        .map(|(first, second)| [limit_for(first), second]);
+    let is_better =
+        own.is_none_or(|own| usage.needs.reserved(pair) * 2.0 < usage.needs.reserved(own));
+    let text = format!(
+        "Only {large_count} of {} tasks need more than {}.",
+        usage.tasks,
+        format_bytes(pair[0])
+    );
+    is_better.then(|| hint(text, pair_flag(pair)))
+}
+
 /// A lower limit could kill tasks, so it needs the peak of every task. The peak of a call is that of
 /// its interpreter.
 fn less_memory(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
     let (limit, peak) = (job.memory_bytes?, usage.peak_memory_bytes.statistics.max);
     let is_known = status.success() && usage.tasks == status.tasks && !job.is_python;
-    let needed = peak.saturating_add(peak / 4).max(64 << 20);
+    let needed = limit_for(peak);
     let text =
         format!("No task used more than {} of its {}.", format_bytes(peak), format_bytes(limit));
     (is_known && needed < limit / 2).then(|| hint(text, memory_flag(needed)))
@@ -113,11 +153,19 @@ fn slow_worker(usage: &Usage) -> Option<Advice> {
 }
 
 fn memory_flag(bytes: u64) -> String {
+    format!("--mem {}", size_word(bytes))
+}
+
+fn pair_flag(sizes: [u64; 2]) -> String {
+    format!("--mem {}", sizes.map(size_word).join(","))
+}
+
+fn size_word(bytes: u64) -> String {
     match bytes.div_ceil(1 << 20) {
         mebibytes if mebibytes > 4_096 || mebibytes % 1_024 == 0 => {
-            format!("--mem {}G", mebibytes.div_ceil(1_024))
+            format!("{}G", mebibytes.div_ceil(1_024))
         }
-        mebibytes => format!("--mem {mebibytes}M"),
+        mebibytes => format!("{mebibytes}M"),
     }
 }
 

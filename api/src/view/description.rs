@@ -34,6 +34,8 @@ pub struct Description {
     pub cpus: Option<f64>,
     /// The memory limit of each task.
     pub memory_bytes: Option<u64>,
+    /// The limit with which a task runs again after it has exceeded that one.
+    pub second_memory_bytes: Option<u64>,
     /// The time limit of each attempt.
     #[serde(rename = "time_limit_seconds", serialize_with = "seconds")]
     #[schemars(with = "Option<f64>")]
@@ -81,7 +83,7 @@ impl Job {
             .filter(|_| parts.iter().all(|it| it.memory_bytes == newest.memory_bytes));
         Ok(Description {
             memory_bytes: reached(Cause::MemoryLimit)
-                .filter_map(|it| it.memory_bytes)
+                .filter_map(|it| it.second_memory_bytes.or(it.memory_bytes))
                 .max()
                 .or(memory),
             time_limit: reached(Cause::TimeLimit)
@@ -133,6 +135,7 @@ impl Description {
             is_python: matches!(job.runtime, Runtime::Calls(_)),
             cpus: (job.cpu_milli != ALL_CPUS).then(|| f64::from(job.cpu_milli) / 1_000.0),
             memory_bytes: Some(job.memory_bytes).filter(|it| *it > 0),
+            second_memory_bytes: Some(options.second_memory_bytes).filter(|it| *it > 0),
             time_limit: job.time_limit.map(|it| it.to_std()),
             resources: job.resources.clone(),
             retries: job.retries,

@@ -45,6 +45,8 @@ pub struct FailureGroup {
     /// The worker of most sampled tasks, if it had more than three quarters of five or more, and the
     /// cluster has other workers. A report leaves out one that ran most of the other tasks too.
     pub worker: Option<String>,
+    /// The line that rebuilds one of them on your machine: a command, or Python for a call.
+    pub debug: Option<String>,
 }
 
 /// The tasks whose standard error ends with the same line, apart from numbers and paths.
@@ -107,11 +109,18 @@ impl Job {
                 tasks: count.task_count,
                 sampled: read.len() as u64,
                 messages: messages(&read),
+                debug: None,
                 worker: usual_worker(&read).filter(|_| worker_count > 1).map(|it| roster.name(it)),
             });
         }
         for message in groups.iter_mut().flat_map(|it| &mut it.messages).take(LINES) {
             (message.line, message.row) = (rows.line(message.task), rows.row(message.task));
+        }
+        if !groups.is_empty() {
+            let line = self.debug_lines()?;
+            groups
+                .iter_mut()
+                .for_each(|group| group.debug = group.messages.first().map(|it| line(it.task)));
         }
         Ok(groups)
     }

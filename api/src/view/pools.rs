@@ -40,6 +40,10 @@ pub struct Pool {
     pub error: Option<String>,
     /// The time of this state.
     pub reported_unix_us: u64,
+    /// Keys of the kinds of tasks whose first size of memory fits its workers, while the second does not.
+    /// Larger pools start no workers for that first size.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_sizes: Vec<u32>,
 }
 
 impl Pool {
@@ -64,6 +68,7 @@ impl Cluster {
             }
             let age = Duration(time_of_day().0.saturating_sub(pool.reported_unix_us));
             if age > STALE {
+                pool.first_sizes.clear();
                 let age = span(Duration::from_secs(age.0 / 60_000_000 * 60));
                 pool.text = format!("it has not reported for {age}: start it again");
             }

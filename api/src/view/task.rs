@@ -11,6 +11,7 @@ use proto::status::OutputKind;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::checkpoints::Checkpoint;
 use super::files::Entry;
 use super::numbers::{micros, time_of, unix_micros};
 use super::outcomes::Outcomes;
@@ -52,6 +53,10 @@ pub struct Task {
     pub version: u32,
     /// True if it has the result of a task of an earlier job. Then `used` is of that task.
     pub reused: bool,
+    /// Its last checkpoint, until it is done.
+    pub checkpoint: Option<Checkpoint>,
+    /// The line that rebuilds it on your machine: a command, or Python for a call.
+    pub debug: String,
 }
 
 /// An attempt that did not give its task an outcome.
@@ -62,6 +67,8 @@ pub struct Attempt {
     pub number: u32,
     /// The way in which it ended.
     pub ending: String,
+    /// Its memory limit.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// The worker, time and memory of an attempt.
@@ -84,6 +91,8 @@ pub struct Used {
     pub cpu: Duration,
     /// The most memory that it held at once.
     pub peak_memory_bytes: u64,
+    /// Its memory limit.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// The last 64 KiB of a task's standard output or standard error.
@@ -110,6 +119,7 @@ impl Job {
         let run = Outcomes::of_task(client, part, position)?;
         let state = TaskState::of(run.state);
         let (entry, outputs) = self.recorded(part, position)?;
+        let limit = self.memory_limits(part)?;
         let used = |it: AccountingEntry| -> Result<Used> {
             Ok(Used {
                 worker: client.roster()?.name(it.node_uuid.into()),
@@ -117,10 +127,12 @@ impl Job {
                 wall: Duration::from_micros(it.wall_us),
                 cpu: Duration::from_micros(it.cpu_us),
                 peak_memory_bytes: it.peak_memory_bytes,
+                memory_limit_bytes: limit(it.attempt).filter(|_| it.attempt != REUSED_ATTEMPT),
             })
         };
         let attempts = client.other_attempts(part, one(position))?.into_iter().map(|it| Attempt {
             number: it.number,
+            memory_limit_bytes: limit(it.attempt),
             ending: failure_text(it.ended.exit_code, Cause::of(it.ended.cause)),
         });
         Ok(Task {
@@ -138,7 +150,16 @@ impl Job {
             used: entry.filter(|it| it.start_unix_us > 0).map(used).transpose()?,
             outputs: outputs.iter().take(FILES).map(Entry::of_output).collect(),
             output_count: outputs.len(),
+            checkpoint: self.checkpoints(one(TaskIndex(task)))?.pop(),
+            debug: self.debug_lines()?(task),
         })
+    }
+
+    /// Returns a function that gives the memory limit of each attempt in a part of the job.
+    pub(super) fn memory_limits(&self, part: JobId) -> Result<impl Fn(u64) -> Option<u64> + use<>> {
+        let full = self.client().describe_fully(part)?.0;
+        let (options, first) = (full.options(), full.description.memory_bytes);
+        Ok(move |attempt| Some(options.memory_bytes(first, attempt)).filter(|it| *it > 0))
     }
 
     /// Returns the end of a task's output, also while it runs. `attempt` selects an earlier attempt

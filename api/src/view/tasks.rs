@@ -1,5 +1,6 @@
 //! The outcomes of a job's tasks, and its running tasks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -9,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::checkpoints::{Checkpoint, within};
 use super::failed_workers::FailedWorkers;
 use super::numbers::{time_of, unix_micros};
 use super::outcomes::Outcomes;
@@ -49,6 +51,9 @@ pub struct TaskRun {
     pub rows: Vec<String>,
     /// The version of the program: 1, or higher in a retry that has repaired it.
     pub version: u32,
+    /// The last checkpoints of those that have one. A list has at most 10,000.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checkpoints: Vec<Checkpoint>,
 }
 
 /// A task that is running.
@@ -73,6 +78,10 @@ pub struct RunningTask {
     pub text: String,
     /// Its row, such as `sample=s17 dose=3`, its line, or its number if that is not its position.
     pub row: Option<String>,
+    /// The memory limit of this attempt.
+    pub memory_limit_bytes: Option<u64>,
+    /// The task's last checkpoint.
+    pub checkpoint: Option<Checkpoint>,
 }
 
 /// The running tasks of a job.
@@ -96,6 +105,7 @@ impl TaskRun {
             cause: Cause::of(run.cause),
             failed_on: Vec::new(),
             rows: Vec::new(),
+            checkpoints: Vec::new(),
             version,
         }
     }
@@ -168,6 +178,11 @@ impl Job {
                 TaskRun::of(&run, versions[whole.part_of(run.tasks.start)]).add_to(&mut runs);
             }
         }
+        if runs.iter().any(|it: &TaskRun| it.state != TaskState::Done) {
+            let checkpoints = self.checkpoints(first_task..next)?;
+            runs.iter_mut()
+                .for_each(|run| run.checkpoints = within(&checkpoints, run.tasks()).to_vec());
+        }
         Ok((runs, Some(next).filter(|it| *it < task_count)))
     }
 
@@ -191,7 +206,16 @@ impl Job {
             part.map(|part| it.task.0 = part.number(it.task.0)).is_some()
         });
         found.tasks.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
+        let ends = found.tasks.first().zip(found.tasks.last());
+        let checkpoints =
+            self.checkpoints(ends.map_or(0..0, |(first, last)| first.1.task.0..last.1.task.0 + 1))?;
+        let mut limits = BTreeMap::new();
+        for part in BTreeSet::from_iter(found.tasks.iter().map(|it| it.1.job)) {
+            limits.insert(part, self.memory_limits(part)?);
+        }
         let tasks = found.tasks.into_iter().map(|(worker, activity)| RunningTask {
+            memory_limit_bytes: limits[&activity.job](activity.attempt),
+            checkpoint: within(&checkpoints, activity.task.0..activity.task.0 + 1).first().cloned(),
             task: activity.task.0,
             attempt: activity.attempt,
             worker: worker.node.to_uuid(),

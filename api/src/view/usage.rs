@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::histogram::{Distribution, Histogram};
+use super::memory_needs::MemoryNeeds;
 use super::timeline::{Bar, BusyTime, Timeline};
 
 /// The number of slowest and of largest tasks.
@@ -41,6 +42,8 @@ pub struct Usage {
     /// A worker whose typical task took more than twice as long as on the others, and the factor.
     #[serde(skip)]
     pub(super) slow_worker: Option<(String, f64)>,
+    #[serde(skip)]
+    pub(super) needs: MemoryNeeds,
 }
 
 /// A task with one of the highest values of a quantity.
@@ -61,6 +64,7 @@ pub(super) struct Tally {
     slowest: Vec<Extreme>,
     largest: Vec<Extreme>,
     busy: BusyTime,
+    needs: MemoryNeeds,
     /// For each worker, the number of tasks and the sum of the logarithms of their run times.
     paces: BTreeMap<NodeId, (u64, f64)>,
 }
@@ -73,6 +77,7 @@ impl Tally {
             self.cpu.add(entry.cpu_us.saturating_mul(1_000) / wall_us);
         }
         self.memory.add(entry.peak_memory_bytes);
+        self.needs.add(entry.peak_memory_bytes, wall_us);
         keep_highest(&mut self.slowest, Extreme { task, value: wall_us });
         keep_highest(&mut self.largest, Extreme { task, value: entry.peak_memory_bytes });
         self.busy.add(entry);
@@ -93,6 +98,7 @@ impl Tally {
             wall_us: self.wall.distribution(),
             cpu_milli: self.cpu.distribution(),
             peak_memory_bytes: self.memory.distribution(),
+            needs: self.needs.clone(),
             slowest: self.slowest.clone(),
             largest: self.largest.clone(),
             timeline: self.busy.timeline(|it| roster.name(it), bars),

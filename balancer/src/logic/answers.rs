@@ -8,6 +8,7 @@ use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, Run
 use proto::messages::session::ErrorReply;
 use proto::messages::task::TaskRun;
 use proto::record::{Message, Record, RecordError};
+use proto::status::Verdict;
 use proto::status::{ErrorCode, FeedKind, Order};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
@@ -188,6 +189,9 @@ impl Balancer {
 
     fn on_runs_unfinished(&mut self, request: RequestId, again: &[TaskRun]) {
         let Some((worker, outcomes)) = self.lost.answered(request, again) else { return };
+        for run in again.iter().filter(|it| it.state == Verdict::Larger.to_wire()) {
+            self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
+        }
         for outcome in outcomes {
             match outcome {
                 QueriedOutcome::Final(run) => {

@@ -478,8 +478,10 @@ impl Balancer {
         let running =
             self.workers.running_counts(&self.tasks).into_iter().filter_map(|(id, count)| {
                 // Tasks may have ended since the heartbeats.
-                let task_count = count.min(self.tasks.job(id)?.busy_count());
+                let job = self.tasks.job(id)?;
+                let task_count = count.min(job.busy_count());
                 (task_count > 0).then(|| TaskRun {
+                    first_task: job.large_busy_count(job.dispatched.keys().copied()),
                     job_uuid: id.to_wire(),
                     task_count,
                     ..TaskRun::default()

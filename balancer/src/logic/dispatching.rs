@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use node::logic::network::{NetworkEffect, Peer};
+use proto::description::MemorySize;
 use proto::ids::{Epoch, NodeId};
 use proto::messages::job::JobSubmit;
 use proto::messages::task::{LocalityQuery, LocalityReply, NearRun, WorkerRequest};
@@ -115,7 +116,12 @@ impl Balancer {
     pub(super) fn wanted_by(&self, worker: NodeId, open: &[(&JobTasks, u64)]) -> u64 {
         let Some(worker) = self.workers.get(worker) else { return 0 };
         let fitting = open.iter().filter(|(job, _)| worker.fits(job));
-        fitting.map(|it| it.1).fold(u64::from(open.len() > PLANNED_JOBS), u64::saturating_add)
+        let wanted =
+            |&(job, count): &(&JobTasks, u64)| match worker.has_memory(job, MemorySize::Second) {
+                true => count,
+                false => count.min(job.waiting.open_count_of(MemorySize::First)),
+            };
+        fitting.map(wanted).fold(u64::from(open.len() > PLANNED_JOBS), u64::saturating_add)
     }
 
     fn plan_for(&mut self, now: Instant, nodes: &[NodeId], effects: &mut Vec<NetworkEffect>) {
@@ -198,36 +204,44 @@ impl Balancer {
                 PlanScope::All => None,
             }
         };
-        let waiting = self.tasks.waiting();
-        let planned = waiting.filter(|(_, job)| fits(&job.needs));
-        let planned = planned.map(|(id, job)| (id, job, self.barred(now, job)));
-        let planned = planned.filter(|(_, job, barred)| {
+        // The large tasks come first, or the small ones would keep taking their room.
+        let waiting = self.tasks.waiting().flat_map(|(id, job)| {
+            [MemorySize::Second, MemorySize::First].map(|size| (id, job, size))
+        });
+        let planned = waiting.filter(|(_, job, size)| {
+            job.waiting.open_count_of(*size) > 0 && fits(&job.needs_of(*size))
+        });
+        let planned = planned.map(|(id, job, size)| (id, job, size, self.barred(now, job, size)));
+        let planned = planned.filter(|(_, job, _, barred)| {
             workers.iter().any(|it| it.serves(job.owner) && !barred.contains(&it.worker))
                 && job.near.held_until(now).is_none()
         });
         // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
-        let planned = planned.filter_map(|(id, job, barred)| {
-            let count = job.open_count().min(usage.capacity(job));
+        let planned = planned.filter_map(|(id, job, size, barred)| {
+            let count = job.waiting.open_count_of(size).min(usage.capacity(job));
             usage.add(job, count);
-            (count > 0).then_some((id, job, count, barred))
+            (count > 0).then_some((id, job, size, count, barred))
         });
         planned
             .take(PLANNED_JOBS)
-            .map(|(id, job, pending_count, refused_by)| JobView {
+            .map(|(id, job, size, pending_count, refused_by)| JobView {
                 job: id,
+                size,
                 owner: self.tasks.owners.view(job.owner),
                 rank: self.tasks.rank(id, job),
                 priority: job.priority,
-                needs: job.needs,
+                needs: job.needs_of(size),
                 pending_count,
-                near: near(job),
+                near: near(job).filter(|_| size == MemorySize::First),
                 fetches_ahead: job.fetches_ahead,
                 busy_count: job.busy_count(),
                 served: job.served(),
-                // Do not prefetch limited tasks: one that waits at a worker would keep another from
-                // running.
-                mean_us: job.mean_us().filter(|_| job.at_most.is_empty()),
+                // Do not prefetch limited or large tasks: one that waits at a worker would keep another
+                // from running.
+                mean_us: job
+                    .mean_us()
+                    .filter(|_| job.at_most.is_empty() && size == MemorySize::First),
                 refused_by,
             })
             .collect()
@@ -242,14 +256,17 @@ impl Balancer {
         let sequence = self.attempt_sequence();
         let Some(role) = &self.role else { return };
         let Some(job) = self.tasks.job(dispatch.job) else { return };
-        let may_hand_back = self.may_hand_back(now, job, dispatch.worker);
+        let size = dispatch.size;
+        let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
+        let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
         let shunned = Some(dispatch.worker).filter(|worker| {
             job.trials.failed_on.contains_key(worker)
-                && self.has_other_taker(now, job, *worker, &self.avoided(now, job))
+                && self.has_other_taker(now, job, *worker, &self.avoided(now, job, size))
         });
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
         let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);
-        let meant = PlacementPreference { worker: dispatch.worker, machine, is_only_near, shunned };
+        let meant =
+            PlacementPreference { worker: dispatch.worker, machine, is_only_near, shunned, size };
         let (mut left, mut orders) = (dispatch.task_count, Vec::new());
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this

@@ -5,6 +5,7 @@
 //! the time from which a task counts as one.
 
 use node::logic::network::NetworkEffect;
+use proto::description::MemorySize;
 use proto::ids::{JobId, NodeId};
 use proto::messages::task::TaskRun;
 use proto::status::Order;
@@ -30,11 +31,11 @@ impl Balancer {
         let running = self.workers.get(slow).into_iter().flat_map(|it| &it.watched);
         let late = running.filter(|(task, since)| self.is_straggler(now, slow, **task, **since));
         for (id, task, attempt) in late.map(|(task, _)| *task).collect::<Vec<_>>() {
-            let Some(worker) = self.tasks.job(id).and_then(|job| self.spare(now, job, slow)) else {
-                continue;
-            };
+            let Some(job) = self.tasks.job(id) else { continue };
+            let size = job.size_of(attempt);
+            let Some(worker) = self.spare(now, job, size, slow) else { continue };
             self.tasks.again(id, &(task..task + 1), attempt);
-            let dispatch = Dispatch { worker, job: id, task_count: 1, is_only_near: false };
+            let dispatch = Dispatch { worker, job: id, size, task_count: 1, is_only_near: false };
             self.send_dispatch(now, &dispatch, effects);
             self.update_queue();
             let Some(job) = self.tasks.jobs.get_mut(&id) else { continue };
@@ -95,13 +96,19 @@ impl Balancer {
 
     /// Returns an idle worker that no waiting task needs. The machine may be what is slow, so another
     /// machine comes first.
-    fn spare(&self, now: Instant, job: &JobTasks, slow: NodeId) -> Option<NodeId> {
+    fn spare(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        size: MemorySize,
+        slow: NodeId,
+    ) -> Option<NodeId> {
         let (epoch, machine) = (self.role.as_ref()?.epoch, self.workers.get(slow)?.machine);
-        let (barred, open) = (self.barred(now, job), self.open_jobs(now));
+        let (barred, open) = (self.barred(now, job, size), self.open_jobs(now));
         let idle = self.queue.idle().filter(|it| *it != slow && !barred.contains(it));
         let views = idle.filter_map(|it| self.workers.view(it, epoch, &self.tasks));
         let spare =
-            views.filter(|it| job.can_start_on(it) && self.wanted_by(it.worker, &open) == 0);
+            views.filter(|it| job.can_start_on(it, size) && self.wanted_by(it.worker, &open) == 0);
         Some(spare.take(BATCH).min_by_key(|it| it.machine == machine)?.worker)
     }
 }

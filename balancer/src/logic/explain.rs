@@ -5,8 +5,10 @@
 
 use std::cmp::Ordering;
 
+use node::display::format_bytes;
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
 use proto::description::JobDescription;
+use proto::description::MemorySize;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
 use proto::record::{Record, RecordError, set_request_id};
@@ -119,9 +121,13 @@ impl Balancer {
         // List the workers with the most tasks first, in case there are too many to report.
         reasons.sort_by_key(|why| std::cmp::Reverse(why.task_count));
         let mut all = Vec::new();
-        for is_in_doubt in [true, false] {
+        for (is_in_doubt, size) in
+            [(true, None), (false, Some(MemorySize::First)), (false, Some(MemorySize::Second))]
+        {
             let pieces = job.waiting.within(&(0..job.task_count));
             let of_kind = pieces.iter().filter(|it| job.is_in_doubt(it.start) == is_in_doubt);
+            let of_kind =
+                of_kind.filter(|it| size.is_none_or(|size| size == job.waiting.size_of(it.start)));
             let (first, count) = of_kind.fold((u64::MAX, 0), |(first, count), piece| {
                 (piece.start.min(first), count + (piece.end - piece.start))
             });
@@ -130,11 +136,14 @@ impl Balancer {
                 all.extend(self.explain_waiting(now, id, job, is_in_doubt, &next));
             }
         }
-        let avoided = self.avoided(now, job).into_iter().map(|(subject, why)| TaskReason {
-            subject,
-            text: why.to_string(),
-            ..TaskReason::new(Reason::Avoided, 0, 0)
-        });
+        let avoided =
+            self.avoided(now, job, MemorySize::First).into_iter().map(|(subject, why)| {
+                TaskReason {
+                    subject,
+                    text: why.to_string(),
+                    ..TaskReason::new(Reason::Avoided, 0, 0)
+                }
+            });
         all.extend(avoided.take(NAMED_WORKERS).chain(reasons));
         all
     }
@@ -197,13 +206,15 @@ impl Balancer {
         let Some((largest, _, capacity)) = self.workers.rooms().max_by_key(key) else {
             return vec![with(Reason::NoWorker)];
         };
+        let size = job.waiting.size_of(next.first_task);
+        let needs = job.needs_of(size);
         let mut large: Vec<(NodeId, WorkerState)> = self
             .workers
             .rooms()
-            .filter(|(_, _, capacity)| capacity.holds(&job.needs))
+            .filter(|(_, _, capacity)| capacity.holds(&needs))
             .map(|(node, standing, _)| (node, standing))
             .collect();
-        let timeless = Resources { time: Duration::ZERO, ..job.needs };
+        let timeless = Resources { time: Duration::ZERO, ..needs };
         if large.is_empty()
             && self.workers.rooms().any(|(_, _, capacity)| capacity.holds(&timeless))
         {
@@ -214,7 +225,13 @@ impl Balancer {
         }
         if large.is_empty() {
             let Resources { cpu_milli, memory_bytes, .. } = capacity;
-            let text = format!("{}{}", Capacity { cpu_milli, memory_bytes }, resources_of(job));
+            let mut text = format!("{}{}", Capacity { cpu_milli, memory_bytes }, resources_of(job));
+            if size == MemorySize::Second {
+                text += &format!(
+                    "; the first size of --mem was too small, and the second is {}",
+                    format_bytes(needs.memory_bytes)
+                );
+            }
             let too_large = with(Reason::TooLarge);
             return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];
         }
@@ -230,7 +247,7 @@ impl Balancer {
         if large.is_empty() {
             return vec![TaskReason { number, ..with(Reason::NoFolder) }];
         }
-        let barred = self.barred(now, job);
+        let barred = self.barred(now, job, size);
         large.retain(|(node, _)| !barred.contains(node));
         let mut reasons = Vec::new();
         let mut full =
@@ -254,7 +271,7 @@ impl Balancer {
         if before > 0 {
             reasons.push(TaskReason { number: before, ..with(Reason::Behind) });
         }
-        if views.iter().all(|view| view.startable_count(&job.needs) == 0) {
+        if views.iter().all(|view| view.startable_count(&needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
             let equals = self.competing_jobs(id, job).filter(|(order, _)| order.is_eq()).count();
             let text = match equals {

@@ -174,7 +174,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {
-            let time = options.time_request.or(description.time_limit).unwrap_or_default();
+            let time = options.needed_time(description.time_limit);
             let cpu_milli = u64::from(description.cpu_milli);
             let resources = description.resources.iter();
             let resources = Amounts::of(resources.map(|(name, it)| ResourceAmount::new(name, *it)));
@@ -201,6 +201,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         priority: item.priority,
         is_held: item.is_held == 1,
         needs,
+        second_memory_bytes: options.second_memory_bytes,
         has_inputs,
         fetches_ahead,
         source,

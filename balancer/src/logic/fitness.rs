@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use node::logic::pace::paced;
+use proto::description::MemorySize;
 use proto::ids::{JobId, NodeId};
 use proto::time::{Duration, Instant};
 
@@ -116,8 +117,13 @@ impl Balancer {
     }
 
     /// Returns the workers that get none of the job's tasks.
-    pub(super) fn avoided(&self, now: Instant, job: &JobTasks) -> BTreeMap<NodeId, Avoidance> {
-        let mut avoided = self.unfit(now, job);
+    pub(super) fn avoided(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        size: MemorySize,
+    ) -> BTreeMap<NodeId, Avoidance> {
+        let mut avoided = self.unfit(now, job, size);
         let mut old = self.workers.older_than(job.format).peekable();
         let reads = |(worker, _)| self.workers.reads(worker, job.format);
         if old.peek().is_some()
@@ -129,10 +135,10 @@ impl Balancer {
     }
 
     /// Returns the workers that are avoided because of their failures.
-    fn unfit(&self, now: Instant, job: &JobTasks) -> BTreeMap<NodeId, Avoidance> {
+    fn unfit(&self, now: Instant, job: &JobTasks, size: MemorySize) -> BTreeMap<NodeId, Avoidance> {
         let mut avoided: BTreeMap<NodeId, Avoidance> =
             job.trials.unable(now).map(|it| (it, Avoidance::CannotStart)).collect();
-        if !avoided.is_empty() && !self.has_taker(now, job, |it| avoided.contains_key(&it)) {
+        if !avoided.is_empty() && !self.has_taker(now, job, size, |it| avoided.contains_key(&it)) {
             return BTreeMap::new();
         }
         let running = job.dispatched.values().filter(|it| it.stage == DispatchState::Busy);
@@ -142,17 +148,23 @@ impl Balancer {
         let aside = self.streaks.0.iter().filter(|(_, it)| it.is_set_aside(now));
         sick.extend(aside.map(|(worker, _)| (*worker, Avoidance::SetAside)));
         let is_out = |it| avoided.contains_key(&it) || sick.contains_key(&it);
-        if !sick.is_empty() && self.has_taker(now, job, is_out) {
+        if !sick.is_empty() && self.has_taker(now, job, size, is_out) {
             avoided.append(&mut sick);
         }
         avoided
     }
 
     /// Returns the workers to which the plan must give none of the job's tasks.
-    pub(super) fn barred(&self, now: Instant, job: &JobTasks) -> BTreeSet<NodeId> {
-        let avoided = self.avoided(now, job);
+    pub(super) fn barred(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        size: MemorySize,
+    ) -> BTreeSet<NodeId> {
+        let avoided = self.avoided(now, job, size);
         let has_failed_all = job.trials.failed_on.iter().filter(|(worker, tasks)| {
-            job.waiting.open_count_in(tasks) == job.open_count()
+            size == MemorySize::First
+                && job.waiting.open_count_in(tasks) == job.waiting.open_count_of(size)
                 && self.has_other_taker(now, job, **worker, &avoided)
         });
         let has_failed_all = has_failed_all.map(|(worker, _)| worker);
@@ -167,15 +179,21 @@ impl Balancer {
         worker: NodeId,
         avoided: &BTreeMap<NodeId, Avoidance>,
     ) -> bool {
-        self.has_taker(now, job, |it| {
+        self.has_taker(now, job, MemorySize::First, |it| {
             it == worker || avoided.contains_key(&it) || self.workers.keeps_refusing(it)
         })
     }
 
     /// Returns true if a worker other than `worker` may be able to start the job's tasks.
-    pub(super) fn may_hand_back(&self, now: Instant, job: &JobTasks, worker: NodeId) -> bool {
+    pub(super) fn may_hand_back(
+        &self,
+        now: Instant,
+        job: &JobTasks,
+        size: MemorySize,
+        worker: NodeId,
+    ) -> bool {
         let unable: BTreeSet<NodeId> = job.trials.unable(now).collect();
-        self.has_taker(now, job, |it| it == worker || unable.contains(&it))
+        self.has_taker(now, job, size, |it| it == worker || unable.contains(&it))
     }
 
     /// Returns true if a worker that is not left out fits the job. One that is away for a moment
@@ -184,10 +202,13 @@ impl Balancer {
         &self,
         now: Instant,
         job: &JobTasks,
+        size: MemorySize,
         is_left_out: impl Fn(NodeId) -> bool,
     ) -> bool {
         self.workers.fitting(now, job).any(|(worker, is_present)| {
             !is_left_out(worker)
+                && (size == MemorySize::First
+                    || self.workers.get(worker).is_some_and(|it| it.has_memory(job, size)))
                 && self.workers.reads(worker, job.format)
                 && !job.refused_by.contains(&worker)
                 && (is_present || job.trials.has_succeeded(worker))

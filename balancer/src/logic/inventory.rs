@@ -77,6 +77,10 @@ impl Balancer {
                             self.tasks.settle_final(run.job_uuid.into(), &range_of(run));
                         }
                         Some(Verdict::Again) => self.on_retry(worker, run),
+                        Some(Verdict::Larger) => {
+                            self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
+                            self.on_again(run);
+                        }
                         None => {}
                     }
                 }
@@ -293,6 +297,8 @@ impl Balancer {
             let Some(job) = self.tasks.jobs.get_mut(&id) else { continue };
             let end = match TaskState::from_wire(run.state) {
                 Some(TaskState::Done) => RunEnd::Done,
+                // The task needs more memory, which says nothing about its worker.
+                Some(TaskState::Queued) => continue,
                 Some(TaskState::Returned) if free.cannot_start == 1 => RunEnd::NotStarted,
                 Some(TaskState::Returned) => {
                     job.refused_by.insert(worker);

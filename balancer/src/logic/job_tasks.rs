@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::access::OwnerId;
+use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Instant;
 
-use super::dispatched_runs::DispatchedRun;
+use super::dispatched_runs::{DispatchState, DispatchedRun};
 use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
 use super::owners::Place;
@@ -32,6 +33,8 @@ pub struct GrantedJob<'a> {
     pub is_held: bool,
     /// The needs of one task.
     pub needs: Resources,
+    /// The memory of a task that has exceeded those needs, or 0.
+    pub second_memory_bytes: u64,
     /// True if the tasks read inputs from storage or use registers.
     pub has_inputs: bool,
     /// True if each task has inputs of its own, which a worker can fetch while the task waits.
@@ -69,6 +72,8 @@ pub struct JobTasks {
     pub is_held: bool,
     /// The needs of one task.
     pub needs: Resources,
+    /// The memory of a task that has exceeded those needs, or 0.
+    pub second_memory_bytes: u64,
     /// True if the tasks read inputs from storage.
     pub(super) has_inputs: bool,
     /// See [`GrantedJob`].
@@ -127,6 +132,7 @@ impl JobTasks {
             priority: job.priority,
             is_held: job.is_held,
             needs: job.needs,
+            second_memory_bytes: job.second_memory_bytes,
             has_inputs: job.has_inputs && job.source.is_none(),
             // A limited task that waits at a worker would keep another from running.
             fetches_ahead: job.fetches_ahead && job.at_most.is_empty(),
@@ -199,12 +205,39 @@ impl JobTasks {
         }
     }
 
-    /// Returns true if the worker has room for a task of this job now.
-    pub(super) fn can_start_on(&self, worker: &WorkerView) -> bool {
-        worker.capacity.holds(&self.needs)
+    /// Returns the needs of an attempt of this size.
+    pub(super) fn needs_of(&self, size: MemorySize) -> Resources {
+        match size {
+            MemorySize::First => self.needs,
+            MemorySize::Second => {
+                Resources { memory_bytes: self.second_memory_bytes, ..self.needs }
+            }
+        }
+    }
+
+    pub(super) fn size_of(&self, attempt: u64) -> MemorySize {
+        if self.second_memory_bytes == 0 { MemorySize::First } else { MemorySize::of(attempt) }
+    }
+
+    /// Counts the busy tasks of the second size in the dispatched runs that begin with these tasks.
+    pub(super) fn large_busy_count(&self, firsts: impl Iterator<Item = u64>) -> u64 {
+        if self.second_memory_bytes == 0 {
+            return 0;
+        }
+        let runs = firsts.filter_map(|first| self.dispatched.get_key_value(&first));
+        let large = runs.filter(|(_, it)| {
+            it.stage == DispatchState::Busy && self.size_of(it.attempt) == MemorySize::Second
+        });
+        large.map(|(first, it)| it.end - first).sum()
+    }
+
+    /// Returns true if the worker has room for an attempt of this size now.
+    pub(super) fn can_start_on(&self, worker: &WorkerView, size: MemorySize) -> bool {
+        let needs = self.needs_of(size);
+        worker.capacity.holds(&needs)
             && worker.serves(self.owner)
             && !self.refused_by.contains(&worker.worker)
-            && worker.startable_count(&self.needs) > 0
+            && worker.startable_count(&needs) > 0
     }
 
     /// Returns the tasks whose input locations should be requested from a worker now.
@@ -219,6 +252,9 @@ impl JobTasks {
         limit: u64,
         from: PlacementPreference,
     ) -> Option<(Range<u64>, Locality)> {
+        if from.size == MemorySize::Second {
+            return Some((self.waiting.take_large(limit)?, Locality::Any));
+        }
         let failed = from.shunned.and_then(|worker| self.trials.failed_on.get(&worker));
         let hidden = failed.map(|tasks| self.waiting.take_open(tasks)).unwrap_or_default();
         let taken = self.take_nearest(limit, from);
@@ -271,6 +307,7 @@ pub(super) struct PlacementPreference {
     pub(super) is_only_near: bool,
     /// The worker, if it must not get the tasks that last failed on it.
     pub(super) shunned: Option<NodeId>,
+    pub(super) size: MemorySize,
 }
 
 impl JobTasks {

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use proto::access::OwnerId;
-use proto::description::ALL_CPUS;
+use proto::description::{ALL_CPUS, MemorySize};
 use proto::ids::{JobId, MachineId, NodeId};
 use proto::time::Duration;
 
@@ -211,10 +211,11 @@ pub fn task_load(needs: &Resources, mean_us: Option<f64>) -> u64 {
     time_us.saturating_mul(cpu_milli) / 1_000
 }
 
-/// The planner's view of a job with waiting tasks.
+/// The planner's view of the waiting tasks of a job that have one size of memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobView {
     pub job: JobId,
+    pub size: MemorySize,
     pub owner: OwnerView,
     /// The job's priority across owners.
     pub rank: i32,
@@ -244,6 +245,7 @@ pub struct JobView {
 pub struct Dispatch {
     pub worker: NodeId,
     pub job: JobId,
+    pub size: MemorySize,
     /// The number of tasks.
     pub task_count: u64,
     /// True if only tasks with most of their inputs on the worker's machine may be dispatched.
@@ -290,7 +292,13 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         }
         let worker = &mut workers[at];
         let is_only_near = near.is_some();
-        dispatches.push(Dispatch { worker: worker.worker, job: job.job, task_count, is_only_near });
+        dispatches.push(Dispatch {
+            worker: worker.worker,
+            job: job.job,
+            size: job.size,
+            task_count,
+            is_only_near,
+        });
         if let Some(near) = &mut job.near {
             for site in sites {
                 near.entry(site).and_modify(|left| *left -= task_count);
@@ -379,6 +387,7 @@ mod tests {
         let needs = Resources::new(1000, 0);
         JobView {
             job: JobId(id),
+            size: MemorySize::First,
             owner: OwnerView { weight: 1.0, ..OwnerView::default() },
             rank: 0,
             priority: 0,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use node::logic::network::{NetworkEffect, Peer};
 use node::logic::pace::paced;
+use proto::description::MemorySize;
 use proto::ids::JobId;
 use proto::messages::task::{TaskRecall, TaskRun};
 use proto::record::encode;
@@ -74,8 +75,10 @@ impl Balancer {
     /// to the same worker.
     fn is_movable(&self, now: Instant, job: JobId, idle: &[WorkerView]) -> bool {
         let Some(job) = self.tasks.job(job) else { return false };
-        let avoided = self.avoided(now, job);
-        idle.iter().any(|view| job.can_start_on(view) && !avoided.contains_key(&view.worker))
+        let avoided = self.avoided(now, job, MemorySize::First);
+        idle.iter().any(|view| {
+            job.can_start_on(view, MemorySize::First) && !avoided.contains_key(&view.worker)
+        })
     }
 
     /// Returns up to `wanted` of the movable tasks that a worker got last.

@@ -4,6 +4,7 @@
 //! it. The others are the questions of transfers, for which a submission waits.
 
 use node::logic::network::NetworkEffect;
+use proto::description::MemorySize;
 use proto::time::Instant;
 
 use super::balancer::Balancer;
@@ -15,7 +16,7 @@ impl Balancer {
         for id in std::mem::take(&mut self.tasks.questions) {
             let Some(job) = self.tasks.job(id) else { continue };
             if job.open_count() > 0 && !job.is_held {
-                let barred = self.barred(now, job);
+                let barred = self.barred(now, job, MemorySize::First);
                 let takers = self.workers.fitting(now, job).map(|it| it.0).filter(|it| {
                     // An older worker would queue it behind its tasks.
                     self.workers.reads(*it, 4)
@@ -25,7 +26,13 @@ impl Balancer {
                 if let Some(worker) = takers.min_by_key(|it| it.0 ^ id.0) {
                     self.send_dispatch(
                         now,
-                        &Dispatch { worker, job: id, task_count: 1, is_only_near: false },
+                        &Dispatch {
+                            worker,
+                            job: id,
+                            size: MemorySize::First,
+                            task_count: 1,
+                            is_only_near: false,
+                        },
                         effects,
                     );
                 }
@@ -41,7 +48,13 @@ impl Balancer {
         }
         // Each attempt of the masters has a new UUID, so a bad worker does not get them all.
         if let Some(worker) = self.workers.walker(role.epoch, job.0) {
-            let dispatch = Dispatch { worker, job, task_count: 1, is_only_near: false };
+            let dispatch = Dispatch {
+                worker,
+                job,
+                size: MemorySize::First,
+                task_count: 1,
+                is_only_near: false,
+            };
             self.send_dispatch(now, &dispatch, effects);
         }
     }

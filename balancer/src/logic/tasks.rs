@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
@@ -388,10 +389,17 @@ impl Tasks {
         for (piece, _) in dispatching.job.overlaps(&range) {
             dispatching.take_piece(&piece);
         }
-        dispatching.job.waiting.remove(&range);
+        dispatching.job.waiting.settle(&range);
         // Also remember tasks that have not been granted yet, so that they stay settled.
         dispatching.job.granted.insert(range);
         self.note_waiting(id);
+    }
+
+    /// Gives the second size of memory to all further attempts of these tasks.
+    pub fn enlarge(&mut self, id: JobId, range: &Range<u64>) {
+        if let Some(job) = self.jobs.get_mut(&id).filter(|it| it.second_memory_bytes > 0) {
+            job.waiting.enlarge(job.clip(range));
+        }
     }
 
     /// Requeues tasks of this attempt, unless they have a later attempt, a busy older one, or an
@@ -422,6 +430,9 @@ impl Tasks {
         for (piece, dispatched) in dispatching.job.overlaps(range) {
             if is_meant(&dispatched) {
                 dispatching.take_piece(&piece);
+                if dispatching.job.size_of(dispatched.attempt) == MemorySize::Second {
+                    dispatching.job.waiting.enlarge(piece.clone());
+                }
                 let JobTasks { cancelled, waiting, .. } = dispatching.job;
                 cancelled.missing(&piece).into_iter().for_each(|wanted| waiting.open(wanted));
                 is_any = true;
@@ -550,7 +561,13 @@ impl Tasks {
         for (id, count) in self.index.busy_of(worker) {
             let Some(job) = self.jobs.get(&id) else { continue };
             load.0 += count;
-            load.1 = load.1.plus(&job.needs.times(count));
+            let large = job.large_busy_count(
+                self.index.runs_of(worker).filter(|it| it.0 == id).map(|it| it.1),
+            );
+            load.1 = load.1.plus(&job.needs.times(count - large));
+            if large > 0 {
+                load.1 = load.1.plus(&job.needs_of(MemorySize::Second).times(large));
+            }
             // A task of unknown duration may fill a slot for the whole prefetch window.
             let mean_us = job.mean_us.map(|it| planned_us(it, job.fetches_ahead));
             let mean_us = mean_us.unwrap_or(WINDOW.as_micros() as f64);

@@ -4,13 +4,18 @@
 
 use std::ops::Range;
 
+use proto::description::MemorySize;
+
 use super::ranges::Ranges;
 
 /// The waiting tasks of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiting {
-    /// The tasks that may be dispatched.
+    /// The tasks that may be dispatched with the first size of memory, and with the second.
     open: Ranges,
+    open_large: Ranges,
+    /// All tasks that need the second size, also those that do not wait.
+    large: Ranges,
     /// The tasks in doubt: an earlier primary may have dispatched them.
     in_doubt: Ranges,
 }
@@ -18,12 +23,38 @@ pub(super) struct Waiting {
 impl Waiting {
     /// Returns the number of tasks that may be dispatched.
     pub(super) fn open_count(&self) -> u64 {
-        self.open.count()
+        self.open.count() + self.open_large.count()
+    }
+
+    /// Returns the number of those that have this size.
+    pub(super) fn open_count_of(&self, size: MemorySize) -> u64 {
+        match size {
+            MemorySize::First => self.open.count(),
+            MemorySize::Second => self.open_large.count(),
+        }
+    }
+
+    /// Returns the size of a task's next attempt.
+    pub(super) fn size_of(&self, task: u64) -> MemorySize {
+        if self.large.contains(task) { MemorySize::Second } else { MemorySize::First }
+    }
+
+    /// Gives the second size to all further attempts of these tasks.
+    pub(super) fn enlarge(&mut self, range: Range<u64>) {
+        self.open.within(&range).into_iter().for_each(|piece| self.open_large.insert(piece));
+        self.open.remove(range.clone());
+        self.large.insert(range);
+    }
+
+    /// Forgets tasks that have an outcome.
+    pub(super) fn settle(&mut self, range: &Range<u64>) {
+        self.remove(range);
+        self.large.remove(range.clone());
     }
 
     /// Returns the number of waiting tasks.
     pub(super) fn count(&self) -> u64 {
-        self.open.count() + self.in_doubt.count()
+        self.open_count() + self.in_doubt.count()
     }
 
     /// Returns the number of tasks in doubt.
@@ -36,12 +67,12 @@ impl Waiting {
     }
 
     pub(super) fn contains(&self, task: u64) -> bool {
-        [&self.open, &self.in_doubt].iter().any(|set| set.contains(task))
+        [&self.open, &self.open_large, &self.in_doubt].iter().any(|set| set.contains(task))
     }
 
     /// Returns the waiting parts of `range`, in order.
     pub(super) fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
-        let sets = [&self.open, &self.in_doubt];
+        let sets = [&self.open, &self.open_large, &self.in_doubt];
         let mut pieces: Vec<Range<u64>> = sets.iter().flat_map(|set| set.within(range)).collect();
         pieces.sort_by_key(|piece| piece.start);
         pieces
@@ -49,14 +80,22 @@ impl Waiting {
 
     /// Removes `range` from all sets.
     pub(super) fn remove(&mut self, range: &Range<u64>) {
-        for set in [&mut self.open, &mut self.in_doubt] {
+        for set in [&mut self.open, &mut self.open_large, &mut self.in_doubt] {
             set.remove(range.clone());
         }
     }
 
     /// Adds `range`, which must not be waiting yet, as dispatchable.
     pub(super) fn open(&mut self, range: Range<u64>) {
+        let large = self.large.within(&range);
         self.open.insert(range);
+        large.into_iter().for_each(|piece| self.enlarge(piece));
+    }
+
+    /// Takes the first dispatchable tasks of the second size, at most `limit`. All other ways to take or
+    /// find dispatchable tasks see only the first size.
+    pub(super) fn take_large(&mut self, limit: u64) -> Option<Range<u64>> {
+        self.open_large.take_first(limit)
     }
 
     /// Takes the first dispatchable tasks, at most `limit`.
@@ -106,7 +145,7 @@ impl Waiting {
 
     /// Panics if a task is in two sets.
     pub(super) fn check_invariants(&self) {
-        for range in self.in_doubt.iter() {
+        for range in self.in_doubt.iter().chain(self.large.iter()) {
             assert!(self.open.within(&range).is_empty(), "a task waits twice");
         }
     }

@@ -11,6 +11,7 @@ use node::logic::network::{Inbound, NetworkEffect, Peer};
 use node::logic::pace::Stretch;
 use proto::access::OwnerId;
 use proto::description::DEFAULT_CPU_MILLI;
+use proto::description::MemorySize;
 use proto::ids::{Epoch, Incarnation, JobId, MachineId, NodeId};
 use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::encode;
@@ -111,6 +112,11 @@ impl Worker {
     /// Returns true if the worker is large enough for the job and serves its owner.
     pub(super) fn fits(&self, job: &JobTasks) -> bool {
         self.slot_count > 0 && self.capacity.holds(&job.needs) && self.owner.serves(job.owner)
+    }
+
+    /// Returns true if the worker has the memory for an attempt of this size.
+    pub(super) fn has_memory(&self, job: &JobTasks, size: MemorySize) -> bool {
+        self.capacity.memory_bytes >= job.needs_of(size).memory_bytes
     }
 
     /// Builds an unsolicited heartbeat reply, which carries the epoch and orders.
@@ -704,6 +710,7 @@ mod tests {
     /// Returns how many 1 ms tasks the worker gets.
     fn dispatched(worker: WorkerView) -> u64 {
         let job = JobView {
+            size: Default::default(),
             owner: Default::default(),
             rank: 0,
             job: JobId(7),

@@ -50,10 +50,15 @@ fn text(shown: &Plan) -> String {
     lines.extend(shown.registers.iter().map(|address| ("register", address.to_string())));
     lines.extend(shown.outputs.iter().map(|pattern| ("output", pattern.clone())));
     lines.extend(shown.environment.iter().map(|(name, value)| ("env", format!("{name}={value}"))));
+    let others = shown.options.words();
+    let sizes = others.iter().find(|it| it.0 == "mem");
     let or_none = |limit: Option<String>| limit.unwrap_or_else(|| "no limit".to_owned());
     lines.extend([
         ("cpus", if shown.cpus == 0.0 { "all".to_owned() } else { shown.cpus.to_string() }),
-        ("memory", or_none(shown.memory_bytes.map(|it| format!("{it} bytes")))),
+        (
+            "memory",
+            or_none(sizes.map(|it| format!("{} bytes", it.1.replace(',', " bytes, then ")))),
+        ),
         ("time", or_none(shown.time_limit.map(|it| format!("{} s per attempt", it.as_secs_f64())))),
         ("retries", shown.retries.to_string()),
         ("crashes", format!("at most {} per task", shown.max_crashes)),
@@ -89,7 +94,6 @@ fn text(shown: &Plan) -> String {
     if shown.writable_inputs {
         lines.push(("inputs", "each task may modify its own copy".to_owned()));
     }
-    let others = shown.options.words();
     let others = others.iter().filter(|(flag, _)| !IN_WORDS.contains(&flag.as_str()));
     lines.extend(others.map(|(flag, value)| (flag.as_str(), value.clone())));
     let upload = match shown.upload_files {

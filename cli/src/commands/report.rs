@@ -68,6 +68,7 @@ fn failures(report: &Report) -> String {
                 message.tasks, message.task
             );
         }
+        text.extend(group.debug.as_ref().map(|line| format!("  try it here: {line}\n")));
         text
     };
     report.failures.iter().map(group).collect()
@@ -115,7 +116,11 @@ fn usage(Report { status, description, usage, .. }: &Report) -> String {
         "memory",
         &usage.peak_memory_bytes,
         &format_bytes,
-        description.memory_bytes.map(format_bytes),
+        description.memory_bytes.map(|first| {
+            let second =
+                description.second_memory_bytes.map(|it| format!(", then {}", format_bytes(it)));
+            format_bytes(first) + &second.unwrap_or_default()
+        }),
     );
     row(
         "CPUs",

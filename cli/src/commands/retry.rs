@@ -25,7 +25,7 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
         (false, true) => (Retry::cancelled(), "cancelled"),
         (_, false) => (Retry::failed(), "failed"),
     };
-    retry.written_by(FrontEnd::Flags).limits(&flags.limits);
+    retry.written_by(FrontEnd::Flags).limits(&flags.limits).fresh(flags.fresh);
     if let Some(name) = &flags.name {
         retry.name(name);
     }

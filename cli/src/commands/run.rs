@@ -5,9 +5,9 @@ use launch::{dev, hosts, pool, serve};
 use terminal::failure::Failure;
 
 use super::{
-    access, accounting, change, check, cluster, completion, config, dashboard, df, doctor, drain,
-    events, explain, files, follow, health, invitations, jobs, kv, lock, logs, mount, names, nodes,
-    probe, progress, register, report, retry, ring_change, submit, tasks, top,
+    access, accounting, change, check, checkpoint, cluster, completion, config, dashboard, debug,
+    df, doctor, drain, events, explain, files, follow, health, invitations, jobs, kv, lock, logs,
+    mount, names, nodes, probe, progress, register, report, retry, ring_change, submit, tasks, top,
 };
 use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
@@ -38,6 +38,8 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Dashboard(flags) => dashboard::run(&flags),
         Command::Top(flags) => top::run(&flags),
         Command::Events(flags) => events::run(&flags),
+        Command::Checkpoint(flags) => checkpoint::run(&flags),
+        Command::Debug(flags) => debug::run(&flags),
         Command::Progress(flags) => progress::run(&flags),
         Command::Cancel(flags) => jobs::cancel(&flags),
         Command::Hold(flags) => change::hold(&flags),

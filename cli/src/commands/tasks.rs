@@ -3,9 +3,10 @@
 use std::time::UNIX_EPOCH;
 
 use node::clock::time_of_day;
+use node::display::{format_bytes, span};
 use node::text::first_few;
 use remuda::blocking::Job;
-use remuda::view::{TaskRun, TaskState};
+use remuda::view::{Checkpoint, TaskRun, TaskState};
 use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::human::Table;
@@ -28,10 +29,12 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
     }
     let state = STATES.into_iter().find(|it| flags.state.as_deref() == Some(it.name()));
     let state = state.or(flags.failed.then_some(TaskState::Failed));
-    let runs = job.tasks(state)?;
+    let mut runs = job.tasks(state)?;
     if flags.listing.json {
         return json::print(&runs);
     }
+    let checkpoints =
+        Vec::from_iter(runs.iter_mut().flat_map(|it| std::mem::take(&mut it.checkpoints)));
     let is_short = runs.iter().map(|it| it.task_count).sum::<u64>() <= SINGLE_TASKS;
     let runs = if state.is_some() || is_short {
         runs.into_iter().flat_map(by_row).collect()
@@ -39,6 +42,13 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
         runs
     };
     output::print(&table(runs))?;
+    if !checkpoints.is_empty() {
+        let mut table = Table::new(&["task", "checkpoint", "size", "address"]);
+        for it in checkpoints {
+            table.row(vec![it.task.to_string(), age(&it), format_bytes(it.size_bytes), it.address]);
+        }
+        output::print(&format!("\n{}", table.render()))?;
+    }
     if state.is_none_or(|it| it == TaskState::Queued)
         && let count @ 1.. = job.status()?.running
     {
@@ -48,6 +58,10 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+fn age(checkpoint: &Checkpoint) -> String {
+    format!("{} ago", span(proto::time::Duration::from_std(checkpoint.age)))
 }
 
 /// Gives each task that has a row a run of its own. Mere numbers stay together.
@@ -125,7 +139,16 @@ fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
     if as_json {
         return json::print(&running.tasks);
     }
-    let mut table = Table::new(&["task", "worker", "runs for", "progress", "text", "row"]);
+    let mut table = Table::new(&[
+        "task",
+        "worker",
+        "runs for",
+        "progress",
+        "text",
+        "row",
+        "memory limit",
+        "checkpoint",
+    ]);
     let now = UNIX_EPOCH + time_of_day().to_std();
     for it in running.tasks {
         // Clock skew between machines can put the start in the future.
@@ -138,6 +161,8 @@ fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
             progress.unwrap_or_default(),
             it.text,
             it.row.unwrap_or_default(),
+            it.memory_limit_bytes.map(format_bytes).unwrap_or_default(),
+            it.checkpoint.as_ref().map(age).unwrap_or_default(),
         ]);
     }
     output::print(&table.without_empty_from(5).render())

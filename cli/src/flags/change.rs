@@ -79,6 +79,9 @@ pub(crate) struct Retry {
     /// Only the tasks whose program ended with this exit code; -9 stands for signal 9
     #[arg(long, value_name = "CODE", allow_negative_numbers = true)]
     pub(crate) exit_code: Option<i32>,
+    /// Start from nothing, and not from the tasks' checkpoints
+    #[arg(long)]
+    pub(crate) fresh: bool,
     /// Name of the new job [default: name of the old job]
     #[arg(long)]
     pub(crate) name: Option<String>,

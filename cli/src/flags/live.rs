@@ -45,3 +45,17 @@ pub(crate) struct Progress {
     /// Text to show with it
     pub(crate) text: Vec<String>,
 }
+
+/// `remuda checkpoint`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Call this inside a task of a job with --checkpoint, whenever its files are \
+                consistent. It saves the working folder, the outputs and both streams, and returns when \
+                that is recorded. Within the job's interval it returns at once, unless the task is about \
+                to be stopped."
+)]
+pub(crate) struct Checkpoint {
+    /// Save even if the interval has not passed
+    #[arg(long)]
+    pub(crate) now: bool,
+}

@@ -17,8 +17,9 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
     (
         "Monitor jobs",
-        &["jobs", "status", "tasks", "logs", "explain", "report", "accounting", "progress"],
+        &["jobs", "status", "tasks", "logs", "explain", "report", "accounting", "debug"],
     ),
+    ("Inside a task", &["progress", "checkpoint"]),
     ("Files and results", &["put", "get", "results", "cat", "ls", "rm", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
     (

@@ -1,4 +1,6 @@
-//! The flags of `remuda explain` and `remuda accounting`.
+//! The flags of `remuda explain`, `remuda debug` and `remuda accounting`.
+
+use std::path::PathBuf;
 
 use clap::Args;
 use proto::limits::TASKS_PER_JOB;
@@ -18,6 +20,32 @@ pub(crate) struct Explain {
     pub(crate) task: Option<u64>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
+}
+
+/// `remuda debug`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The task gets its folder, inputs, variables and image, as on a worker. Nothing \
+                is recorded in the cluster. The exit code is that of the shell or of the task."
+)]
+pub(crate) struct DebugTask {
+    /// A job, and the index of one of its tasks from 0, as in align/17
+    #[arg(value_name = "JOB/TASK")]
+    pub(crate) task: String,
+    /// Run the task's command instead of a shell
+    #[arg(long)]
+    pub(crate) run: bool,
+    /// Rebuild it in this new or empty folder, and keep its files there [default: a temporary one]
+    #[arg(long, value_name = "FOLDER")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Start from nothing, and not from the task's checkpoint
+    #[arg(long)]
+    pub(crate) fresh: bool,
+    /// Allow a job of another owner; its code runs as you, beside your key
+    #[arg(long)]
+    pub(crate) trust_owner: bool,
+    #[command(flatten)]
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda accounting`.

@@ -11,6 +11,8 @@ pub struct TaskSize {
     /// Thousandths of a CPU, or [`proto::description::ALL_CPUS`].
     pub cpu_milli: u32,
     pub memory_bytes: u64,
+    /// The memory that the task gets if it exceeds `memory_bytes`, or 0.
+    pub second_memory_bytes: u64,
     /// The time that a worker must have left.
     pub time: Duration,
     pub resources: BTreeMap<String, u64>,

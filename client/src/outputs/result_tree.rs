@@ -46,10 +46,13 @@ enum Block {
 
 impl ResultTree {
     /// Builds the folder of a selection.
-    pub fn of_selection(selection: &Selection) -> Result<ResultTree, ClientError> {
+    pub fn of_selection(
+        selection: &Selection,
+        modified: ModificationTime,
+    ) -> Result<ResultTree, ClientError> {
         let mut tree = ResultTree::default();
         let mut node = |content: &OutputContent| Ok(tree.node(content, None));
-        let folder = folder_of(&selection.outputs, (Modes::ReadOnly, now()), &mut node)?;
+        let folder = folder_of(&selection.outputs, (Modes::ReadOnly, Some(modified)), &mut node)?;
         tree.with_root(&folder)
     }
 
@@ -58,10 +61,11 @@ impl ResultTree {
     pub fn of_all(
         client: &Client,
         reader: &Arc<ResultReader>,
+        modified: ModificationTime,
         cut: &mut CutStreams,
     ) -> Result<(ResultTree, Vec<u64>), ClientError> {
         let mut tree = ResultTree { reader: Some(reader.clone()), ..ResultTree::default() };
-        let (mut entries, mut tasks, modified) = (Vec::new(), Vec::new(), now());
+        let (mut entries, mut tasks, modified) = (Vec::new(), Vec::new(), Some(modified));
         client.each_result(&reader.whole(), cut, &mut |task, outputs| {
             let mut node = |content: &OutputContent| Ok(tree.node(content, Some(task)));
             let node = Node::Folder(folder_of(&outputs, (Modes::ReadOnly, modified), &mut node)?);
@@ -141,10 +145,4 @@ impl ResultTree {
 
 fn block_of(content: &[u8]) -> BlockId {
     Digest::of(BlockKind::Content, content).block_id()
-}
-
-/// Returns the time that a copy would have. With an old one, `make` and `cp -u` would skip new results.
-fn now() -> Option<ModificationTime> {
-    let now = node::clock::time_of_day().to_std();
-    Some(ModificationTime { seconds: now.as_secs().cast_signed(), nanoseconds: now.subsec_nanos() })
 }

@@ -66,6 +66,12 @@ impl Client {
                 return Ok(equal((newest.id(), Some(newest.summary())), notes));
             }
         }
+        if let Some(newest) =
+            old.first().map(Lineage::id).filter(|_| full.options().checkpoint.is_some())
+            && !self.checkpoints(newest, 0..u64::MAX)?.is_empty()
+        {
+            notes.push(format!("a new job takes no checkpoints; to go on from them, use `remuda retry --failed --cancelled {newest}`"));
+        }
         let fresh = old.last().filter(|it| it.parts()[0].entry.may_reuse == 0).map(Lineage::id);
         let series = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
         old.truncate(COMPARED_JOBS);

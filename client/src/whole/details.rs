@@ -18,6 +18,7 @@ pub(super) struct Details {
     pub(super) noticed: Vec<Range<u64>>,
     pub(super) retried: Vec<Range<u64>>,
     overtaken: Vec<Range<u64>>,
+    largest_memory_bytes: u64,
 }
 
 impl Client {
@@ -29,12 +30,25 @@ impl Client {
         let job_uuid = job.to_wire();
         let query = DetailQuery { job_uuid, first_overtaken, ..DetailQuery::default() };
         let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Details::default()) };
-        let (_, [labels, trouble, noticed, retried, overtaken]) =
+        let (details, [labels, trouble, noticed, retried, overtaken]) =
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let [noticed, retried, overtaken] = [noticed, retried, overtaken]
             .map(|it| items_of(it).unwrap_or_default().iter().map(TaskRange::tasks).collect());
         let (labels, trouble) = (Labels::decode(labels), trouble.to_vec());
-        Ok(Details { labels, trouble, noticed, retried, overtaken })
+        Ok(Details {
+            labels,
+            trouble,
+            noticed,
+            retried,
+            overtaken,
+            largest_memory_bytes: details.largest_memory_bytes,
+        })
+    }
+
+    /// Returns the most memory that a worker has, for an unfinished job with two sizes. Otherwise, and
+    /// without a worker, returns 0.
+    pub fn largest_memory_bytes(&self, job: JobId) -> Result<u64, ClientError> {
+        Ok(self.details(job)?.largest_memory_bytes)
     }
 
     /// Returns the done tasks of a part that another open part had done before.

@@ -5,7 +5,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use proto::description::{
-    IN_START_FOLDER, Input, PROGRAM_VARIABLE, Program, Runtime, Start, THREADS_VARIABLE,
+    FullDescription, IN_START_FOLDER, Input, JobDescription, Options, PROGRAM_VARIABLE, Program,
+    Runtime, Start, THREADS_VARIABLE,
 };
 use proto::ids::{FileId, JobId};
 
@@ -66,11 +67,45 @@ impl Client {
 
     fn version(&self, job: JobId) -> Result<Version, ClientError> {
         let (full, script) = self.describe_fully(job)?;
-        let (options, mut all) = (full.options(), self.whole_description(full.description)?);
+        let (options, all) = (full.options(), self.whole_description(full.description)?);
+        let program_in_place = self.labels(job)?.program_in_place;
+        Ok(Version { program_in_place, ..Version::of(all, options, &script)? })
+    }
+}
+
+/// Returns a digest of all that a retry must keep if its tasks are to go on from checkpoints. `job` is the
+/// whole description.
+pub fn checkpoint_version(
+    job: &JobDescription,
+    options: &Options,
+    script: &[u8],
+) -> Result<FileId, ClientError> {
+    let Version { command, variables, inputs, start, .. } =
+        Version::of(job.clone(), options.clone(), script)?;
+    // The pickles of equal calls differ. A retry with other calls has another `fresh_from`.
+    let (program, arguments) = command.unwrap_or((Program::Inline, Vec::new()));
+    let mut counted = Options::default();
+    (counted.byte_variables, counted.start, counted.fresh_from) =
+        (variables, start, options.fresh_from);
+    counted.results.clone_from(&options.results);
+    let description =
+        JobDescription { inputs, ..JobDescription::new(Runtime::Command { program, arguments }) };
+    let encoded = FullDescription::new(description, &counted)
+        .encode()
+        .map_err(|_| ClientError::OtherAnswer)?;
+    Ok(FilePlanner::plan(&encoded)?.file)
+}
+
+impl Version {
+    fn of(
+        mut all: JobDescription,
+        options: Options,
+        script: &[u8],
+    ) -> Result<Version, ClientError> {
         let command = match all.runtime {
             // A retry of many scattered tasks has its script in a file.
             Runtime::Command { program: Program::Inline, arguments } => {
-                Some((Program::File(FilePlanner::plan(&script)?.file), arguments))
+                Some((Program::File(FilePlanner::plan(script)?.file), arguments))
             }
             Runtime::Command { program, arguments } => Some((program, arguments)),
             _ => None,
@@ -84,13 +119,12 @@ impl Client {
         let mut variables: Vec<_> = variables.chain(options.byte_variables).collect();
         variables.sort();
         all.inputs.sort_by(|one, other| one.name.cmp(&other.name));
-        let program_in_place = self.labels(job)?.program_in_place;
         Ok(Version {
             command,
             variables,
             inputs: all.inputs,
             start: options.start,
-            program_in_place,
+            program_in_place: None,
         })
     }
 }

@@ -105,6 +105,8 @@ struct NewRetry {
     cause: Option<Cause>,
     /// Only tasks with this exit code.
     exit_code: Option<i32>,
+    /// Start from nothing, and not from checkpoints.
+    fresh: Option<bool>,
     /// The name of the new job. The default is that of the old one.
     name: Option<String>,
     /// The text of a repaired script.
@@ -244,13 +246,14 @@ fn rows(call: &Call, query: RowQuery) -> Result<Vec<FoundTask>> {
 }
 
 fn retry(call: &Call, WithOptions(new, limits): WithOptions<NewRetry, Limits>) -> Result<Retried> {
-    let NewRetry { job, cancelled, cause, exit_code, name, script, command, env } = new;
+    let NewRetry { job, cancelled, cause, exit_code, fresh, name, script, command, env } = new;
     let mut retry = if cancelled == Some(true) { Retry::unsuccessful() } else { Retry::failed() };
     retry.written_by(FrontEnd::Http).limits(&limits);
     retry.words(script.map(String::into_bytes), &command.unwrap_or_default());
     job.map(|it| retry.id(it));
     cause.map(|it| retry.cause(it));
     exit_code.map(|it| retry.exit_code(it));
+    retry.fresh(fresh.unwrap_or_default());
     name.map(|it| retry.name(it));
     for (name, value) in env.unwrap_or_default() {
         retry.env(name, value);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use client::logic::demand::Demand;
 use client::logic::jobs::Write;
 use client::{Client, ClientError, Lock, LockMode, LockStatus};
 use node::clock::{Clock, time_of_day};
@@ -28,6 +29,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval at which an unchanged state is written again, to show that the pool lives.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The most kinds of tasks that a pool's state lists.
+const FIRST_SIZES: usize = 100;
 
 /// The longest name of a pool. With a token, it must fit the name of a pod.
 const NAME_BYTES: usize = 30;
@@ -75,6 +79,9 @@ struct Service {
     /// The last published state, and its time.
     state: view::Pool,
     reported_at: Instant,
+    /// See [`view::Pool::first_sizes`].
+    first_sizes: Vec<u32>,
+    cluster: remuda::blocking::Cluster,
     clock: Clock,
     stop: Stop,
 }
@@ -130,7 +137,19 @@ impl Service {
         let (max, backlog, join_timeout) = (state.max, flags.backlog.into(), flags.join_timeout);
         let limits = Limits { size, max, backlog, join_timeout, idle_timeout: flags.idle_timeout };
         let (reported_at, clock) = (Instant(0), Clock::start());
-        Ok(Service { client, provider, template, limits, key, state, reported_at, clock, stop })
+        Ok(Service {
+            first_sizes: Vec::new(),
+            cluster,
+            client,
+            provider,
+            template,
+            limits,
+            key,
+            state,
+            reported_at,
+            clock,
+            stop,
+        })
     }
 
     fn run(mut self, flags: &flags::Pool) -> Result<(), Failure> {
@@ -201,6 +220,7 @@ impl Service {
         // The roster comes second, so that it has every worker whose tasks the demand shows.
         let (mut demand, roster) = (self.client.demand()?, self.client.roster()?);
         demand.retain(|it| self.state.shared || it.owner == self.state.owner);
+        self.leave_first_sizes(&mut demand);
         let workers = roster.nodes.iter().filter(|it| it.role == Role::Worker);
         let tokens = workers.filter_map(|it| roster.profile(it.node).name.rsplit('.').next());
         let tokens = tokens.filter(|it| it.starts_with(&self.provider.prefix));
@@ -248,9 +268,25 @@ impl Service {
     }
 
     /// Writes the state into the keyspace if it has changed or is old.
+    /// Takes the tasks out of the demand for which a pool of smaller machines starts workers, and notes
+    /// those for which this is such a pool.
+    fn leave_first_sizes(&mut self, demand: &mut Vec<Demand>) {
+        let key = |it: &Demand| node::machine::id(&format!("{} {:?}", it.owner, it.size)).0 as u32;
+        let is_own = |it: &Demand| self.provider.size.fits_only_first(&it.size);
+        self.first_sizes =
+            demand.iter().filter(|it| is_own(it)).map(key).take(FIRST_SIZES).collect();
+        if demand.iter().any(|it| it.size.second_memory_bytes > 0 && !is_own(it)) {
+            let working =
+                self.cluster.pools().into_iter().flatten().filter(|it| it.error.is_none());
+            let taken = BTreeSet::from_iter(working.flat_map(|it| it.first_sizes));
+            demand.retain(|it| is_own(it) || !taken.contains(&key(it)));
+        }
+    }
+
     fn publish(&mut self, pool: &Pool) -> Result<(), ClientError> {
         let (mut state, now) = (self.state.clone(), self.clock.now());
         (state.workers, state.starting) = pool.counts();
+        state.first_sizes.clone_from(&self.first_sizes);
         (state.text, state.error) = (pool.sentence(), pool.error().cloned());
         if state != self.state || now >= self.reported_at + REPORT_INTERVAL {
             state.reported_unix_us = time_of_day().as_micros();

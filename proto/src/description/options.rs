@@ -159,6 +159,12 @@ options! {
     23 fills_inputs: bool,
     /// True if the command has `$REMUDA_PARTS`, which workers before 0.4.0 do not set.
     24 reads_parts: bool,
+    /// The memory of a task that has exceeded `memory_bytes`, or 0 if it fails then.
+    25 second_memory_bytes: u64,
+    /// The least time between two checkpoints of a task, if tasks may save any.
+    26 checkpoint: Option<Duration>,
+    /// The last retry with `--fresh`, or with other Python code. Tasks take no checkpoint from before it.
+    27 fresh_from: Option<JobId>,
 }
 
 impl Options {
@@ -166,6 +172,43 @@ impl Options {
     #[must_use]
     pub fn is_software(&self, input: &str) -> bool {
         self.has_image && input == IMAGE_INPUT || self.has_conda && input == CONDA_INPUT
+    }
+
+    /// Returns the size of memory that an attempt has.
+    #[must_use]
+    pub fn size_of(&self, attempt: u64) -> MemorySize {
+        if self.second_memory_bytes == 0 { MemorySize::First } else { MemorySize::of(attempt) }
+    }
+
+    /// Returns the memory limit of an attempt, or 0 if it has none. `first` is the job's `memory_bytes`.
+    #[must_use]
+    pub fn memory_bytes(&self, first: u64, attempt: u64) -> u64 {
+        match self.size_of(attempt) {
+            MemorySize::First => first,
+            MemorySize::Second => self.second_memory_bytes,
+        }
+    }
+
+    /// Returns true if an attempt that exceeds its memory is followed by a larger one.
+    #[must_use]
+    pub fn may_grow(&self, attempt: u64) -> bool {
+        self.second_memory_bytes > 0 && self.size_of(attempt) == MemorySize::First
+    }
+
+    /// Returns how long before its worker's planned stop a task gets SIGTERM. The stop itself leaves it
+    /// [`DEFAULT_GRACE`].
+    #[must_use]
+    pub fn warning_time(&self) -> Duration {
+        let grace = self.checkpoint.and(self.grace).unwrap_or_default();
+        Duration(grace.0.saturating_sub(DEFAULT_GRACE.0))
+    }
+
+    /// Returns the time that a worker must have left to start a task, or 0.
+    #[must_use]
+    pub fn needed_time(&self, time_limit: Option<Duration>) -> Duration {
+        let default = time_limit.into_iter().chain(self.checkpoint.map(|it| it.times(2))).min();
+        let request = self.time_request.or(default).unwrap_or_default();
+        Duration(request.0.saturating_add(self.warning_time().0))
     }
 
     /// Returns the jobs that the job waits for or reads.
@@ -176,6 +219,31 @@ impl Options {
     /// Returns the names of all secrets that the tasks get.
     pub fn secret_names(&self) -> impl Iterator<Item = &str> {
         self.secrets.iter().map(String::as_str).chain(self.has_access.then_some(TASK_KEY))
+    }
+}
+
+/// One of the two sizes of `--mem`.
+///
+/// In a job that has both, the lowest bit of an attempt's number says which. Every list of attempts thus
+/// has their sizes: dispatches, heartbeats, outcomes and accounting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MemorySize {
+    #[default]
+    First = 0,
+    Second = 1,
+}
+
+impl MemorySize {
+    /// Returns the size of an attempt of a job that has both.
+    #[must_use]
+    pub fn of(attempt: u64) -> MemorySize {
+        if attempt & 1 == 0 { MemorySize::First } else { MemorySize::Second }
+    }
+
+    /// Returns the low half of the number of such an attempt, from its balancer's sequence number.
+    #[must_use]
+    pub fn mark(self, sequence: u64) -> u64 {
+        sequence.min(u64::from(u32::MAX >> 1)) << 1 | self as u64
     }
 }
 

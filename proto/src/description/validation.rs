@@ -101,6 +101,21 @@ impl Options {
         }
         let names = self.at_most.iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
         demand!(names.len() == self.at_most.len(), "--at-most sets one limit twice");
+        demand!(
+            self.second_memory_bytes == 0
+                || (1..self.second_memory_bytes).contains(&description.memory_bytes),
+            "the second size of --mem must be above the first, as in 4G,32G"
+        );
+        if self.checkpoint.is_some() {
+            demand!(
+                !matches!(self.start, Start::InPlace(_)),
+                "--checkpoint cannot save the folder of --in-place, which tasks share: use --workdir"
+            );
+            demand!(
+                !description.writable_inputs,
+                "--checkpoint does not save --writable-inputs: copy them into the working folder"
+            );
+        }
         if self.duplicate_after > 0 {
             demand!(
                 self.duplicate_after > 1,

@@ -48,6 +48,10 @@ message! {
         owner_length: u64,
         /// Bytes of `resources`.
         resources_length: u64,
+        later {
+            /// Bytes of memory for those of the tasks that will exceed `memory_bytes`, or 0.
+            second_memory_bytes: u64,
+        }
     }
     parts {
         /// The owner of the jobs.

@@ -10,6 +10,7 @@
 //! changing one, run `UPDATE_EXPECT=1 cargo test --workspace --test protocol`.
 
 pub mod access;
+pub mod checkpoint;
 pub mod demand;
 pub mod file;
 pub mod history;

@@ -101,7 +101,7 @@ message! {
     }
     parts {
         /// The number of running tasks per job, largest first, for at most 4,096 jobs. `first_task`
-        /// and `attempt` are 0.
+        /// counts those with the second size of memory, and `attempt` is 0.
         running: [TaskRun; "task_run"] by running_count,
     }
 }

@@ -126,6 +126,8 @@ message! {
         retried_count: u64,
         /// Number of `overtaken`.
         overtaken_count: u64,
+        /// For a job with two sizes of memory: the most that a responsive worker has. Otherwise 0.
+        largest_memory_bytes: u64,
     }
     parts {
         /// The labels of the last `job_label`.

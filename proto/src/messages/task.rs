@@ -38,7 +38,8 @@ message! {
         task_count: u64,
         /// Number of tasks of the whole job.
         job_task_count: u64,
-        /// The attempt number of every task in this dispatch.
+        /// The attempt number of every task in this dispatch. If the job has two sizes of memory, an
+        /// odd attempt has the second.
         attempt: u64,
         /// Epoch of the dispatching balancer's lease. A request with 0 gets an explicit error if
         /// the worker knows a higher epoch.
@@ -325,7 +326,8 @@ message! {
         }
     }
     parts {
-        /// The runs; `state` is from the list of task states.
+        /// The runs; `state` is from the list of task states. It is `queued` for tasks that need
+        /// their second size of memory.
         runs: [TaskRun; "task_run"] by run_count,
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod revocations;
 pub(crate) mod secrets;
+pub(crate) mod sizes;
 pub(crate) mod transfers;
 mod violation;
 

@@ -1,4 +1,5 @@
-//! Checks that garbage collection deletes no block of a named folder or of a reused result (invariant 16).
+//! Checks that garbage collection deletes no block of a named folder, a reused result or a checkpoint
+//! (invariant 16).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,13 +32,19 @@ impl Names {
         }
     }
 
-    /// Checks that reused results are still stored. A node that was away at the stamping may delete its
+    /// Checks that reused results and checkpoints are still stored. A node that was away at the stamping may delete its
     /// own old replica, because the client did not rely on that one.
     pub(crate) fn check_reused(&self, cluster: &Cluster, stored: &Blocks) -> Result<(), Violation> {
         let is_newest = cluster.applied >= self.named.1;
         let reused = cluster.jobs.keys().filter_map(|job| self.reusing.get(job));
         let lost = reused.flatten().find(|it| is_newest && !stored.is_safe(it));
         let promise = "invariant 16: garbage collection deletes no result that a job has reused";
+        check(lost.is_none(), promise, || format!("block {lost:?}"))?;
+        let listed =
+            self.reusing.keys().flat_map(|job| cluster.checkpoints_of(*job, &(0..u64::MAX), 0));
+        let mut blocks = listed.flat_map(|it| &self.folders[&it.tree_uuid.into()]);
+        let lost = blocks.find(|it| is_newest && !stored.is_safe(it));
+        let promise = "invariant 16: garbage collection deletes nothing of a listed checkpoint";
         check(lost.is_none(), promise, || format!("block {lost:?}"))
     }
 

@@ -15,7 +15,7 @@ use proto::messages::task::{
     TaskRun, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
 };
 use proto::record::{Message, Record, encode, set_request_id};
-use proto::status::TaskState;
+use proto::status::{Cause, TaskState, Verdict};
 use proto::wire::{bytes_of, items_of};
 
 use super::id::node_id;
@@ -84,6 +84,13 @@ impl BugInjector {
             InjectedBug::TrustedWorker if record.message_type() == WorkerStatus::TYPE => {
                 sender.permit = None;
                 None
+            }
+            InjectedBug::FinalFirstSize if record.message_type() == WorkerStatus::TYPE => {
+                let status = record
+                    .read::<WorkerStatus>()
+                    .ok()
+                    .filter(|it| it.cause == Cause::MemoryLimit.to_wire())?;
+                Some(encode(&WorkerStatus { attempt: status.attempt | 1, ..status }, &[]))
             }
             InjectedBug::SharedLock if record.message_type() == LockTake::TYPE => {
                 let (take, parts) = record.open::<LockTake, 1>().ok()?;
@@ -160,6 +167,12 @@ impl BugInjector {
                 let (mut answer, _) = record.open::<RunsUnfinished, 1>().ok()?;
                 answer.run_count = 0;
                 Some(encode(&answer, &[&[]]))
+            }
+            InjectedBug::LossEnlarges if record.message_type() == RunsUnfinished::TYPE => {
+                let (answer, [runs]) = record.open::<RunsUnfinished, 1>().ok()?;
+                let mut runs = items_of::<TaskRun>(runs)?.to_vec();
+                runs.iter_mut().for_each(|run| run.state = Verdict::Larger.to_wire());
+                Some(encode(&answer, &[bytes_of(&runs)]))
             }
             InjectedBug::TwoPrimaries if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;

@@ -1,25 +1,26 @@
 //! A client that changes a named folder again and again, passes a result from job to job,
-//! and asks for garbage collection.
+//! saves checkpoints, and asks for garbage collection.
 
 use client::logic::client::Client;
 use fastrand::Rng;
-use proto::ids::{BlockId, JobId, TaskIndex};
+use proto::ids::{JobId, TaskIndex};
 use proto::messages::keyspace::{KeyTransaction, KeyWrite};
 use proto::messages::node::RingChange;
 use proto::name::Pointer;
 use proto::record::encode;
 use proto::status::RingAction;
 use proto::time::{Duration, Instant};
-use proto::tree::{Entry, Folder, Node};
 use proto::wire::bytes_of;
 
 use super::Edge;
-use super::events::{Event, Observation, Queue, Request};
+use super::events::{Event, Queue, Request};
 use super::heirloom::Heirloom;
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
+use super::long_task::LongTask;
 use super::script::{Driver, Script, Steps, Stop};
 use super::spec::{Start, masters};
+use super::stored_folder::store_folder;
 use super::tier::Tier;
 use crate::random::interval;
 
@@ -36,6 +37,8 @@ enum Action {
     Sweep,
     /// Takes the next step with the result, for a new job with this UUID.
     PassOn(JobId),
+    /// Runs an attempt of the task with checkpoints.
+    Attempt(u8),
 }
 
 pub(crate) struct FolderClient {
@@ -48,11 +51,13 @@ pub(crate) struct FolderClient {
     action: Action,
     has_name: bool,
     heirloom: Heirloom,
+    /// If it is set, it takes the turns of the heirloom.
+    long_task: Option<LongTask>,
     now: Instant,
 }
 
 impl FolderClient {
-    pub(crate) fn start(start: &Start<'_>) -> FolderClient {
+    pub(crate) fn start(has_checkpoints: bool, start: &Start<'_>) -> FolderClient {
         let mut rng = Rng::with_seed(start.seed);
         FolderClient {
             edge: edge_of(node_id(b'n', 0, start.life << 16), 1, start.limits),
@@ -61,6 +66,7 @@ impl FolderClient {
             due: Some(start.now + PAUSE),
             action: Action::Change(rng.u64(LASTING_FILES..)),
             heirloom: Heirloom::new(start.planted),
+            long_task: has_checkpoints.then(|| LongTask::new(start.planted)),
             has_name: false,
             now: start.now,
             rng,
@@ -70,21 +76,9 @@ impl FolderClient {
 
 fn change(steps: &mut Steps<'_>, version: u64, requests: &mut Vec<Request>) -> Result<(), Stop> {
     let stored_round = steps.sweep_round()?;
-    let (mut entries, mut blocks) = (Vec::new(), Vec::new());
-    for name in (0..LASTING_FILES).chain([version]).map(|it| format!("file {it}").into_bytes()) {
-        let (file, length) = (steps.put(&name)?, name.len() as u64);
-        blocks.push(BlockId(file.0));
-        entries.push(Entry {
-            name,
-            mode: 0o644,
-            modified: None,
-            node: Node::File { file, length },
-        });
-    }
-    let tree = Folder::new(entries).and_then(|it| it.encode()).expect("a folder").root;
-    blocks.push(BlockId(steps.put(&tree.bytes)?.0));
-    requests.push(Request::Note(Observation::Folder { tree: tree.file, blocks }));
-    let pointer = Pointer { is_tree: true, file: tree.file, length: tree.bytes.len() as u64 };
+    let names = Vec::from_iter((0..LASTING_FILES).chain([version]).map(|it| format!("file {it}")));
+    let (file, length) = store_folder(steps, &names, |_| false, requests)?;
+    let pointer = Pointer { is_tree: true, file, length };
     let (key, value) = (proto::name::key("folder").expect("a name"), pointer.encode());
     let write =
         KeyWrite { key_length: key.len() as u64, value_length: value.len() as u64, is_delete: 0 };
@@ -112,11 +106,18 @@ impl Tier for FolderClient {
                     self.script.run(Driver { now, logic, effects }, |steps| match self.action {
                         Action::Change(version) => change(steps, version, requests),
                         Action::Sweep => sweep(steps),
+                        Action::Attempt(choice) => self
+                            .long_task
+                            .as_mut()
+                            .map_or(Ok(()), |it| it.attempt(steps, choice, requests)),
                         Action::PassOn(job) => self.heirloom.pass_on(steps, job, requests),
                     });
                 if result != Err(Stop::Waits) {
                     self.has_name |= result.is_ok();
                     self.action = match self.rng.u8(..6) {
+                        1 | 2 if self.has_name && self.long_task.is_some() => {
+                            Action::Attempt(self.rng.u8(..))
+                        }
                         1 | 2 if self.has_name => Action::PassOn(JobId(self.rng.u128(1..))),
                         3.. if self.has_name => Action::Sweep,
                         _ => Action::Change(self.rng.u64(LASTING_FILES..)),

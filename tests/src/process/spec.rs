@@ -93,7 +93,7 @@ pub(crate) enum ProcessSpec {
         place: usize,
     },
     /// A client that changes a named folder, and asks for garbage collection.
-    FolderClient,
+    FolderClient { has_checkpoints: bool },
     /// A client that repeatedly takes one lock.
     LockClient {
         /// The zero-based index among the lock clients.
@@ -122,7 +122,7 @@ impl ProcessSpec {
             ProcessSpec::FileClient { place, .. } => format!("f{}", place + 1),
             ProcessSpec::KeyClient { place, .. } => format!("k{}", place + 1),
             ProcessSpec::Person { place } => format!("p{}", place + 1),
-            ProcessSpec::FolderClient => "n1".to_owned(),
+            ProcessSpec::FolderClient { .. } => "n1".to_owned(),
             ProcessSpec::LockClient { place } => format!("l{}", place + 1),
             ProcessSpec::ForeignClient { place, .. } => format!("x{}", place + 1),
             ProcessSpec::Balancer { place } => format!("b{}", place + 1),
@@ -139,7 +139,7 @@ impl ProcessSpec {
             | ProcessSpec::JobClient { .. }
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
-            | ProcessSpec::FolderClient
+            | ProcessSpec::FolderClient { .. }
             | ProcessSpec::LockClient { .. }
             | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }

@@ -30,9 +30,11 @@ use super::pid_files::PidFiles;
 use super::signals::{HANDLER_AFTER, Signals};
 use super::spec::{Start, cluster_of, masters};
 use super::tier::Tier;
+use super::uploads::Uploads;
 use super::witness::Witness;
 use super::{Edge, devices};
 use crate::checkers::jobs::SICK_EXIT_CODE;
+use crate::checkers::sizes::{self, SIZES, WORKER_BYTES};
 use crate::faults::ALLOCATED_PLACE;
 use crate::injected_bugs::InjectedBug;
 use crate::network::Source;
@@ -100,17 +102,12 @@ impl Piece {
     }
 }
 
-/// The time for which some tasks with outputs go on storing them after their end.
-const UPLOAD_TIME: Duration = Duration::from_millis(15);
-
 /// A running worker.
 pub(crate) struct WorkerProcess {
     edge: Edge,
     logic: Worker,
     slots: BTreeMap<u32, Piece>,
-    /// The time at which each upload of large outputs ends.
-    uploads: BTreeMap<u64, Instant>,
-    upload_count: u64,
+    uploads: Uploads,
     folder: SimulatedMerger,
     /// True if every task fails on this worker.
     is_faulty: bool,
@@ -144,7 +141,7 @@ impl WorkerProcess {
             machine: MachineId(0),
             slot_count,
             cpu_milli: u64::from(slot_count) * 1_000,
-            memory_bytes: 64 << 30,
+            memory_bytes: WORKER_BYTES,
             offer: devices::offer(place),
         };
         let (marks, tasks) = PidFiles::open(start.files);
@@ -152,8 +149,7 @@ impl WorkerProcess {
             edge: Edge::of_node(node, Role::Worker, start),
             logic: Worker::new(setting, Rng::with_seed(start.seed)),
             slots: BTreeMap::new(),
-            uploads: BTreeMap::new(),
-            upload_count: 0,
+            uploads: Uploads::default(),
             folder: SimulatedMerger::new(place, start),
             is_faulty,
             witness: Witness::new(incarnation, start.planted),
@@ -182,21 +178,24 @@ impl WorkerProcess {
                 if !is_over && !piece.is_cancelled {
                     return true;
                 }
-                let (state, exit_code, cause, end) = if is_over {
-                    let state = if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
-                    (state, exit_code, Cause::None, end)
-                } else {
-                    (TaskState::Lost, 0, Cause::Cancelled, now)
-                };
+                let is_short = piece.spec.description.memory_bytes == SIZES[0]
+                    && sizes::is_hungry(piece.tasks.start);
+                let (state, exit_code, cause, end) =
+                    if is_over && is_short && piece.signalled.is_none() {
+                        (TaskState::Failed, -9, Cause::MemoryLimit, end)
+                    } else if is_over {
+                        let state =
+                            if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
+                        (state, exit_code, Cause::None, end)
+                    } else {
+                        (TaskState::Lost, 0, Cause::Cancelled, now)
+                    };
                 let task = TaskIndex(piece.tasks.start);
                 let outputs = if is_over { piece.outputs() } else { Vec::new() };
                 let (start_unix_us, wall) = (piece.began.0, end.since(piece.began));
                 let (cpu, peak_memory_bytes) = (Duration::ZERO, 0);
-                let upload = (!outputs.is_empty() && task.0 % 8 == 3).then(|| {
-                    self.upload_count += 1;
-                    self.uploads.insert(self.upload_count, now + UPLOAD_TIME);
-                    self.upload_count
-                });
+                let upload = (!outputs.is_empty() && task.0 % 8 == 3)
+                    .then(|| self.uploads.begin(now, piece.mark()));
                 ends.push(TaskEnd {
                     slot,
                     task,
@@ -241,7 +240,12 @@ impl WorkerProcess {
             match effect {
                 Effect::Network(effect) => {
                     if let NetworkEffect::Send { to, record } = &effect {
-                        let broken = self.signals.sends(record).err().map(Observation::Broken);
+                        let broken = self
+                            .signals
+                            .sends(record)
+                            .and(self.uploads.sends(now, record))
+                            .err()
+                            .map(Observation::Broken);
                         requests.extend(broken.map(Request::Note));
                         let (logic, early) = (&mut self.logic, &mut early);
                         self.witness.hears_early(*to, record, |event| {
@@ -256,7 +260,18 @@ impl WorkerProcess {
                     {
                         requests.push(Request::Note(Observation::Broken(broken)));
                     }
-                    if let Err(broken) = self.witness.begins(spec.job, &tasks, attempt) {
+                    // A task that has lent its slot may take its memory back at any time.
+                    let others = self
+                        .slots
+                        .values()
+                        .map(|it| &it.spec.description)
+                        .filter(|it| it.environment.is_empty());
+                    let sized = sizes::check_start(
+                        &tasks,
+                        spec.description.memory_bytes,
+                        others.map(|it| it.memory_bytes).sum(),
+                    );
+                    if let Err(broken) = self.witness.begins(spec.job, &tasks, attempt).and(sized) {
                         requests.push(Request::Note(Observation::Broken(broken)));
                     }
                     let begins =
@@ -329,8 +344,7 @@ impl Tier for WorkerProcess {
             self.logic.handle(now, event, &mut effects);
         }
         for upload in Vec::from_iter(self.logic.awaited_uploads()) {
-            if self.uploads[&upload] <= now {
-                self.uploads.remove(&upload);
+            if self.uploads.end(upload, self.planted) <= now {
                 let stamp = Some(u64::MAX);
                 self.logic.handle(now, LogicEvent::Uploaded { upload, stamp }, &mut effects);
             }
@@ -384,7 +398,8 @@ impl Tier for WorkerProcess {
     fn next_deadline(&self) -> Option<Instant> {
         let slots = self.slots.values();
         let ends = slots.map(|it| if it.is_cancelled { self.now } else { it.running().1 });
-        let uploads = self.logic.awaited_uploads().map(|it| self.uploads[&it].max(self.now));
+        let uploads =
+            self.logic.awaited_uploads().map(|it| self.uploads.end(it, self.planted).max(self.now));
         let own = [self.logic.next_deadline(self.now), self.edge.next_deadline(), self.signals.due];
         own.into_iter()
             .chain([self.folder.next_deadline()])

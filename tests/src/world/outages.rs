@@ -18,7 +18,11 @@ impl World {
             (0..rng.usize(2..=3))
                 .map(|place| ProcessSpec::Storage { place, after: Duration::ZERO }),
         );
-        specs.extend([ProcessSpec::Balancer { place: 0 }, worker(0, 1), ProcessSpec::FolderClient]);
+        specs.extend([
+            ProcessSpec::Balancer { place: 0 },
+            worker(0, 1),
+            ProcessSpec::FolderClient { has_checkpoints: seed % 4 == 2 },
+        ]);
         let mut swarm = Swarm::calm();
         (swarm.grace, swarm.fewer_after) = (second.times(rng.u64(4..12)), Some(second));
         let mut world = World::of(seed, swarm, print, specs);

@@ -52,6 +52,21 @@ fn a_pool_starts_workers_only_for_tasks_that_could_run_and_they_leave() {
 }
 
 #[test]
+fn a_pool_of_large_machines_starts_one_only_for_a_task_that_needs_its_second_size() {
+    let script = r#"
+        export REMUDA_CLUSTER=$PWD/.remuda; mkdir -p large/allocations large/tmp
+        remuda pool ./local.sh --name small --max 1 --mem 100M --idle-timeout 2s 2>said &
+        env -C large remuda pool ../local.sh --name large --max 5 --mem 1G --idle-timeout 2s 2>said &
+        await '[ $(remuda pool list | grep -c "small\|large") = 2 ]'
+        remuda submit --array 1-4 --mem 40M,500M -- sh -c 'until [ -e $0/go ]; do sleep 0.1; done
+            [ {index} != 1 ] || (head -c 100M /dev/zero; sleep 8) | tail >/dev/null' $PWD >/dev/null
+        await '[ -e starts ]'; sleep 3; test ! -e large/starts
+        touch go; remuda wait last; wc -l <large/starts
+        await '[ -z "$(find allocations large/allocations -type f)" ]'"#;
+    without_workers(&[]).prints(&format!("{PROVIDER}{script}"), "1\n");
+}
+
+#[test]
 fn explain_shows_why_allocations_fail() {
     let script = r#"
         remuda submit -- true >/dev/null

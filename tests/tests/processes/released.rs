@@ -209,6 +209,15 @@ fn a_worker_of_an_earlier_release_gets_only_the_jobs_that_it_can_read() {
 }
 
 #[test]
+fn checkpoints_and_two_sizes_wait_for_a_current_worker() {
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
+    lab.site.ok("remuda submit --name a --checkpoint 0 -- remuda checkpoint; remuda submit --name b --mem 50M,1G -- true");
+    lab.site.await_ok("remuda explain a | grep 'upgrade it'; remuda explain b | grep 'upgrade it'");
+    lab.site.restart("worker-1");
+    lab.site.ok("remuda wait a; remuda wait b");
+}
+
+#[test]
 fn nothing_is_deleted_on_the_word_of_a_released_worker() {
     let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     let file = lab.site.ok("run -- true; echo a >a; remuda put a");

@@ -18,6 +18,7 @@ use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
 use proto::tree::TreeError;
 
+use super::dates::input_time;
 use super::error::{InputError, missing};
 use super::fetch::Fetch;
 use super::mounted::input_of;
@@ -62,6 +63,7 @@ impl JobOutputsInput {
                 input: input.clone(),
                 client: client.clone(),
                 reader: Arc::new(ResultReader::new(whole.clone())),
+                modified: input_time(&spec.options),
                 tree: None,
                 gap,
                 is_exposed: false,
@@ -96,10 +98,13 @@ impl JobOutputsInput {
     fn list(&mut self, name: &str) -> Result<Vec<u64>, ClientError> {
         let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
         let ((tree, tasks), at) = if path.is_empty() {
-            (ResultTree::of_all(&self.client, &self.reader, &mut cut)?, name.into())
+            (ResultTree::of_all(&self.client, &self.reader, self.modified, &mut cut)?, name.into())
         } else {
             let selection = Selection::of(&self.client, &self.reader, path, &mut cut)?;
-            ((ResultTree::of_selection(&selection)?, Vec::new()), selection.path_in(name.as_ref()))
+            (
+                (ResultTree::of_selection(&selection, self.modified)?, Vec::new()),
+                selection.path_in(name.as_ref()),
+            )
         };
         (self.tree, self.shared) =
             (Some((name.to_owned(), Arc::new(tree))), Some((at, cut.note())));
@@ -187,7 +192,7 @@ impl JobOutputsInput {
     ) -> Result<Option<Shown>, InputError> {
         let failed = |error| refused(&self.input, &error);
         if provider.is_mounted() && selection.stored_files().next().is_some() {
-            return provider.show_alone(selection);
+            return provider.show_alone(selection, self.modified);
         }
         let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));
         make_folders(to).map_err(trouble)?;

@@ -9,6 +9,7 @@ use mount::FailedReads;
 use proto::description::{Input, InputSource};
 use proto::ids::JobId;
 use proto::limits::PACKED_OUTPUT_BYTES;
+use proto::tree::ModificationTime;
 
 use super::mounted::{NO_IMAGE, SHOWN, input_of};
 use super::{InputError, Inputs, Shared, missing};
@@ -31,20 +32,26 @@ impl Inputs {
         input: &Input,
         path: &[u8],
         name: &OsStr,
+        modified: ModificationTime,
     ) -> Result<Option<Shown>, InputError> {
         let InputSource::Tree { tree, length } = input.source else { return Ok(None) };
         let found = self.cache().and_then(|it| it.file_at((tree, length), path));
         let Some((file, mode)) = found.filter(|it| it.0.1 > PACKED_OUTPUT_BYTES as u64) else {
             return Ok(None);
         };
-        self.show_alone(&Selection::of_file(name.as_encoded_bytes(), mode, file))
+        self.show_alone(&Selection::of_file(name.as_encoded_bytes(), mode, file), modified)
     }
 
     /// Shows a folder with a selection. Returns `None` if inputs are not mounted.
-    pub(super) fn show_alone(&self, selection: &Selection) -> Result<Option<Shown>, InputError> {
+    pub(super) fn show_alone(
+        &self,
+        selection: &Selection,
+        modified: ModificationTime,
+    ) -> Result<Option<Shown>, InputError> {
         let (shared, job) = (self.owner.0.clone(), JobId(fastrand::u128(..)));
         let Some(mounted) = &shared.mounted else { return Ok(None) };
-        let tree = ResultTree::of_selection(selection).map_err(|it| missing("an input", &it))?;
+        let tree =
+            ResultTree::of_selection(selection, modified).map_err(|it| missing("an input", &it))?;
         let tree = Arc::new(tree);
         mounted.results.add(&tree);
         let path = mounted.show_plain(job, vec![(SHOWN.to_owned(), input_of(&tree))]);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
+use proto::tree::ModificationTime;
 
 use super::error::InputError;
 use super::lines::LineReader;
@@ -67,10 +68,11 @@ pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
     pub(super) reader: Arc<ResultReader>,
+    pub(super) modified: ModificationTime,
     /// The folder in the job's mount and its content, if all tasks share the input through that.
     pub(super) tree: Option<(String, Arc<ResultTree>)>,
     /// Says how many tasks are missing from a folder of all results.
-    pub(super) gap: Option<String>,
+    pub(crate) gap: Option<String>,
     /// True if it is shared, and only its modes protect it.
     pub(crate) is_exposed: bool,
     /// The local path and the note on cut streams, if all tasks share the input.

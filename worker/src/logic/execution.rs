@@ -62,7 +62,10 @@ impl Worker {
         let is_noop = matches!(description.runtime, Runtime::Noop(_));
         let has_process =
             !is_internal && (!is_noop || self.setting.tenure == super::Tenure::Allocation);
-        let is_shutdown = end.state == TaskState::Lost && self.stop_at.is_some();
+        let options = &started.spec.options;
+        let is_warned = || self.leaves_at.is_some_and(|at| at <= now + options.warning_time());
+        let is_shutdown = end.state == TaskState::Lost && (self.stop_at.is_some() || is_warned());
+        let must_grow = end.cause == Cause::MemoryLimit && options.may_grow(attempt);
         let wall_us = end.wall.as_micros();
         let entry = AccountingEntry {
             task_index: task,
@@ -121,7 +124,8 @@ impl Worker {
         let freed = self.freed.entry(job).or_default();
         freed.busy_us += wall_us;
         freed.cannot_start |= cannot_start;
-        extend_runs(&mut freed.runs, job, task, attempt, end.state);
+        let state = if must_grow { TaskState::Queued } else { end.state };
+        extend_runs(&mut freed.runs, job, task, attempt, state);
         if self.held.end(end.slot) {
             if self.capacity.set_lent(end.slot, false) {
                 self.balancers.flush_at_once(now);

@@ -18,6 +18,7 @@ pub struct JobSpec {
     pub program: Vec<u8>,
     /// The input files that the dispatch lists, separately from the description.
     pub input_files: Vec<FileId>,
+    /// Its `memory_bytes` are those of the dispatched attempt.
     pub description: JobDescription,
     /// The options of the description.
     pub options: Options,
@@ -72,14 +73,16 @@ impl JobSpec {
         let full = FullDescription::decode(description).map_err(InvalidJob::Description)?;
         full.validate().map_err(|error| InvalidJob::Invalid(error.to_string()))?;
         let input_files = items_of::<WireUuid>(input_files).unwrap_or_default();
+        let options = full.options();
+        let memory_bytes = options.memory_bytes(full.description.memory_bytes, request.attempt);
         Ok(Arc::new(JobSpec {
             job: request.job_uuid.into(),
             task_count: request.job_task_count,
             program: program.to_vec(),
             input_files: input_files.iter().map(|&file| file.into()).collect(),
-            options: full.options(),
+            options,
             may_hand_back: request.may_hand_back == 1,
-            description: full.description,
+            description: JobDescription { memory_bytes, ..full.description },
         }))
     }
 }

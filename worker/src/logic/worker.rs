@@ -266,7 +266,7 @@ pub struct Worker {
     /// The time when a stopping worker gives up delivering its results.
     pub(super) stop_at: Option<Instant>,
     /// The time of the scheduled stop.
-    leaves_at: Option<Instant>,
+    pub(super) leaves_at: Option<Instant>,
 }
 
 impl Worker {

@@ -63,7 +63,8 @@ pub(super) fn execute(
         let mut interpreter =
             warm_interpreter(context, (task, calls), &environment, cancel, &wake)?;
         loop {
-            let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
+            let is_fresh = calls.is_fresh || environment.has_checkpoints;
+            let ending = run.calls(&mut interpreter, is_fresh, &wake);
             if matches!(ending, Err(RunError::HelperDied)) {
                 context.spawner.kill_left_over(interpreter.folder().path())?;
             }
@@ -121,7 +122,10 @@ fn warm_interpreter(
             return Ok(interpreter);
         }
     }
-    if let Some(error) = pool.refusal(context.clock.now(), task.spec.job) {
+    // A refusal holds for all attempts of a job, but those of the other size may start.
+    if task.spec.options.second_memory_bytes == 0
+        && let Some(error) = pool.refusal(context.clock.now(), task.spec.job)
+    {
         return Err(error);
     }
     let started = Interpreter::start(context, environment, cancel, wake);

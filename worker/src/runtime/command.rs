@@ -6,7 +6,6 @@
 //! command line and environment, `supervision.rs` for the limits, and `outputs.rs` for the outputs.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use mount::FailedReads;
@@ -18,22 +17,21 @@ use proto::time::Duration;
 
 use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
+use super::checkpoints::Saver;
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
-use super::invocation::{Invocation, progress};
+use super::invocation::progress;
 use super::listing::Private;
-use super::per_task_inputs::PerTaskInputs;
+use super::outputs;
 use super::program_watch::ProgramWatch;
-use super::software::Wish;
+use super::setup::Setup;
 use super::stage::Stage;
 use super::startup::Startup;
 use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
-use super::{outputs, pattern};
 use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
-use crate::inputs::placeholders::{origin, values};
 use crate::inputs::{InputError, Prepared, Shown};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::running::RunningTask;
@@ -92,62 +90,29 @@ impl CommandRuntime {
         let wake = self.wake.register_with(cancel)?;
         let failed_before = prepared.failed_reads();
         let cache = self.context.inputs.cache().map(FoundCache::new);
-        let description = &task.spec.description;
-        let origin = origin(description, task.index)?;
-        let line = prepared.line(origin, cancel)?;
-        let mut places = values(description, &task.spec.options, origin, line)?;
-        if task.spec.options.fills_outputs {
-            let filled = description.outputs.iter().map(|it| pattern::fill(it, &places.places()));
-            let filled = filled.collect::<Result<_, _>>();
-            stage.sources.patterns =
-                filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
-        }
-        let (view, context, mut notes) = (prepared.view(), &self.context, Vec::new());
-        let own = view.map(|view| {
-            let (view, shown) = ((&context.inputs, view), &mut stage.shown);
-            PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes, shown)
-        });
-        let own = own.transpose()?.unwrap_or_default();
-        let inputs = stage.set(task.spec, view, &own, folder, cancel)?;
-        if task.spec.options.fills_inputs {
-            own.add_paths(task.spec, &inputs, &mut places);
-        }
-        if task.spec.options.keeps_only_changed {
-            stage.record_old_files(folder, self.clock, cancel)?;
-        }
-        let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
-        let software = Wish::of(task.spec)?
-            .map(|it| context.provide(&it, &mut self.startup, cancel))
-            .transpose()?;
-        let software = software.as_ref();
-        let invocation =
-            Invocation { task, places: &places, folder, view, inputs, start, context, software };
+        let (view, context) = (prepared.view(), &self.context);
+        let mut setup =
+            Setup::make((context, task), folder, prepared, stage, &mut self.startup, cancel)?;
+        let (mut notes, old) =
+            (std::mem::take(&mut setup.notes), || stage.sources.old.clone().unwrap_or_default());
+        let saver =
+            setup.resumed.take().map(|it| Saver::start((context, task), folder, it, old(), &wake));
+        let (mut saver, software) = (saver.transpose()?, setup.software.as_ref());
+        let invocation = setup.invocation((context, task), folder, view);
         let mut command = invocation.command()?;
         notes.extend(
             self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
         );
-        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
-        let enclosed = software.map(|it| {
-            it.enclose(
-                &mut command,
-                &invocation.variables(),
-                &context.spawner,
-                mount.unwrap_or(Path::new("")),
-            )
-        });
+        let enclosed = invocation.enclose(&mut command);
         // Dropped on every path, which also kills processes that left the task's process group.
-        let cgroup = self.context.spawner.cgroup(description.memory_bytes);
+        let cgroup = self.context.spawner.cgroup(task.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let running = enclosed.as_ref().unwrap_or(&context.spawner).spawn(
             command,
             entrance,
             ReportStart::No,
         )?;
-        let ended =
-            Supervision::new(context, task, cancel, running, cgroup.as_ref()).wait(folder, &wake);
-        drop(cgroup);
-        let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
-        let failed_reads = || {
+        let failed_reads = |is_done| {
             match view.is_some() || software.is_some() {
                 true if is_done => context.inputs.remount_if_notified(),
                 true => context.inputs.remount_if_broken(),
@@ -157,6 +122,14 @@ impl CommandRuntime {
                 + stage.shown.iter().map(Shown::failed_reads).sum()
                 + software.map(|it| it.failed_reads()).unwrap_or_default()
         };
+        let has_read_all = || !failed_reads(false).spoil(true);
+        let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
+        let ended = supervision.wait(folder, &wake, saver.as_mut(), &has_read_all);
+        drop(cgroup);
+        let is_sound = || ended.as_ref().is_ok_and(|it| it.kept_limits) && has_read_all();
+        notes.extend(saver.and_then(|it| it.finish(cancel, is_sound)));
+        let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
+        let failed_reads = || failed_reads(is_done);
         let ended = match ended {
             Err(RunError::Task(_, text) | RunError::Unfit(text)) if failed_reads().spoil(false) => {
                 return Err(InputError::Trouble(text).into());
@@ -329,6 +302,7 @@ impl Runtime for CommandRuntime {
             job: task.spec.job,
             task: task.index,
             attempt: task.attempt,
+            has_checkpoints: task.spec.options.checkpoint.is_some(),
             start_unix_us: time_of_day().as_micros(),
             stdout: folder.stdout(),
             stderr: folder.stderr(),

@@ -54,6 +54,8 @@ pub struct RuntimeContext {
     cluster: Arc<Mutex<String>>,
     /// The worker's UUID and incarnation; zero if no requests are made in its name.
     pub worker: (NodeId, Incarnation),
+    /// The time at which the worker stops by itself.
+    pub(crate) leaves_at: Option<Instant>,
     /// True if tasks run as the system users of their owners.
     pub runs_as_owners: bool,
     /// The worker's environment variables that tasks get in addition to the usual ones.
@@ -89,6 +91,7 @@ impl RuntimeContext {
             interpreters,
             programs,
             account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
+            leaves_at: None,
             runs_as_owners: false,
             inherited: Vec::new(),
             for_transfers: Vec::new(),
@@ -122,12 +125,12 @@ impl RuntimeContext {
     pub(crate) fn tell_of_long_tasks(&self, worker_time: Duration) {
         for task in self.running.list() {
             let ran = Duration(node::clock::time_of_day().0.saturating_sub(task.start_unix_us));
-            if ran.times(2) > worker_time {
+            if ran.times(2) > worker_time && !task.has_checkpoints {
                 self.tell_trouble(
                     task.job,
                     &format!(
                         "a task had run for {} when its worker's time ran out; it starts anew, \
-                         and may need a longer --time of the pool",
+                         and may need --checkpoint, or a longer --time of the pool",
                         node::display::span(ran)
                     ),
                 );

@@ -53,6 +53,9 @@ pub(super) fn copy(
     let found = fs::symlink_metadata(from)?;
     if found.is_symlink() {
         symlink(fs::read_link(from)?, to)?;
+    } else if !found.is_dir() && !found.is_file() {
+        // Reading a pipe would never end.
+        return Ok(());
     } else {
         let least = if found.is_dir() {
             make_folder(to)?;

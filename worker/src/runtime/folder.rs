@@ -9,17 +9,22 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use proto::segment::NOTICE_PREFIX;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{CWD, Mode, RenameFlags, mkfifoat, renameat_with};
 
 use super::baseline::{FOR_INPUTS, FolderBaseline, FolderChange};
+use super::copy::give;
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
-use super::streams::Stream;
+use super::streams::{MASKED, Stream};
 use super::task::Task;
 use crate::logic::CrashedTask;
 use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
-use crate::spawn::{Spawner, TaskUser};
+use crate::spawn::{Spawner, TaskUser, named_pipe};
+
+/// The names of the scratch folder, and of the copy of `--workdir`.
+pub(super) const SCRATCH: &str = "scratch";
+pub(super) const WORK: &str = "work";
 
 /// Like `PRIVATE`, but others may traverse the folder.
 const PASSABLE: u32 = 0o711;
@@ -42,6 +47,8 @@ pub(super) struct TaskFolder {
     pub(super) has_notice: bool,
     /// True if a stream is stored as a file. The next task must not write into that.
     pub(super) has_given_stream: bool,
+    /// True if the task may save checkpoints. The folder then serves no other task.
+    pub(super) has_checkpoints: bool,
     /// The state of the folder when it was created.
     untouched: FolderBaseline,
 }
@@ -100,6 +107,7 @@ impl TaskFolder {
             streams: Default::default(),
             has_notice: false,
             has_given_stream: false,
+            has_checkpoints: false,
             untouched,
         })
     }
@@ -112,6 +120,20 @@ impl TaskFolder {
             std::os::unix::fs::fchown(file, Some(uid), Some(gid))?;
         }
         Ok(path)
+    }
+
+    /// Prepares for a task that saves checkpoints.
+    pub(super) fn allow_checkpoints(&mut self) -> io::Result<()> {
+        self.has_checkpoints = true;
+        for pipe in [self.stdout(), self.stderr()].map(|it| named_pipe(&it)) {
+            mkfifoat(CWD, &pipe, Mode::from_raw_mode(0o600))?;
+            give(&pipe, self.user)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn checkpoint_socket(&self) -> PathBuf {
+        self.path.join("checkpoint")
     }
 
     /// Renames the folder for reuse by another task. Removes it if that fails.
@@ -148,6 +170,11 @@ impl TaskFolder {
         &self.path
     }
 
+    /// Returns the paths under which the task knows its own folders.
+    pub(super) fn places(&self) -> [&Path; 3] {
+        [&self.path, self.temporary(), self.short_temporary()]
+    }
+
     pub(super) fn user(&self) -> Option<TaskUser> {
         self.user
     }
@@ -159,7 +186,12 @@ impl TaskFolder {
 
     /// Returns the scratch folder, in which the task runs.
     pub(super) fn scratch(&self) -> PathBuf {
-        self.path.join("scratch")
+        self.path.join(SCRATCH)
+    }
+
+    /// Returns the place for the copy of `--workdir`.
+    pub(super) fn work(&self) -> PathBuf {
+        self.path.join(WORK)
     }
 
     /// Returns the folder that the task sees as `$REMUDA_OUTPUTS`.
@@ -224,8 +256,7 @@ impl TaskFolder {
         let are_cut = [self.streams[0].is_cut(), self.streams[1].join(&stderr)?];
         self.streams[1].mask(&stderr, &self.secrets)?;
         if self.streams[0].mask(&stdout, &self.secrets)? {
-            // Standard output may be the task's result.
-            self.explain("standard output contained a secret, which is replaced by asterisks")?;
+            self.explain(MASKED)?;
         }
         Ok(are_cut)
     }
@@ -238,7 +269,7 @@ impl TaskFolder {
     /// Returns how the task changed the folder. Assumes a change if a process of the task may
     /// remain or if the check fails.
     pub(super) fn look(&mut self, left_no_processes: bool) -> FolderChange {
-        match left_no_processes {
+        match left_no_processes && !self.has_checkpoints {
             true => self.untouched.look(&self.path).unwrap_or(FolderChange::Changed),
             false => FolderChange::Changed,
         }
@@ -247,7 +278,7 @@ impl TaskFolder {
     /// Cleans up after the outputs were collected. Returns the folder if it is like a new one, and
     /// otherwise removes it. `trace` is `None` if a process or a mount of the task may remain.
     pub(super) fn clear(mut self, trace: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
-        let is_clean = match trace.filter(|_| !self.has_given_stream) {
+        let is_clean = match trace.filter(|_| !self.has_given_stream && !self.has_checkpoints) {
             Some(FolderChange::Changed) => {
                 self.untouched.restore(&self.path, &self.temporary.0).unwrap_or(false)
             }

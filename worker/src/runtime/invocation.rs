@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use client::find;
 use proto::description::{
@@ -19,11 +19,11 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::software::Software;
-use super::task::Task;
+use super::task::{Task, memory_variable};
 use crate::inputs::JobInputs;
-use crate::spawn::Command;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;
+use crate::spawn::{Command, Spawner};
 
 /// The environment variables that tasks inherit from the worker. Programs from environment modules
 /// need the fifth, and a batch system assigns GPUs through the rest.
@@ -51,11 +51,15 @@ pub(super) struct Invocation<'a> {
     /// The data fetched for the job; `None` if the job needs none.
     pub(super) view: Option<&'a JobInputs>,
     /// The folder that the task sees as `$REMUDA_INPUTS`.
-    pub(super) inputs: PathBuf,
+    pub(super) inputs: &'a Path,
     /// The task's working folder.
-    pub(super) start: PathBuf,
+    pub(super) start: &'a Path,
+    /// The newest mount that the task must see.
+    pub(super) mount: &'a Path,
     pub(super) context: &'a RuntimeContext,
     pub(super) software: Option<&'a Software>,
+    /// False if the process that starts the program looks for it in the PATH.
+    pub(super) looks_up: bool,
 }
 
 impl Invocation<'_> {
@@ -79,8 +83,7 @@ impl Invocation<'_> {
                 let path = self.start.join(OsStr::from_bytes(&path[IN_START_FOLDER.len()..]));
                 (path.clone(), into_bytes(path))
             }
-            // Only the spawn helper sees the folders of this PATH.
-            (Program::Path(path), _) if self.software.is_some() => {
+            (Program::Path(path), _) if !self.looks_up => {
                 (OsStr::from_bytes(path).into(), path.clone())
             }
             (Program::Path(path), _) => {
@@ -114,7 +117,7 @@ impl Invocation<'_> {
         }
         let stdin =
             self.task.spec.options.has_stdin.then(|| into_bytes(self.inputs.join(STDIN_INPUT)));
-        let (folder, umask) = (into_bytes(self.start.clone()), umask.unwrap_or(DEFAULT_UMASK));
+        let (folder, umask) = (into_bytes(self.start.to_owned()), umask.unwrap_or(DEFAULT_UMASK));
         Ok(Command {
             name,
             arguments: filled,
@@ -125,8 +128,13 @@ impl Invocation<'_> {
         })
     }
 
+    /// Puts a command into the job's image or environment, and returns the spawner for that, if it has any.
+    pub(super) fn enclose(&self, command: &mut Command) -> Option<Spawner> {
+        Some(self.software?.enclose(command, &self.variables(), &self.context.spawner, self.mount))
+    }
+
     /// Returns the task's own variables. Remuda's override the job's.
-    pub(super) fn variables(&self) -> BTreeMap<OsString, OsString> {
+    fn variables(&self) -> BTreeMap<OsString, OsString> {
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
         let bytes = self.task.spec.options.byte_variables.iter();
@@ -142,7 +150,7 @@ impl Invocation<'_> {
             ("REMUDA_TASK", self.task.index.to_string().into()),
             ("REMUDA_ATTEMPT", self.task.attempt.to_string().into()),
             ("REMUDA_INDEX", self.places.index.clone().into()),
-            ("REMUDA_INPUTS", self.inputs.clone().into()),
+            ("REMUDA_INPUTS", self.inputs.into()),
         ];
         let parts = self.view.filter(|it| !it.results.is_empty());
         let parts = parts.map(|it| ("REMUDA_PARTS", it.parts.clone().into()));
@@ -160,6 +168,7 @@ impl Invocation<'_> {
             .chain(devices)
             .chain(remudas)
             .chain(line)
+            .chain(memory_variable(self.task.memory_bytes))
             .collect()
     }
 }
@@ -204,7 +213,10 @@ pub(super) fn shared_environment(
     let mut all =
         context.inherited.iter().cloned().chain(variables.into_iter().map(named)).collect();
     software.inspect(|it| it.startup.set_variables(&mut all, folder.scratch()));
-    all.extend(places.into_iter().chain(cluster).map(named));
+    let socket = folder
+        .has_checkpoints
+        .then(|| (crate::checkpoint::VARIABLE, folder.checkpoint_socket().into()));
+    all.extend(places.into_iter().chain(cluster).chain(socket).map(named));
     all
 }
 
@@ -226,6 +238,7 @@ pub(super) fn command_in(
         stdout: into_bytes(folder.stdout()),
         stderr: into_bytes(folder.stderr()),
         print_mark: None,
+        has_named_pipes: folder.has_checkpoints,
         pid_file: into_bytes(folder.path().join(PID_FILE)),
     }
 }

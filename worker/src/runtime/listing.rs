@@ -452,7 +452,7 @@ enum Choice {
     All,
 }
 
-fn below(folder: &[u8], part: &[u8]) -> Vec<u8> {
+pub(super) fn below(folder: &[u8], part: &[u8]) -> Vec<u8> {
     if folder.is_empty() { part.to_vec() } else { [folder, part].join(&b'/') }
 }
 

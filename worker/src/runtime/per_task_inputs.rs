@@ -18,6 +18,7 @@ use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
 use super::copy::{copy, give, make_folder};
 use super::folder::TaskFolder;
+use crate::inputs::dates::input_time;
 use crate::inputs::placeholders::entry_path;
 use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
 use crate::logic::job::JobSpec;
@@ -181,7 +182,9 @@ fn entry(
     } else if found != at {
         // Beside a mounted file are those of other tasks, which reuse does not compare. Programs such as
         // tar would not follow a link.
-        if let Some(shown) = provider.show_entry(input, path, name)? {
+        if let Some(shown) =
+            provider.show_entry(input, path, name, input_time(&view.spec.options))?
+        {
             at = shown.path.join(name);
             mounted.push(shown);
         } else {

@@ -60,8 +60,8 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Creates the folders and returns `$REMUDA_INPUTS`.
-    pub(super) fn set(
+    /// Provides the inputs, and returns `$REMUDA_INPUTS`.
+    pub(super) fn set_inputs(
         &mut self,
         spec: &JobSpec,
         view: Option<&JobInputs>,
@@ -90,13 +90,31 @@ impl<'a> Stage<'a> {
                 "--stdin names a folder, not a file".into(),
             ));
         }
+        if spec.description.writable_inputs {
+            let copies = own.writable().filter_map(|it| it.1.parent());
+            self.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
+        }
+        Ok(inputs)
+    }
+
+    /// Provides the folder in which the task starts, unless a checkpoint has brought it.
+    pub(super) fn set_start(
+        &mut self,
+        spec: &JobSpec,
+        view: Option<&JobInputs>,
+        folder: &TaskFolder,
+        cancel: &Cancel,
+    ) -> Result<(), RunError> {
         self.sources.start = match (&spec.options.start, view) {
             (Start::Scratch, _) => None,
+            (Start::Workdir, _) if folder.has_checkpoints && folder.work().exists() => {
+                Some(folder.work())
+            }
             (Start::Workdir, Some(view)) if view.inputs.join(WORKDIR_INPUT).is_dir() => {
                 if self.layer.is_some() {
-                    Some(inputs.join(WORKDIR_INPUT))
+                    Some(folder.inputs().join(WORKDIR_INPUT))
                 } else {
-                    let (from, at) = (view.inputs.join(WORKDIR_INPUT), folder.path().join("work"));
+                    let (from, at) = (view.inputs.join(WORKDIR_INPUT), folder.work());
                     fs::create_dir(&at)?;
                     let layer =
                         WritableInputs::at(&at, &from, &PerTaskInputs::default(), folder, cancel);
@@ -109,11 +127,7 @@ impl<'a> Stage<'a> {
             }
             (Start::InPlace(path), _) => Some(folder_in_place(path, folder.user())?),
         };
-        if spec.description.writable_inputs {
-            let copies = own.writable().filter_map(|it| it.1.parent());
-            self.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
-        }
-        Ok(inputs)
+        Ok(())
     }
 }
 

@@ -1,17 +1,23 @@
 //! Cuts a stream to its head and its tail, and hides secrets in it.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use proto::limits::STREAM_BYTES;
+use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::secrets::{MASK, Secrets};
+use crate::spawn::await_copying;
 
 /// The size of the head and of the tail.
 pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
+
+/// The notice for a standard output, which may be the task's result, in which a secret was hidden.
+pub(super) const MASKED: &str =
+    "standard output contained a secret, which is replaced by asterisks";
 
 /// The state of one stream's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +77,48 @@ impl Stream {
         }
         Ok(has_values)
     }
+}
+
+/// Returns nameless copies of all that the task in `folder` has printed so far, cut and masked as at its end.
+pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File; 2]> {
+    let path = folder.join("copied-stream");
+    let copy = |name: &str, is_whole: bool| -> io::Result<(File, bool)> {
+        await_copying(&folder.join(name))?;
+        let mut copy = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&path)?;
+        let mut stream = Stream::default();
+        match open_if_longer(&folder.join(name), 0)? {
+            Some((file, length)) if is_whole || length <= STREAM_BYTES => {
+                _ = io::copy(&mut file.take(length), &mut copy)?
+            }
+            Some((file, length)) => {
+                let mut end = vec![0; END_BYTES as usize];
+                for offset in [0, length - END_BYTES] {
+                    file.read_exact_at(&mut end, offset)?;
+                    copy.write_all_at(&end, offset)?;
+                }
+                stream.join(&path)?;
+            }
+            None => {}
+        }
+        let is_masked = stream.mask(&path, secrets)?;
+        fs::remove_file(&path).map(|()| (copy, is_masked))
+    };
+    // A part of a copy must not keep the disk full.
+    let copy = |name, is_whole| copy(name, is_whole).inspect_err(|_| _ = fs::remove_file(&path));
+    let ((stdout, is_masked), (stderr, _)) = (copy("stdout", true)?, copy("stderr", false)?);
+    if is_masked {
+        stderr.write_all_at(
+            format!("{NOTICE_PREFIX}{MASKED}\n").as_bytes(),
+            stderr.metadata()?.len(),
+        )?;
+    }
+    Ok([stdout, stderr])
 }
 
 /// Moves the tail of a file to right after its head and `between`.

@@ -9,6 +9,7 @@ use rustix::event::Timespec;
 use rustix::process::Pid;
 
 use super::cancel::Cancel;
+use super::checkpoints::Saver;
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
@@ -38,6 +39,8 @@ pub(super) struct Ended {
     pub(super) left_no_processes: bool,
     /// True if the disk was found full while the task ran.
     pub(super) was_full: bool,
+    /// True if the task has exceeded no limit on its memory, processes or standard output.
+    pub(super) kept_limits: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -89,18 +92,21 @@ impl<'a> Supervision<'a> {
             phase: Phase::Running,
             time_limit: description.time_limit.map(|limit| now + limit),
             sample_due: now + SAMPLE,
-            memory: Memory::new(description.memory_bytes, cgroup),
+            memory: Memory::new(task.memory_bytes, cgroup),
             hit_process_limit: false,
             has_outgrown_disk: false,
             was_full: false,
         }
     }
 
-    /// Waits until the process has ended. A cancellation signals `wake`.
+    /// Waits until the process has ended. A cancellation and the saver signal `wake`.
+    /// `has_read_all` returns false if a read of the task's inputs has failed.
     pub(super) fn wait(
         mut self,
         folder: &mut TaskFolder,
         wake: &OwnedFd,
+        mut saver: Option<&mut Saver>,
+        has_read_all: &dyn Fn() -> bool,
     ) -> Result<Ended, RunError> {
         loop {
             match self.running.wait(timespec(self.timeout()), wake.as_fd())? {
@@ -110,9 +116,9 @@ impl<'a> Supervision<'a> {
                     return Err(RunError::Cancelled);
                 }
                 Some(Answer::NotStarted { blame: Blame::Memory, .. })
-                    if (1..START_BYTES).contains(&self.task.spec.description.memory_bytes) =>
+                    if (1..START_BYTES).contains(&self.task.memory_bytes) =>
                 {
-                    let limit = self.task.spec.description.memory_bytes;
+                    let limit = self.task.memory_bytes;
                     let text = format!("the program cannot start in {limit} bytes of memory");
                     return Err(RunError::Task(Cause::MemoryLimit, text));
                 }
@@ -145,14 +151,21 @@ impl<'a> Supervision<'a> {
                     // A successful task needs no disk check.
                     let was_full =
                         self.was_full | (exit_code != 0 && disk_space::is_full(folder.path()));
-                    return Ok(Ended { ending, left_no_processes, was_full });
+                    let kept_limits = self.excess().is_none();
+                    return Ok(Ended { ending, left_no_processes, was_full, kept_limits });
                 }
                 None => {
                     // Reset the eventfd. It may be unset, or still set from the previous piece.
                     let _ = rustix::io::read(wake, &mut [0; 8]);
                     let now = self.context.clock.now();
                     self.sample(now, folder)?;
-                    self.advance(now)?;
+                    if let Some(saver) = &mut saver {
+                        saver.attend(self.cancel, || {
+                            self.measure(None);
+                            self.excess().is_none() && has_read_all()
+                        });
+                    }
+                    self.advance(now, saver.as_deref())?;
                 }
             }
         }
@@ -199,13 +212,18 @@ impl<'a> Supervision<'a> {
         }
     }
 
-    /// Moves on to the next phase if that is due.
-    fn advance(&mut self, now: Instant) -> Result<(), RunError> {
-        let excess = match (self.memory.excess, self.hit_process_limit) {
+    /// Returns the limit that the task has exceeded, other than its time.
+    fn excess(&self) -> Option<Cause> {
+        match (self.memory.excess, self.hit_process_limit) {
             (Excess::None, false) => self.has_outgrown_disk.then_some(Cause::DiskFull),
             (Excess::None, true) => Some(Cause::ProcessLimit),
             _ => Some(Cause::MemoryLimit),
-        };
+        }
+    }
+
+    /// Moves on to the next phase if that is due.
+    fn advance(&mut self, now: Instant, saver: Option<&Saver>) -> Result<(), RunError> {
+        let excess = self.excess();
         let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let grace = if excess.is_some() { Duration::ZERO } else { grace };
         let (cause, kill_at) = match self.phase {
@@ -214,6 +232,7 @@ impl<'a> Supervision<'a> {
                 let late = self.time_limit.filter(|limit| *limit <= now).map(|_| Cause::TimeLimit);
                 let Some(cause) = cancelled.or(late).or(excess) else { return Ok(()) };
                 if grace != Duration::ZERO {
+                    saver.inspect(|it| it.expect_end());
                     self.running.terminate();
                 }
                 (cause, now + grace)

@@ -1,5 +1,6 @@
 //! A task as a runtime receives it, and its result.
 
+use std::ffi::OsString;
 use std::ops::Range;
 
 use proto::ids::TaskIndex;
@@ -34,6 +35,8 @@ pub struct Task<'a> {
     pub spec: &'a JobSpec,
     pub index: TaskIndex,
     pub attempt: u64,
+    /// The limit of this attempt, or 0. `spec` may be shared with attempts of the other size.
+    pub memory_bytes: u64,
     /// The environment variables that name the task's devices.
     pub devices: &'a [(String, String)],
     /// The start time.
@@ -121,4 +124,9 @@ impl Ending {
 pub trait Runtime: Send {
     /// Executes a task and blocks until it ends. A cancelled task ends soon, as lost.
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending;
+}
+
+/// Returns the variable that tells a task its limit of memory, if it has one.
+pub(super) fn memory_variable(bytes: u64) -> Option<(OsString, OsString)> {
+    (bytes > 0).then(|| ("REMUDA_MEMORY_MIB".into(), (bytes >> 20).to_string().into()))
 }

@@ -52,8 +52,14 @@ impl Fixture {
     }
 
     fn execute(&self, spec: &JobSpec, index: u64) -> TaskEnd {
-        let task =
-            Task { spec, index: TaskIndex(index), attempt: 3, devices: &[], started: Instant(0) };
+        let task = Task {
+            spec,
+            index: TaskIndex(index),
+            attempt: 3,
+            memory_bytes: spec.description.memory_bytes,
+            devices: &[],
+            started: Instant(0),
+        };
         let cancel = Cancel::new(std::thread::current());
         self.runtimes().execute(0, task, Duration::ZERO, &cancel)
     }
@@ -69,6 +75,7 @@ impl Fixture {
                 spec: &spec,
                 index: TaskIndex(0),
                 attempt: 3,
+                memory_bytes: spec.description.memory_bytes,
                 devices: &[],
                 started: Instant(0),
             };
@@ -362,6 +369,7 @@ fn a_task_sees_nothing_of_the_previous_task() {
             spec: &spec,
             index: TaskIndex(index),
             attempt: 3,
+            memory_bytes: spec.description.memory_bytes,
             devices: &[],
             started: Instant(0),
         };
@@ -424,8 +432,14 @@ fn predecessor_process() {
     let Some(data) = std::env::var_os(DATA) else { return };
     let spawner = open(Path::new(&data));
     let spec = shell("setsid sleep 3600 & echo $$ $! > ../../../child; wait");
-    let task =
-        Task { spec: &spec, index: TaskIndex(0), attempt: 3, devices: &[], started: Instant(0) };
+    let task = Task {
+        spec: &spec,
+        index: TaskIndex(0),
+        attempt: 3,
+        memory_bytes: spec.description.memory_bytes,
+        devices: &[],
+        started: Instant(0),
+    };
     let cancel = Cancel::new(std::thread::current());
     Runtimes::new(context(Path::new(&data), &spawner)).execute(0, task, Duration::ZERO, &cancel);
 }

@@ -9,9 +9,10 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Seek, SeekFrom, Write};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::ptr::null_mut;
 
 use node::clock::Clock;
@@ -24,6 +25,32 @@ use rustix::io::ioctl_fionread;
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+
+/// The time for a helper to empty a pipe. The worker resumes or kills a stopped one sooner.
+const COPYING: Duration = Duration::from_secs(30);
+
+/// Returns the path of the pipe of a stream, for a process whose pipes have names.
+pub(crate) fn named_pipe(stream: &Path) -> PathBuf {
+    stream.with_extension("pipe")
+}
+
+/// Waits until the bytes that are in the named pipe of a stream now have reached its file.
+pub(crate) fn await_copying(stream: &Path) -> io::Result<()> {
+    let (pipe, clock) = (open_reader(stream)?, Clock::start());
+    let enough = ioctl_fionread(&pipe)? + stream.metadata()?.len();
+    while ioctl_fionread(&pipe)? > 0 && stream.metadata()?.len() < enough {
+        if clock.now().0 > COPYING.0 {
+            return Err(io::Error::other("the task's output does not reach its file"));
+        }
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    Ok(())
+}
+
+fn open_reader(stream: &Path) -> io::Result<PipeReader> {
+    let opened = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(named_pipe(stream));
+    Ok(OwnedFd::from(opened?).into())
+}
 
 /// Copies what the remaining processes of a task print, such as `tee` in `exec > >(tee log)`. Returns
 /// false if one of them still has a stream open after [`LAST_WORDS`].
@@ -58,14 +85,21 @@ pub(super) struct StreamPipe {
 }
 
 impl StreamPipe {
-    pub(super) fn to(path: &[u8], mark: Option<&[u8]>) -> io::Result<StreamPipe> {
+    pub(super) fn to(path: &[u8], mark: Option<&[u8]>, is_named: bool) -> io::Result<StreamPipe> {
         // `splice` refuses a file that is open for appending.
         let open = |path| {
             File::options().write(true).create(true).truncate(false).open(OsStr::from_bytes(path))
         };
         let (file, mark) = (open(path)?, mark.map(open).transpose()?);
         mark.iter().try_for_each(|it| it.write_all_at(&[0], 0))?;
-        let (reader, writer) = io::pipe()?;
+        let path = Path::new(OsStr::from_bytes(path));
+        let (reader, writer) = match is_named {
+            true => (
+                open_reader(path)?,
+                OwnedFd::from(File::options().write(true).open(named_pipe(path))?).into(),
+            ),
+            false => io::pipe()?,
+        };
         Ok(StreamPipe { reader, writer: Some(writer), file, mark, error: None })
     }
 

@@ -496,7 +496,8 @@ fn start(
     let named = command.stdin.as_ref().map(|it| File::open(OsStr::from_bytes(it))).transpose()?;
     rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
     let mark = command.print_mark.as_deref();
-    let pipes = [StreamPipe::to(&command.stdout, mark)?, StreamPipe::to(&command.stderr, mark)?];
+    let pipe = |path| StreamPipe::to(path, mark, command.has_named_pipes);
+    let pipes = [pipe(&command.stdout)?, pipe(&command.stderr)?];
     let streams = [named.as_ref().unwrap_or(stdin).as_fd(), pipes[0].writer(), pipes[1].writer()];
     let first = processes::ticks();
     let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
@@ -562,6 +563,7 @@ mod tests {
             stdout: place("stdout"),
             stderr: place("stderr"),
             print_mark: None,
+            has_named_pipes: false,
             pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();

@@ -76,6 +76,8 @@ pub(crate) struct Command {
     pub(crate) stderr: Vec<u8>,
     /// A file whose one byte becomes 1 before anything is appended to a stream.
     pub(crate) print_mark: Option<Vec<u8>>,
+    /// True if the streams pass through pipes beside their files, into which the worker can look.
+    pub(crate) has_named_pipes: bool,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
 }

@@ -83,7 +83,7 @@ fn less_memory_is_advised_only_after_reading_every_task() {
     assert_eq!(flags(1, 8, 1_999, |_| {}), [""; 0]);
     assert_eq!(
         flags(1, 8, 2_000, |it| it.peak_memory_bytes <<= if it.task_index == 7 { 6 } else { 0 }),
-        [""; 0]
+        ["--mem 128M,8G"]
     );
 }
 
@@ -97,4 +97,13 @@ fn idle_and_missing_cpus_short_tasks_and_a_slow_worker_get_a_flag() {
         flags(1, 0, 2_000, |it| it.wall_us *= if it.task_index % 4 == 2 { 3 } else { 1 }),
         [drain]
     );
+}
+
+#[test]
+fn a_few_hungry_tasks_get_a_second_size_but_many_do_not() {
+    let few = |it: &mut AccountingEntry| it.peak_memory_bytes <<= 6 * u8::from(it.task_index < 20);
+    assert_eq!(flags(1, 8, 2_000, few), ["--mem 128M,8G"]);
+    let many =
+        |it: &mut AccountingEntry| it.peak_memory_bytes <<= 6 * u8::from(it.task_index < 1_500);
+    assert_eq!(flags(1, 8, 2_000, many), [""; 0]);
 }

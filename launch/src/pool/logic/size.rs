@@ -22,6 +22,12 @@ pub(crate) struct WorkerSize {
 }
 
 impl WorkerSize {
+    /// Returns true if a worker fits the first size of such a task, but not its second.
+    pub(crate) fn fits_only_first(&self, task: &TaskSize) -> bool {
+        self.lanes(task).is_ok()
+            && self.memory_bytes.is_some_and(|it| it < task.second_memory_bytes)
+    }
+
     /// Returns how many such tasks a worker runs at a time, or else what a task needs.
     pub(crate) fn lanes(&self, task: &TaskSize) -> Result<u64, String> {
         let fit = |has: u64, needs: u64, words: String| match has.checked_div(needs) {

@@ -70,7 +70,7 @@ const COUNT_LIFE: Duration = Duration::from_secs(3);
 /// leader, with the time of the report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Running {
-    groups: BTreeMap<u64, (Instant, BTreeMap<JobId, u64>)>,
+    groups: BTreeMap<u64, (Instant, BTreeMap<JobId, TaskRun>)>,
 }
 
 impl Running {
@@ -81,15 +81,24 @@ impl Running {
         if running.is_empty() {
             return self.groups.remove(&group).is_some();
         }
-        let counts = running.iter().map(|run| (run.job_uuid.into(), run.task_count));
+        let counts = running.iter().map(|run| (run.job_uuid.into(), *run));
         self.groups.insert(group, (now, counts.collect()));
         true
     }
 
     /// Returns the number of running tasks of a job.
     pub(crate) fn count(&self, now: Instant, job: JobId) -> u64 {
+        self.sum(now, job, |it| it.task_count)
+    }
+
+    /// Returns the number of those that have the second size of memory.
+    pub(crate) fn large_count(&self, now: Instant, job: JobId) -> u64 {
+        self.sum(now, job, |it| it.first_task)
+    }
+
+    fn sum(&self, now: Instant, job: JobId, count: fn(&TaskRun) -> u64) -> u64 {
         let fresh = self.groups.values().filter(|(since, _)| now < *since + COUNT_LIFE);
-        fresh.filter_map(|(_, counts)| counts.get(&job).copied()).fold(0, u64::saturating_add)
+        fresh.filter_map(|(_, counts)| counts.get(&job).map(count)).fold(0, u64::saturating_add)
     }
 }
 

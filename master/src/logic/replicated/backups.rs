@@ -20,7 +20,9 @@ pub(crate) struct Backups {
     /// The running backups, each with the log time at which its hold ends.
     pub(crate) holds: BTreeMap<u128, u64>,
     /// The log index of the last backup.
-    index: LogIndex,
+    pub(crate) index: LogIndex,
+    /// The log index at which it began.
+    pub(crate) begun: LogIndex,
     /// The jobs that were unfinished then, each with the position of its last segment.
     #[serde(deserialize_with = "super::maps::read")]
     open_jobs: OrdMap<JobId, u64>,
@@ -40,6 +42,9 @@ impl Backups {
     }
 
     pub(crate) fn hold(&mut self, backup: u128, log_time_us: u64, lasts_us: u64) {
+        if !self.is_running(log_time_us) {
+            self.begun = self.index;
+        }
         self.holds.insert(backup, log_time_us.saturating_add(lasts_us));
         self.holds.retain(|_, until_us| *until_us > log_time_us);
     }

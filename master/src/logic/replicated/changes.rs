@@ -175,6 +175,7 @@ impl Cluster {
             let related: Vec<JobId> = self.retries_of(id).chain(job.retry_of).chain([id]).collect();
             related.into_iter().for_each(|it| self.review_expiry(it));
             self.attempt_logs.remove(&id);
+            self.forget_checkpoints(job.original(id));
             self.collections.note_released();
         }
     }

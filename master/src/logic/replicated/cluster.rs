@@ -6,6 +6,7 @@
 
 mod attempt_logs;
 mod cancellations;
+mod checkpoints;
 mod collections;
 mod dependencies;
 mod followers;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use super::access::{Access, Actor, Tokens};
 use super::attempt_logs::AttemptLogs;
 use super::backups::Backups;
+use super::checkpoints::Checkpoints;
 use super::collections::Collections;
 use super::commands::{
     ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
@@ -164,6 +166,9 @@ pub struct Cluster {
     /// The job and the bounds of the tasks of each recent `task_cancel`.
     #[serde(skip)]
     pub(crate) cancellations: OrdMap<LogIndex, (JobId, Range<u64>)>,
+    /// The checkpoints of tasks that are not done.
+    #[serde(skip)]
+    pub(crate) checkpoints: Checkpoints,
     /// The jobs that the current entry has ended. Empty between entries.
     #[serde(skip)]
     pub(crate) just_ended: Vec<JobId>,
@@ -622,6 +627,7 @@ impl Cluster {
             if self.format >= 4 && run.state == TaskState::Done {
                 let accepted = without(run.tasks.clone(), &recorded.refused);
                 self.note_done(run.job, &accepted, log_time_us);
+                self.drop_done_checkpoints(run.job, &accepted, log_time_us);
                 if self.first_of(run.job) != run.job {
                     retries.insert(run.job);
                 }

@@ -6,6 +6,7 @@
 
 use proto::ids::JobId;
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, AccessToken, ClusterSecure};
+use proto::messages::checkpoint::CheckpointSave;
 use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::loss::{LossGiveUp, LossReport};
@@ -55,6 +56,7 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         RetryTasks::TYPE => (4, part_changes::retry_tasks(record)?),
         TaskCancel::TYPE => (4, part_changes::cancel(record)?),
         JobTrouble::TYPE => (4, part_changes::trouble(record)?),
+        CheckpointSave::TYPE => (4, part_changes::checkpoint(record)?),
         ReuseSubmit::TYPE => (4, part_changes::submit(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })

@@ -36,17 +36,20 @@ pub struct Attempts {
     pub failed: u32,
     /// The number of attempts that crashed their worker.
     pub crashed: u32,
-    /// The numbers of the lost attempts, at most [`MAX_LOST_ATTEMPTS`].
+    /// The numbers of the lost attempts, at most [`MAX_LOST_ATTEMPTS`], and a 0 for each attempt that
+    /// counts against no limit.
     pub lost: Vec<u64>,
     /// The newest attempt that was counted as failed, crashed or lost.
     pub newest: u64,
 }
 
+/// Stands for an attempt that a checkpoint has followed, or that had too little memory. No attempt has this number.
+const EXCUSED: u64 = 0;
+
 impl Attempts {
     /// Returns the number of ended attempts.
     #[must_use]
     pub fn ended(&self) -> u32 {
-        // `lost` has at most `MAX_LOST_ATTEMPTS + 1` elements.
         let lost = u32::try_from(self.lost.len()).unwrap_or(u32::MAX);
         self.failed.saturating_add(self.crashed).saturating_add(lost)
     }
@@ -151,6 +154,8 @@ pub struct Added {
     pub(crate) has_overtaken: bool,
     /// The ungranted tasks, if the job is granted from a set and not by [`Job::next_grant`].
     pub ungranted: Option<Ungranted>,
+    /// The unfinished tasks that have exceeded the first size of memory.
+    pub large: TaskSet,
 }
 
 /// The tasks without a grant, of a job that reuses tasks or waits task by task.
@@ -295,6 +300,7 @@ impl Job {
             }
             self.attempts.remove(run.clone());
             self.added.cancelled.insert(run.clone());
+            self.added.large.remove(run.clone());
             self.take_from_ungranted(run);
         }
         self.leave_shares(runs)
@@ -309,11 +315,17 @@ impl Job {
         let mut accepted = Vec::new();
         let unfinished = self.unfinished(run.tasks.clone());
         recorded.refused = without(run.tasks.clone(), &unfinished);
+        let must_grow = (run.state, run.cause) == (TaskState::Failed, Cause::MemoryLimit)
+            && self.options().may_grow(run.attempt);
         for piece in unfinished {
             for (tasks, attempts) in self.attempts.split(piece) {
                 let attempts = attempts.unwrap_or_default();
                 let count = tasks.end - tasks.start;
-                match self.decide(run, count, attempts) {
+                let decision = match must_grow {
+                    true => self.enlarge(tasks.clone(), run.attempt, attempts),
+                    false => self.decide(run, count, attempts),
+                };
+                match decision {
                     Decision::Done(earlier) => {
                         self.attempts.remove(tasks.clone());
                         remember(&mut self.earlier, tasks.clone(), earlier);
@@ -335,7 +347,10 @@ impl Job {
             }
         }
         recorded.finished = self.leave_shares(&accepted);
-        accepted.iter().for_each(|tasks| self.take_from_ungranted(tasks));
+        for tasks in &accepted {
+            self.take_from_ungranted(tasks);
+            self.added.large.remove(tasks.clone());
+        }
         if !run.segment.is_nil() && !accepted.is_empty() {
             self.segments.add(run.segment, accepted);
         }
@@ -343,6 +358,23 @@ impl Job {
             self.state = JobState::Running;
         }
         recorded
+    }
+
+    /// Gives the second size of memory to tasks whose attempt has exceeded the first. That uses no retry.
+    fn enlarge(&mut self, tasks: Range<u64>, attempt: u64, mut attempts: Attempts) -> Decision {
+        self.added.large.insert(tasks);
+        Decision::Again((attempt > attempts.newest).then(|| {
+            attempts.lost.push(EXCUSED);
+            Attempts { newest: attempt, ..attempts }
+        }))
+    }
+
+    /// Stops counting the lost and crashed attempts of a task against their limits, because it gets on.
+    pub(crate) fn excuse_attempts(&mut self, task: u64) {
+        if let Some((tasks, old)) = self.attempts.next_run(task..task + 1) {
+            let lost = vec![EXCUSED; old.lost.len() + old.crashed as usize];
+            self.attempts.set(tasks, Attempts { lost, crashed: 0, ..*old });
+        }
     }
 
     /// Decides the effect of a report on `count` tasks that share the same earlier attempts.
@@ -387,7 +419,9 @@ impl Job {
                 attempts.lost.push(run.attempt);
                 attempts.newest = run.attempt;
                 self.lost_attempts += count;
-                if attempts.lost.len() > MAX_LOST_ATTEMPTS as usize {
+                if attempts.lost.iter().filter(|it| **it != EXCUSED).count()
+                    > MAX_LOST_ATTEMPTS as usize
+                {
                     Decision::Failed(failure, earlier)
                 } else {
                     Decision::Again(Some(attempts))
@@ -425,7 +459,7 @@ impl Job {
         for (tasks, attempts) in std::mem::take(&mut self.attempts).iter() {
             remember(&mut self.earlier, tasks, attempts.ended());
         }
-        self.added.ungranted = None;
+        (self.added.ungranted, self.added.large) = Default::default();
         self.done.compress();
         self.added.cancelled.compress();
         self.added.noticed.compress();

@@ -46,13 +46,15 @@ impl Cluster {
         let logs = self.attempt_logs.get(&id).into_iter().flatten();
         let logs =
             logs.map(|((first, _), log)| (log.segment, SegmentUse::Streams(*first..log.end)));
+        let [checkpoints, mut replaced] = self.checkpoint_trees(id, job);
+        replaced.extend(self.backups.replaced.get(&id).into_iter().flatten());
         Keeper {
             job: Some(id),
             name: job.name.clone(),
             owner: job.owner.clone(),
-            files: files_of(&job.record),
+            files: [files_of(&job.record), checkpoints].concat(),
             segments: outcomes.chain(logs).filter(|(file, _)| !file.is_nil()).collect(),
-            replaced: self.backups.replaced.get(&id).cloned().unwrap_or_default(),
+            replaced,
         }
     }
 }

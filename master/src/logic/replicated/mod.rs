@@ -9,6 +9,7 @@ pub(crate) mod arrivals;
 pub(crate) mod attempt_logs;
 pub(crate) mod backups;
 pub(crate) mod changes;
+mod checkpoints;
 pub mod cluster;
 pub mod collections;
 pub mod commands;

@@ -1,4 +1,4 @@
-//! The handlers of the changes in `proto::messages::part`.
+//! The handlers of the changes in `proto::messages::part` and `proto::messages::checkpoint`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use proto::access::OwnerId;
 use proto::description::Labels;
 use proto::ids::JobId;
 use proto::limits::{ERROR_TEXT_BYTES, NAME_BYTES, TASKS_PER_JOB};
+use proto::messages::checkpoint::CheckpointSave;
 use proto::messages::part::{
     JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRun, TaskCancel, TaskRange,
 };
@@ -96,14 +97,27 @@ pub(super) fn trouble(record: &Record<'_>) -> Result<Change, RecordError> {
     let (trouble, [reason]) = record.open::<JobTrouble, 1>()?;
     let reason = text(bounded(record, "text", reason, ERROR_TEXT_BYTES)?);
     Ok(of_job(trouble.job_uuid, |cluster, id, entry| {
-        // A personal worker speaks only of its owner's jobs.
-        let person = entry.actor.as_ref().map(|it| it.permit.owner).unwrap_or_default();
-        if ![OwnerId::NONE, OwnerId::of(&cluster.jobs[&id].owner)].contains(&person) {
-            return Err(not_allowed("this worker does not run that job"));
-        }
+        authorize_worker(cluster, id, entry)?;
         added(cluster, id).trouble = reason;
         Ok(())
     }))
+}
+
+pub(super) fn checkpoint(record: &Record<'_>) -> Result<Change, RecordError> {
+    let save: CheckpointSave = record.read()?;
+    Ok(of_job(save.job_uuid, move |cluster, id, entry| {
+        authorize_worker(cluster, id, entry)?;
+        cluster.save_checkpoint(&save, entry)
+    }))
+}
+
+/// Refuses a personal worker that speaks of another owner's job.
+fn authorize_worker(cluster: &Cluster, id: JobId, entry: &Entry) -> Result<(), Output> {
+    let person = entry.actor.as_ref().map(|it| it.permit.owner).unwrap_or_default();
+    match [OwnerId::NONE, OwnerId::of(&cluster.jobs[&id].owner)].contains(&person) {
+        true => Ok(()),
+        false => Err(not_allowed("this worker does not run that job")),
+    }
 }
 
 pub(super) fn reuse(record: &Record<'_>) -> Result<Change, RecordError> {

@@ -92,6 +92,7 @@ impl StateMachine for Cluster {
         write_piece(&Vec::from_iter(added.filter(|it| *it.1 != none)), &mut bytes, &mut end);
         write_piece(&snapshot.reuses, &mut bytes, &mut end);
         write_piece(&snapshot.cancellations, &mut bytes, &mut end);
+        write_piece(&snapshot.checkpoints, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -122,6 +123,7 @@ impl StateMachine for Cluster {
         cluster.reuses = read_piece(&mut bytes)?;
         cluster.cancellations =
             read_piece::<Vec<(LogIndex, (JobId, Range<u64>))>>(&mut bytes)?.into_iter().collect();
+        cluster.checkpoints = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -11,6 +11,7 @@ mod watch;
 
 use proto::ids::{JobId, LogIndex};
 use proto::messages::access::{AccessQuery, TokenQuery};
+use proto::messages::checkpoint::{CheckpointList, CheckpointQuery};
 use proto::messages::demand::DemandQuery;
 use proto::messages::history::{EventQuery, TotalsQuery};
 use proto::messages::job::{
@@ -77,6 +78,16 @@ pub(crate) fn answer(
             let AttemptQuery { job_uuid, first_task, task_count, .. } = record.read()?;
             let tasks = first_task..first_task.saturating_add(task_count);
             vec![cluster.attempt_list(job_uuid.into(), &tasks)]
+        }
+        CheckpointQuery::TYPE => {
+            let CheckpointQuery { job_uuid, first_origin, end_origin, .. } = record.read()?;
+            let entries = cluster.checkpoints_of(
+                job_uuid.into(),
+                &(first_origin..end_origin),
+                around.log_time_us,
+            );
+            let list = CheckpointList { index: cluster.applied.0, ..CheckpointList::default() };
+            vec![encode(&list, &[bytes_of(&entries)])]
         }
         JobList::TYPE => {
             let query = record.read::<JobList>()?;

@@ -39,6 +39,8 @@ pub(crate) enum Answer {
 pub struct QueryContext<'a> {
     /// Returns the number of running tasks of a job, as the balancers reported it.
     pub running: &'a dyn Fn(JobId) -> u64,
+    /// Returns the number of those that have the second size of memory.
+    pub running_large: &'a dyn Fn(JobId) -> u64,
     /// Returns true if a group has an active primary, as far as this master knows.
     pub is_led: &'a dyn Fn(u64) -> bool,
     pub(crate) copies: &'a SegmentCopies,

@@ -123,6 +123,7 @@ impl Master {
     fn answer(&self, asked: &PendingQuery) -> Result<Answer, Output> {
         let around = QueryContext {
             running: &|job| self.running_count(job),
+            running_large: &|job| self.running.large_count(self.now, job),
             is_led: &|group| self.leases.is_led(group),
             copies: &self.copies,
             log_time_us: self.log_time_us(),

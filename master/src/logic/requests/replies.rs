@@ -2,6 +2,7 @@
 
 use consensus::{Failure, HaltReason};
 use node::logic::network::{Peer, Sender};
+use node::logic::ranges::without;
 use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::limits;
 use proto::messages::job::{JobAccepted, SegmentFolded};
@@ -23,6 +24,7 @@ use crate::logic::master::Master;
 use crate::logic::memory::leases::{LEASE, ProposalOutcome};
 use crate::logic::memory::open_queries::PendingQuery;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget, WaitingPeer};
+use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::verdict_run;
 use crate::logic::replicated::output::{AnsweredRun, Output};
@@ -142,13 +144,17 @@ impl Master {
                     index: index.0,
                     ..WorkerStatusReply::default()
                 };
-                let mut runs = answered_runs(&again, Verdict::Again);
-                runs.extend(answered_runs(&refused, Verdict::Final));
+                let mut runs = repeated_runs(self.cluster(), &again);
+                runs.extend(
+                    refused
+                        .iter()
+                        .map(|it| verdict_run(it.job, &it.tasks, it.attempt, Verdict::Final)),
+                );
                 send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
             }
             (ExpectedReply::Unfinished, Output::Runs { again, .. }) => {
                 let reply = RunsUnfinished { index: index.0, ..RunsUnfinished::default() };
-                let runs = answered_runs(&again, Verdict::Again);
+                let runs = repeated_runs(self.cluster(), &again);
                 send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
             }
             _ => {}
@@ -421,6 +427,18 @@ impl Master {
     }
 }
 
-fn answered_runs(runs: &[AnsweredRun], verdict: Verdict) -> Vec<TaskRun> {
-    runs.iter().map(|run| verdict_run(run.job, &run.tasks, run.attempt, verdict)).collect()
+/// Returns the verdicts for runs that need another attempt.
+fn repeated_runs(cluster: &Cluster, runs: &[AnsweredRun]) -> Vec<TaskRun> {
+    let mut all = Vec::new();
+    for AnsweredRun { job, tasks, attempt } in runs {
+        let large =
+            cluster.jobs.get(job).into_iter().flat_map(|it| it.added.large.runs(tasks.clone()));
+        let large = Vec::from_iter(large);
+        for (verdict, pieces) in
+            [(Verdict::Again, without(tasks.clone(), &large)), (Verdict::Larger, large)]
+        {
+            all.extend(pieces.iter().map(|it| verdict_run(*job, it, *attempt, verdict)));
+        }
+    }
+    all
 }

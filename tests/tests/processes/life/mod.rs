@@ -2,12 +2,13 @@
 //!
 //! `steps.rs` has what users do, `mishaps.rs` what happens to machines, and `model.rs` the comparison.
 //! `flow.rs` has three jobs that build on each other, and `flow_readers.rs` their comparison.
-//! `sheet.rs` edits a sample sheet whose tasks are reused.
+//! `sheet.rs` edits a sample sheet whose tasks are reused, and `long_task.rs` goes on from checkpoints.
 //! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
 //! and `make life` for `LIFE_MINUTES`.
 
 mod flow;
 mod flow_readers;
+mod long_task;
 mod mishaps;
 mod model;
 mod sheet;
@@ -25,7 +26,8 @@ use crate::lab::Equipment;
 
 type Step = (&'static str, fn(&mut Life));
 
-const WORK: [Step; 8] = [
+const WORK: [Step; 9] = [
+    ("checkpoint", Life::go_on_from_checkpoint),
     ("put", Life::put),
     ("change a folder", Life::change),
     ("rm", Life::remove),
@@ -75,6 +77,7 @@ fn a_cluster_keeps_what_its_user_has_through_a_life() {
             take(&mut life, step);
         }
         take(&mut life, mishaps[turn % mishaps.len()]);
+        take(&mut life, WORK[0]);
         take(&mut life, ("quiet point", Life::compare));
     }
     println!("seed {seed}, steps: {counts:?}");

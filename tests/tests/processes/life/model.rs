@@ -34,6 +34,8 @@ pub(super) struct Life {
     pub(super) jobs: Vec<(String, Job)>,
     pub(super) flow: Flow,
     pub(super) sheet: Sheet,
+    /// The name of the job with checkpoints, and its next step. Each step so far is a job.
+    pub(super) long_task: Option<(String, u64)>,
     /// The days by which the master's clock is ahead.
     pub(super) days: u64,
     tags: BTreeMap<&'static str, u64>,
@@ -50,6 +52,7 @@ impl Life {
             jobs: Vec::new(),
             flow: Flow::default(),
             sheet: Sheet::default(),
+            long_task: None,
             days: 0,
             tags: BTreeMap::new(),
         }
@@ -79,10 +82,12 @@ impl Life {
         self.compare_sheet();
         self.lab.site.await_ok("remuda check --json >found || { cat found; false; }");
         let found = self.lab.site.home.shell("cat found").json();
+        let step_count = self.long_task.as_ref().map_or(0, |it| it.1 as usize - 1);
         assert_eq!(found["findings"], serde_json::json!([]));
         assert!(
             found["names"] == self.names.len()
-                && found["jobs"] == self.jobs.len() + self.flow.jobs.len() + self.sheet.job_count(),
+                && found["jobs"]
+                    == self.jobs.len() + self.flow.jobs.len() + self.sheet.job_count() + step_count,
             "{found}"
         );
 

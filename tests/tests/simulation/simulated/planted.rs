@@ -104,6 +104,11 @@ found! {
     a_reused_task_that_runs_is_found LostReuse 1;
     a_follower_that_keeps_its_grants_is_found KeptGrants 2;
     a_reused_output_without_a_stamp_is_found NoStamp 1;
+    a_checkpoint_without_a_stamp_is_found UnstampedCheckpoint 10;
+    a_checkpoint_by_the_position_in_a_retry_is_found CheckpointByPosition 22;
+    a_lost_attempt_that_enlarges_its_task_is_found LossEnlarges 2;
+    a_final_failure_at_the_first_size_is_found FinalFirstSize 2;
+    an_outcome_before_its_upload_is_found EarlyUpload 6;
     a_task_above_its_limit_is_found LooseLimit 4;
     an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries 1;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove 19;

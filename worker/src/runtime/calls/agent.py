@@ -465,10 +465,12 @@ def main() -> None:
     sys.path[:1] = code
     flush_c = print_lines_at_once()
     faulthandler.enable()
-    # The worker sends SIGTERM at the time limit; the stack then shows where the call was.
-    faulthandler.register(signal.SIGTERM, chain=True)
-    # A pool ends its children with SIGTERM too.
-    os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGTERM))
+    # A call with checkpoints answers SIGTERM with a last one.
+    if "REMUDA_CHECKPOINT" not in os.environ:
+        # The worker sends SIGTERM at the time limit; the stack then shows where the call was.
+        faulthandler.register(signal.SIGTERM, chain=True)
+        # A pool ends its children with SIGTERM too.
+        os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGTERM))
     from remuda._runner import Runner
 
     Agent(int(memory_bytes), flush_c).serve(Runner)

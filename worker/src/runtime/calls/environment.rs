@@ -9,7 +9,7 @@ use proto::name::Pointer;
 
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::software::Wish;
-use crate::runtime::task::Task;
+use crate::runtime::task::{Task, memory_variable};
 use crate::secrets::Secrets;
 use crate::spawn::programs::is_executable;
 
@@ -43,6 +43,7 @@ pub(super) struct Environment {
     devices: DeviceVariables,
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
+    pub(super) has_checkpoints: bool,
 }
 
 impl Environment {
@@ -67,7 +68,8 @@ impl Environment {
             cluster,
             devices: task.devices.to_vec(),
             cpu_milli: description.cpu_milli,
-            memory_bytes: description.memory_bytes,
+            memory_bytes: task.memory_bytes,
+            has_checkpoints: task.spec.options.checkpoint.is_some(),
         }
     }
 
@@ -80,7 +82,7 @@ impl Environment {
         }
         let own = self.variables.iter().chain(&self.devices);
         all.extend(own.map(|(name, value)| (name.into(), value.into())));
-        all.extend(self.secrets.variables());
+        all.extend(self.secrets.variables().chain(memory_variable(self.memory_bytes)));
         all
     }
 

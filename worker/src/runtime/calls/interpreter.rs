@@ -80,11 +80,13 @@ impl Interpreter {
         let agent = path.join("agent.py");
         let mut made = TaskFolder::make_at(spawner, path)?;
         made.secrets = environment.secrets.clone();
+        let allowed = environment.has_checkpoints.then(|| made.allow_checkpoints());
         let mut variables = shared_environment(&made, context, software.as_ref());
         variables.extend(environment.variables());
         let mut command = command_in(&made, program.to_owned(), variables);
         let mark = made.add_file("printed");
         let folder = Folder(Some(made));
+        allowed.transpose()?;
         command.print_mark = Some(mark?.into_os_string().into_vec());
         fs::write(&agent, AGENT)?;
         fs::set_permissions(&agent, Permissions::from_mode(0o644))?;
@@ -343,6 +345,13 @@ impl Interpreter {
             return Err(RunError::HelperDied);
         }
         Ok(())
+    }
+
+    /// Returns true if the interpreter has kept its limits, and has read all its inputs.
+    pub(super) fn is_sound(&mut self, context: &RuntimeContext) -> bool {
+        context.inputs.remount_if_broken();
+        matches!(self.exceeded_limit(context.clock.now(), true), Ok(None))
+            && !self.failed_reads().spoil(true)
     }
 
     fn await_exit(

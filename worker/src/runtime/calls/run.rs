@@ -10,12 +10,13 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use proto::description::RESULT_OUTPUT;
+use proto::description::{DEFAULT_GRACE, RESULT_OUTPUT};
 use proto::ids::{JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};
+use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::interpreter::START;
@@ -27,6 +28,7 @@ use crate::inputs::placeholders::origin;
 use crate::logic::{CrashedTask, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
+use crate::runtime::checkpoints::{Resumed, Saver, Surroundings};
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
@@ -95,6 +97,8 @@ pub(super) struct Run<'a> {
     /// True if the interpreter ends after this call.
     is_fresh: bool,
     long_call: Option<LongCall>,
+    /// For a job with checkpoints: the saver of the current call, and why that has started fresh.
+    saver: Option<(Saver, Option<String>)>,
 }
 
 impl<'a> Run<'a> {
@@ -121,6 +125,7 @@ impl<'a> Run<'a> {
             is_preparing: false,
             is_fresh: false,
             long_call: None,
+            saver: None,
         }
     }
 
@@ -141,6 +146,13 @@ impl<'a> Run<'a> {
         wake: &OwnedFd,
     ) -> Result<Ending, RunError> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
+        if interpreter.environment.has_checkpoints {
+            let (folder, of) = (interpreter.folder(), (self.context, &self.task));
+            let around = Surroundings::new(folder.places(), Vec::new());
+            let mut resumed = Resumed::restore(&of.0.client, of.1, folder, around, self.cancel)?;
+            let note = resumed.note.take();
+            self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
+        }
         self.load(interpreter);
         self.send_batch(interpreter, !is_fresh)?;
         let ending = self.follow(interpreter, wake)?;
@@ -236,7 +248,12 @@ impl<'a> Run<'a> {
                 self.give_back();
                 self.list(interpreter);
             }
+            if let Some((saver, _)) = &mut self.saver {
+                saver.attend(self.cancel, || interpreter.is_sound(self.context));
+            }
             if self.cancel.is_cancelled() {
+                self.await_last_checkpoint(interpreter, wake)?;
+                self.finish_saving(interpreter);
                 return Err(RunError::Cancelled);
             }
             let now = self.context.clock.now();
@@ -259,6 +276,40 @@ impl<'a> Run<'a> {
             timeout = if is_late { SAMPLE } else { to_deadline };
             timeout = limit.map_or(timeout, |limit| timeout.min(limit.since(now)));
         }
+    }
+
+    /// Sends SIGTERM to a call that saves checkpoints, and gives it its grace period. Whatever it returns then
+    /// does not count.
+    fn await_last_checkpoint(
+        &mut self,
+        interpreter: &mut Interpreter,
+        wake: &OwnedFd,
+    ) -> Result<(), RunError> {
+        let Some((saver, _)) = &mut self.saver else { return Ok(()) };
+        saver.expect_end();
+        // The process may have exited already.
+        _ = interpreter.process.as_ref().map(|it| it.signal(Signal::TERM));
+        let (clock, grace) =
+            (self.context.clock, self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE));
+        let mut until = clock.now() + grace;
+        while interpreter.exit_code().is_none()
+            && clock.now() < until
+            && interpreter.next_report() == Ok(None)
+        {
+            until = until.min(clock.now() + self.cancel.grace(grace));
+            interpreter.wait(SAMPLE, wake)?;
+            interpreter.receive();
+            saver.attend(self.cancel, || interpreter.is_sound(self.context));
+        }
+        Ok(())
+    }
+
+    /// Ends the saving of checkpoints, and adds its notices to the call's standard error.
+    fn finish_saving(&mut self, interpreter: &mut Interpreter) {
+        let Some((saver, note)) = self.saver.take() else { return };
+        let failures = saver.finish(self.cancel, || interpreter.is_sound(self.context));
+        // The call may have replaced the file.
+        note.into_iter().chain(failures).for_each(|it| _ = interpreter.folder().explain(&it));
     }
 
     fn on_report(
@@ -376,6 +427,7 @@ impl<'a> Run<'a> {
             task,
             attempt,
             start_unix_us: self.epoch.as_micros().saturating_add(self.task.started.0),
+            has_checkpoints: folder.has_checkpoints,
             stdout: folder.stdout(),
             stderr: folder.stderr(),
             progress: progress(folder),
@@ -434,7 +486,13 @@ impl<'a> Run<'a> {
 
     /// Collects the call's streams and files. A call that failed because of the mount is lost, so
     /// it runs again.
-    fn gather(&self, interpreter: &mut Interpreter, ending: Ending, private: Private) -> Ending {
+    fn gather(
+        &mut self,
+        interpreter: &mut Interpreter,
+        ending: Ending,
+        private: Private,
+    ) -> Ending {
+        self.finish_saving(interpreter);
         if ending.state == TaskState::Failed {
             self.context.inputs.remount_if_broken();
         }
@@ -462,6 +520,9 @@ impl<'a> Run<'a> {
         wake: &OwnedFd,
     ) -> Result<Ending, RunError> {
         self.tell();
+        if cause == Cause::TimeLimit {
+            self.await_last_checkpoint(interpreter, wake)?;
+        }
         interpreter.end(self.context, cause == Cause::TimeLimit, wake)?;
         self.give_back();
         let (exit_code, cause, reason) = match (

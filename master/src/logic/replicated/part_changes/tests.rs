@@ -250,3 +250,38 @@ fn scattered_ready_tasks_get_a_bounded_number_of_grants_and_survive_a_snapshot()
     assert!(masters.waits(2));
     assert_eq!(open(&masters), OPEN_GRANTS / 2);
 }
+
+#[test]
+fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_work_wins() {
+    let (mut masters, job) = (Masters::new(), JobId(1));
+    masters.submit(1, 1, |_, options| options.checkpoint = Some(proto::time::Duration::ZERO));
+    for attempt in 1..=300 {
+        for work_us in [attempt, attempt - 1] {
+            let save =
+                CheckpointSave { job_uuid: job.to_wire(), work_us, ..CheckpointSave::default() };
+            masters.ask(ClientChange::Message { record: encode(&save, &[]) });
+        }
+        let state = if attempt % 2 == 0 { TaskState::Lost } else { TaskState::Crashed };
+        let run = ReportedRun {
+            job,
+            tasks: 0..1,
+            attempt,
+            state,
+            exit_code: 0,
+            cause: Cause::CutOff,
+            segment: FileId(0),
+            stored_round: 0,
+        };
+        masters.apply(Command::RunsLost { runs: vec![run] });
+    }
+    let restored = Cluster::restore(&Cluster::encode(&masters.cluster)).unwrap();
+    let works = |cluster: &Cluster| {
+        Vec::from_iter(cluster.checkpoints_of(job, &(0..1), 0).iter().map(|it| it.work_us))
+    };
+    assert_eq!((works(&restored), restored.jobs[&job].earlier_attempts(0..1).1), (vec![300], 300));
+    masters.end(1, 0..1, 0);
+    assert_eq!(
+        (works(&masters.cluster), masters.cluster.jobs[&job].state),
+        (vec![], JobState::Done)
+    );
+}

@@ -27,31 +27,45 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
             *used.entry(name.clone()).or_default() += running;
         }
         bytes += job.record.len();
-        jobs.extend((!job.is_held).then_some((full.description, options, running, unfinished)));
+        if !job.is_held {
+            let large = job.added.large.len().min(unfinished);
+            let large_running = (around.running_large)(*id).min(large).min(running);
+            let counts = [(large_running, large), (running - large_running, unfinished - large)];
+            jobs.push((full.description, options, counts));
+        }
         if bytes >= 4 * ANSWER_BYTES {
             break;
         }
     }
     let mut sums = BTreeMap::<_, [u64; 3]>::new();
-    for (job, options, running, unfinished) in jobs {
-        let room = |(name, most): &(String, u64)| {
-            most.saturating_sub(if name.is_empty() { running } else { used[name] })
-        };
-        let waiting = options.at_most.iter().map(room).fold(unfinished - running, u64::min);
-        for (name, _) in options.at_most {
-            *used.entry(name).or_default() += waiting;
-        }
-        let time_us = options.time_request.or(job.time_limit).unwrap_or_default().as_micros();
+    for (job, options, counts) in jobs {
+        // The job's own limit has an empty name.
+        used.insert(String::new(), counts[0].0 + counts[1].0);
+        let time_us = options.needed_time(job.time_limit).as_micros();
         let resources: Vec<String> =
             job.resources.iter().map(|(name, amount)| format!("{name}={amount}")).collect();
-        let size = (job.owner, resources.join(","), job.cpu_milli, job.memory_bytes, time_us);
-        let [waiting_sum, running_sum, unfinished_sum] = sums.entry(size).or_default();
-        *waiting_sum += waiting;
-        *running_sum += running;
-        *unfinished_sum += unfinished;
+        let memories =
+            [(options.second_memory_bytes, 0), (job.memory_bytes, options.second_memory_bytes)];
+        for (memory, (running, unfinished)) in
+            memories.into_iter().zip(counts).filter(|it| it.1.1 > 0)
+        {
+            let room = |(name, most): &(String, u64)| most.saturating_sub(used[name]);
+            let waiting =
+                options.at_most.iter().map(room).fold(unfinished.saturating_sub(running), u64::min);
+            for (name, _) in &options.at_most {
+                *used.entry(name.clone()).or_default() += waiting;
+            }
+            let size = (job.owner.clone(), resources.join(","), job.cpu_milli, memory, time_us);
+            let [waiting_sum, running_sum, unfinished_sum] = sums.entry(size).or_default();
+            *waiting_sum += waiting;
+            *running_sum += running;
+            *unfinished_sum += unfinished;
+        }
     }
     let mut entries = Vec::new();
-    for ((owner, resources, cpu_milli, memory_bytes, time_us), counts) in sums {
+    for ((owner, resources, cpu_milli, (memory_bytes, second_memory_bytes), time_us), counts) in
+        sums
+    {
         let [waiting_count, running_count, unfinished_count] = counts;
         let entry = DemandEntry {
             waiting_count,
@@ -60,6 +74,7 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
             cpu_milli,
             memory_bytes,
             time_us,
+            second_memory_bytes,
             ..DemandEntry::default()
         };
         entries.extend(encode(&entry, &[owner.as_bytes(), resources.as_bytes()]));

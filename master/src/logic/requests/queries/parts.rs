@@ -65,6 +65,11 @@ pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>,
     let overtaken: Vec<_> =
         overtaken.take(TaskRange::PER_REQUEST).map(|run| TaskRange::of(&run)).collect();
     let [noticed, retried, overtaken] = [&noticed, &retried, &overtaken].map(|it| bytes_of(it));
-    let details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
+    let mut details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
+    if !job.state.is_final() && job.options().second_memory_bytes > 0 {
+        let workers = cluster.nodes.workers().filter(|it| !it.is_unresponsive);
+        details.largest_memory_bytes =
+            workers.map(|it| it.registration.capacity_bytes).max().unwrap_or(0);
+    }
     Ok(encode(&details, &[&added.labels, added.trouble.as_bytes(), noticed, retried, overtaken]))
 }

@@ -19,6 +19,7 @@ fn why(driven: &AppliedCluster, task: Option<u64>) -> (Vec<(Reason, u64, u64, u6
     let job = &driven.cluster.jobs[&JOB];
     let around = QueryContext {
         running: &|_| 0,
+        running_large: &|_| 0,
         is_led: &|group| group != UNLED,
         copies: &Default::default(),
         log_time_us: 0,

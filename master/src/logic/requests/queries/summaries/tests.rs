@@ -26,6 +26,7 @@ fn a_search_continues_behind_the_jobs_that_it_has_tested() {
     }
     let around = QueryContext {
         running: &|_| 0,
+        running_large: &|_| 0,
         is_led: &|_| true,
         copies: &Default::default(),
         log_time_us: 0,

@@ -1,0 +1,135 @@
+"""Tests checkpoints, two sizes of memory and `Job.debug` for calls."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+import remuda
+
+
+def count_to(end, trace, fails_at=None):
+    task, state = remuda.current_task(), Path("step")
+    for step in range(int(state.read_text()) if state.exists() else 0, end):
+        time.sleep(0.05)
+        print(step, end=" ")
+        for path in (trace, task.outputs / "all"):
+            with open(path, "a") as file:
+                print(step, file=file)
+        state.write_text(str(step + 1))
+        task.checkpoint()
+        assert step != fails_at
+    return sorted(os.listdir())
+
+
+def test_a_call_goes_on_from_its_checkpoint_after_its_worker_has_stopped(tmp_path, until):
+    trace, program = tmp_path / "trace", Path(sys.executable).with_name("remuda")
+    env = {**os.environ, "REMUDA_WORKER_USER": str(os.getuid()), "TMPDIR": str(tmp_path)}
+    with remuda.LocalCluster(workers=1, slots=1) as cluster:
+        # Only the workers that this test starts are large enough.
+        env["REMUDA_WORKER_SLOTS"] = "2"
+        job = cluster.client.options(checkpoint="1h", cpus=2).map(count_to, [60], [trace])
+        command = [program, "serve", "worker", "--cluster", cluster.address]
+        for has_worked in (trace.exists, lambda: job.status().done):
+            with subprocess.Popen(command, env=env) as worker:
+                try:
+                    until(has_worked)
+                finally:
+                    worker.send_signal(signal.SIGTERM)
+        steps = [str(it) for it in range(60)]
+        assert job.output(0).stdout.decode().split() == trace.read_text().split() == steps
+
+
+def test_a_retry_has_the_earlier_outputs_even_if_it_writes_nothing(client, cli, tmp_path, capsys):
+    (tmp_path / "w").mkdir()
+    (tmp_path / "w/given").touch()
+    for options, names in [
+        ({}, ["outputs", "step"]),
+        ({"workdir": tmp_path / "w"}, ["given", "step"]),
+    ]:
+        job = client.options(checkpoint=0, **options).map(count_to, [3], [os.devnull], [2])
+        assert job.wait().failed == job.retry(fresh=True).wait().failed == 1
+        with pytest.warns(remuda.RemudaWarning, match="last checkpoint"):
+            assert job.debug(0) == names
+        job.retry().wait()
+        assert "will go on from a checkpoint" in capsys.readouterr().err
+        assert (job[0], job.output(0).stdout) == (names, b"0 1 2 ")
+        assert cli("cat", f"job:{job.id}/0/all") == "0\n1\n2\n"
+
+
+def test_a_script_that_resumes_goes_on_from_checkpoints_unless_its_function_has_changed(scripts):
+    script = """
+        import os, remuda
+        def work(item):
+            open(f"mark-{len(os.listdir())}", "w").close()
+            remuda.current_task().checkpoint()
+            raise ValueError(len(os.listdir()) - 1, item, "WORD")
+        job = remuda.Client().options(checkpoint=0).map(work, "ab", name="marks", resume="anyway")
+        print(*[it.args[0] for it in job.results(errors="return")])
+    """
+    longer, other = script.replace("=0", "=0, time_limit=99"), script.replace("WORD", "other")
+    said = [scripts.run(it) for it in (script, script, longer, other, other)]
+    assert said == ["1 1", "2 2", "3 3", "1 1", "2 2"]
+
+
+def test_a_checkpoint_without_the_option_names_it(client):
+    with pytest.raises(RuntimeError, match=r"options\(checkpoint="):
+        client.submit(lambda: remuda.current_task().checkpoint()).result()
+
+
+def test_only_a_hungry_call_gets_the_second_size(client):
+    def hold(mebibytes):
+        held = b"x" * (mebibytes << 20)
+        time.sleep(0.5)
+        return len(held) >> 20, os.environ["REMUDA_MEMORY_MIB"]
+
+    job = client.options(mem=("100M", "500M")).map(hold, [1, 200, 2])
+    assert list(job) == [(1, "100"), (200, "500"), (2, "100")]
+
+
+def test_a_debugger_stops_inside_a_call_of_an_earlier_script(scripts):
+    scripts.write({"helper.py": "SCALE = 1\ndef divide(a, b):\n    return SCALE * a / b\n"})
+    scripts.run("""
+        import os, remuda, helper
+        helper.SCALE, TOP = 10, 6
+        def work(n):
+            return helper.divide(TOP, n), os.environ["WORD"], remuda.current_task().index
+        client = remuda.Client().options(env={"WORD": "set"})
+        client.map(work, client.map(abs, [-3, 0], name="sizes"), name="shares").wait()
+    """)
+    later = """
+        import io, os, pdb, random, sys, warnings, remuda, helper
+        def state():
+            modules = [sys.modules[it] for it in ("__main__", "helper")]
+            lists = [*sys.path, *sys.meta_path, *sys.argv, *warnings.filters, warnings.showwarning]
+            return os.getcwd(), dict(os.environ), modules, lists, helper.SCALE, random.getstate()
+        client = remuda.Client()
+        job, before = client.job("shares"), state()
+        print(job.debug(0) == job[0] == (20, "set", 0))
+        try:
+            job.debug(1)
+        except ZeroDivisionError as error:
+            said = io.StringIO()
+            debugger = pdb.Pdb(stdin=io.StringIO("p a, b, SCALE\\nq\\n"), stdout=said)
+            debugger.reset()
+            debugger.interaction(None, error.__traceback__)
+            print("(6, 0, 10)" in said.getvalue(), helper.__file__ in said.getvalue())
+        print(state() == before, list(client.map(lambda n: helper.divide(n, 1), [4])))
+    """
+    assert scripts.run(later) == "True\nTrue True\nTrue [4.0]"
+    scripts.write({"helper.py": "SCALE = 1\ndef divide(a, b):\n    return -1\n"})
+    assert scripts.run(later) == "True\nTrue False\nTrue [-1]"
+    assert "helper.py has changed since the job" in scripts.stderr
+
+
+def test_each_kind_of_task_names_its_way_to_debug(client, cli):
+    calls, command = client.map(int, ["x"], name="unparsed"), client.submit_command(["false"])
+    calls.wait()
+    line = f'job("{calls.id}").debug(0)'
+    assert line in cli("debug", "unparsed/0") and line in calls.report()["failures"][0]["debug"]
+    with pytest.raises(ValueError, match=f"remuda debug {command.id}/0"):
+        command.debug(0)

@@ -1,0 +1,92 @@
+//! The tree of a checkpoint. It has the folders and streams of a task under their own names, and a file
+//! of facts that a tree cannot hold.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::runtime::folder::{SCRATCH, WORK};
+
+/// The folders of a task that are saved. The second exists only with `--workdir`.
+pub(super) const FOLDERS: [&str; 2] = [SCRATCH, WORK];
+
+/// The file with the [`Facts`], in postcard. Other facts need another name.
+pub(super) const FACTS: &str = "facts-1";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Facts {
+    pub(super) surroundings: Surroundings,
+    /// With `--only-changed`, the matches of the patterns that no attempt has changed.
+    pub(super) unchanged: BTreeSet<Vec<u8>>,
+    /// The paths of files that are further names of an earlier file, each with the path of that.
+    pub(super) hard_links: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// What an attempt finds around its own files.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::runtime) struct Surroundings {
+    /// The paths that links may lead into, in the same order for all attempts of a task.
+    places: Vec<Vec<u8>>,
+    /// The remarks on inputs that lack the results of some tasks.
+    pub(super) gaps: Vec<String>,
+}
+
+impl Surroundings {
+    pub(in crate::runtime) fn new<'a>(
+        places: impl IntoIterator<Item = &'a Path>,
+        gaps: Vec<String>,
+    ) -> Surroundings {
+        let places = places.into_iter().map(|it| it.as_os_str().as_bytes().to_vec()).collect();
+        Surroundings { places, gaps }
+    }
+
+    /// Returns the target that a link of this attempt must have in a later one.
+    pub(super) fn moved(&self, target: &[u8], later: &Surroundings) -> Vec<u8> {
+        let pairs = self.places.iter().zip(&later.places).filter(|it| !it.0.is_empty());
+        let rests = pairs.filter_map(|(old, new)| Some((target.strip_prefix(&old[..])?, new)));
+        let nearest =
+            rests.filter(|it| matches!(it.0, [] | [b'/', ..])).min_by_key(|it| it.0.len());
+        nearest.map_or_else(|| target.to_vec(), |(rest, new)| [new, rest].concat())
+    }
+}
+
+/// Returns the target to save for the link at `path` of a task's folder. A relative one that leaves the
+/// saved folders becomes absolute, so that it can be [moved](Surroundings::moved).
+pub(super) fn saved_target(folder: &Path, path: &[u8], target: Vec<u8>) -> Vec<u8> {
+    let mut reached: PathBuf = folder.join(OsStr::from_bytes(path));
+    reached.pop();
+    let mut parts = Path::new(OsStr::from_bytes(&target)).components().peekable();
+    while parts.next_if_eq(&Component::ParentDir).is_some() {
+        reached.pop();
+    }
+    if reached.starts_with(folder) && reached != folder {
+        return target;
+    }
+    reached.extend(parts);
+    reached.into_os_string().into_encoded_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_leads_to_the_same_thing_in_the_next_attempt() {
+        let around = |paths: [&str; 3]| Surroundings::new(paths.map(Path::new), Vec::new());
+        let (old, new) =
+            (around(["/a/t-1", "/a/t-1/input-0", "/a/in"]), around(["/b/t-2", "/b/m/f", "/b/in"]));
+        for (target, wanted) in [
+            ("../x", "../x"),
+            ("/a/t-1/scratch/x", "/b/t-2/scratch/x"),
+            ("/a/t-1/input-0", "/b/m/f"),
+            ("../../../in/data", "/b/in/data"),
+            ("/a/index", "/a/index"),
+        ] {
+            let saved = saved_target(Path::new("/a/t-1"), b"scratch/d/link", target.into());
+            assert_eq!(String::from_utf8(old.moved(&saved, &new)).unwrap(), wanted);
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Saves the files of a running task, and gives them to its next attempt.
+//!
+//! `restore.rs` fetches the last checkpoint before the task starts. `saver.rs` then answers the task's
+//! requests on a thread of its own, `pace.rs` decides which are due, and `snapshot.rs` stores the files.
+//! See `layout.rs` for the tree, and `docs/internals/decisions/tasks/checkpoints.md` for the reasons.
+
+mod layout;
+mod pace;
+mod restore;
+mod saver;
+mod snapshot;
+
+pub(super) use self::layout::Surroundings;
+pub(super) use self::restore::Resumed;
+pub(super) use self::saver::Saver;

@@ -1,0 +1,241 @@
+//! Puts a task's last checkpoint into its folder: all of it, or nothing.
+//!
+//! The tree is fetched into a folder that only the worker may enter. A personal worker may have made it,
+//! so none of its links is followed.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Component, Path};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+
+use client::{Client, ClientError};
+use proto::ids::FileId;
+use proto::limits::{TREE_BYTES, TREE_DEPTH};
+use proto::messages::checkpoint::CheckpointSave;
+use proto::tree::{Entry, Folder, Node, TreeError};
+use rustix::fs::{AtFlags, OFlags, linkat, unlinkat};
+
+use super::layout::{FACTS, FOLDERS, Facts, Surroundings};
+use crate::inputs::placeholders::origin;
+use crate::inputs::{InputError, missing};
+use crate::runtime::cancel::Cancel;
+use crate::runtime::copy::{OWN_FOLDER, give};
+use crate::runtime::error::RunError;
+use crate::runtime::folder::{SCRATCH, TaskFolder, WORK};
+use crate::runtime::listing::{STREAMS, open_inside, open_root};
+use crate::runtime::task::Task;
+use crate::spawn::TaskUser;
+
+/// The interval at which a slot that waits for a checkpoint looks for its cancellation.
+const LOOK: std::time::Duration = std::time::Duration::from_millis(50);
+
+/// The state in which an attempt of a job with `--checkpoint` begins.
+#[derive(Debug)]
+pub(in crate::runtime) struct Resumed {
+    /// All that the attempt's saves share, with the work that it inherits.
+    pub(super) record: CheckpointSave,
+    pub(super) surroundings: Surroundings,
+    /// If a checkpoint was restored: the matches of `--only-changed` that no attempt has changed.
+    pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
+    /// The reason why the task starts fresh although it has a checkpoint.
+    pub(in crate::runtime) note: Option<String>,
+}
+
+impl Resumed {
+    /// Restores the task's checkpoint, if it has a usable one. Fails if the cluster cannot give it now.
+    pub(in crate::runtime) fn restore(
+        client: &Client,
+        task: &Task<'_>,
+        folder: &TaskFolder,
+        surroundings: Surroundings,
+        cancel: &Cancel,
+    ) -> Result<Resumed, RunError> {
+        let spec = task.spec;
+        let version = client::checkpoint_version(&spec.description, &spec.options, &spec.program);
+        let record = CheckpointSave {
+            job_uuid: spec.job.to_wire(),
+            task_index: task.index.0,
+            origin: origin(&spec.description, task.index)?.0,
+            version_uuid: version.map_err(|it| unfetched(&it))?.to_wire(),
+            ..CheckpointSave::default()
+        };
+        let private = folder.path().join("restored");
+        DirBuilder::new().mode(OWN_FOLDER).create(&private)?;
+        let (client, to, (sender, result)) =
+            (client.with_replicas(0), private.join("tree"), channel());
+        let mut resumed = Resumed { record, surroundings, unchanged: None, note: None };
+        // A download cannot be cancelled, but it fails once the task's folder is gone.
+        std::thread::Builder::new().name("checkpoints".to_owned()).spawn(move || {
+            _ = sender.send(resumed.fetch_latest(&client, &to).map(|facts| (resumed, facts, to)));
+        })?;
+        let (mut resumed, facts, tree) = loop {
+            match result.recv_timeout(LOOK) {
+                Ok(fetched) => break fetched?,
+                Err(_) if cancel.is_cancelled() => return Err(RunError::Cancelled),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(error) => return Err(io::Error::other(error).into()),
+            }
+        };
+        if let Some(facts) = facts {
+            facts.hard_links.iter().try_for_each(|(path, first)| link_again(&tree, path, first))?;
+            move_in(&tree, folder)?;
+            resumed.unchanged = Some(facts.unchanged);
+        }
+        Ok(resumed)
+    }
+
+    /// Fetches the checkpoint to the new folder `to`, and returns its facts.
+    fn fetch_latest(&mut self, client: &Client, to: &Path) -> Result<Option<Facts>, InputError> {
+        let (job, origin) =
+            (self.record.job_uuid.into(), proto::ids::TaskIndex(self.record.origin));
+        let mut lost = None;
+        let reason = loop {
+            let all = client.latest_checkpoints(job, origin).map_err(|it| unfetched(&it))?;
+            let own = all.iter().find(|it| it.is_for(self.record.version_uuid));
+            let Some(own) = own else {
+                if all.is_empty() {
+                    return Ok(None);
+                }
+                break "its checkpoint is from another program, arguments, variables, folder or owner, or from before --fresh";
+            };
+            // Even a fresh start inherits the work, so that its saves replace this checkpoint.
+            self.record.work_us = own.work_us;
+            if lost == Some(own.tree_uuid) {
+                break "storage has lost its checkpoint; see `remuda check`";
+            }
+            match self.fetch(client, own.tree_uuid.into(), to).map_err(|it| unfetched(&it)) {
+                Ok(None) => break "a job that it reads has other results than at its checkpoint",
+                // Another attempt may have replaced it meanwhile.
+                Err(InputError::Job(..)) => lost = Some(own.tree_uuid),
+                fetched => return fetched,
+            }
+        };
+        self.note = Some(format!("the task started fresh: {reason}"));
+        Ok(None)
+    }
+
+    /// Returns `None` if the checkpoint was made from other inputs.
+    fn fetch(
+        &self,
+        client: &Client,
+        tree: FileId,
+        to: &Path,
+    ) -> Result<Option<Facts>, ClientError> {
+        let root = client.read_tree(tree)?;
+        let Some(Node::File { file, .. }) = root.entry(FACTS.as_bytes()).map(|it| &it.node) else {
+            return Err(ClientError::NoEntry { path: FACTS.to_owned() });
+        };
+        let bytes = client.begin_get(*file, 0..u64::MAX, TREE_BYTES as u64).wait()??;
+        let facts: Facts = postcard::from_bytes(&bytes).map_err(|_| ClientError::OtherAnswer)?;
+        if facts.surroundings.gaps != self.surroundings.gaps {
+            return Ok(None);
+        }
+        let moved = |target: &[u8]| facts.surroundings.moved(target, &self.surroundings);
+        client.get_folder(&with_links(client, &root, &moved, 0)?, to, &mut |_| {})?;
+        Ok(Some(facts))
+    }
+}
+
+fn unfetched(error: &ClientError) -> InputError {
+    missing("the task's checkpoint", error)
+}
+
+/// Returns a folder in which each link has the target that `moved` gives.
+fn with_links(
+    client: &Client,
+    folder: &Folder,
+    moved: &dyn Fn(&[u8]) -> Vec<u8>,
+    depth: usize,
+) -> Result<Folder, ClientError> {
+    let inner = |folder: &Folder| with_links(client, folder, moved, depth + 1).map(Node::Folder);
+    let entry = |entry: &Entry| -> Result<Entry, ClientError> {
+        let node = match &entry.node {
+            _ if depth > TREE_DEPTH => return Err(TreeError::Depth.into()),
+            Node::Link { target } => Node::Link { target: moved(target) },
+            Node::Folder(folder) => inner(folder)?,
+            Node::Tree { tree, .. } => inner(&client.read_tree(*tree)?)?,
+            file @ Node::File { .. } => file.clone(),
+        };
+        Ok(Entry { name: entry.name.clone(), node, ..*entry })
+    };
+    Ok(Folder::new(folder.entries().iter().map(entry).collect::<Result<_, _>>()?)?)
+}
+
+/// Makes the file at `path` of a fetched tree another name of the one at `first`.
+fn link_again(tree: &Path, path: &[u8], first: &[u8]) -> io::Result<()> {
+    let root = open_root(tree)?;
+    let [new, old] = [path, first].map(|path| {
+        let path = Path::new(OsStr::from_bytes(path));
+        let is_inside = path.components().all(|it| matches!(it, Component::Normal(_)));
+        let (above, name) = path
+            .parent()
+            .zip(path.file_name())
+            .filter(|_| is_inside)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        open_inside(root.as_fd(), above.as_os_str().as_bytes(), OFlags::DIRECTORY)
+            .map(|it| (File::from(it), name))
+    });
+    let (new, old) = (new?, old?);
+    while_writable(&new.0, || {
+        unlinkat(&new.0, new.1, AtFlags::empty())?;
+        Ok(linkat(&old.0, old.1, &new.0, new.1, AtFlags::empty())?)
+    })
+}
+
+/// Moves a fetched tree into the task's folder. An interpreter may have the scratch folder and the
+/// streams open already, so those are filled and not replaced.
+fn move_in(tree: &Path, folder: &TaskFolder) -> io::Result<()> {
+    let root = open_root(tree)?;
+    for name in
+        FOLDERS.into_iter().filter(|it| *it == SCRATCH || tree.join(it).symlink_metadata().is_ok())
+    {
+        let open = File::from(open_inside(root.as_fd(), name.as_bytes(), OFlags::DIRECTORY)?);
+        give_all(&tree.join(name), folder.user())?;
+        while_writable(&open, || match name {
+            WORK => fs::rename(tree.join(name), folder.work()),
+            _ => move_entries(&tree.join(name), &folder.scratch()),
+        })?;
+    }
+    for (name, path) in STREAMS.into_iter().zip([folder.stdout(), folder.stderr()]) {
+        io::copy(
+            &mut File::from(open_inside(root.as_fd(), name, OFlags::empty())?),
+            &mut File::create(path)?,
+        )?;
+        unlinkat(&root, name, AtFlags::empty())?;
+    }
+    Ok(())
+}
+
+fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+        let rename = || fs::rename(entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            while_writable(&File::open(entry.path())?, rename)?;
+        } else {
+            // The task may have replaced the folder of outputs.
+            _ = fs::remove_dir(to.join(entry.file_name()));
+            rename()?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs `change` while a folder is writable, which it must be even to move.
+fn while_writable(folder: &File, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let modes = folder.metadata()?.permissions();
+    folder.set_permissions(Permissions::from_mode(modes.mode() | OWN_FOLDER))?;
+    change()?;
+    folder.set_permissions(modes)
+}
+
+fn give_all(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
+    if user.is_some() && path.symlink_metadata()?.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| give_all(&entry?.path(), user))?;
+    }
+    give(path, user)
+}

@@ -1,0 +1,266 @@
+//! Stores the folders and streams of a running task as one tree, and fails if a file changes meanwhile.
+//!
+//! The worker may be root. As in `listing.rs`, it opens each name relative to its parent and follows no link.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+use client::logic::transfer::PutReport;
+use client::{Client, ClientError, PendingResult};
+use node::clock::time_of_day;
+use proto::ids::FileId;
+use proto::limits::TREE_DEPTH;
+use proto::tree::{Entry, Folder, ModificationTime, Node};
+use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
+
+use super::layout::{FACTS, FOLDERS, Facts, Surroundings, saved_target};
+use crate::runtime::folder::WORK;
+use crate::runtime::listing::{STREAMS, below, open_inside, open_root, shown};
+use crate::runtime::stamp::Stamp;
+use crate::runtime::streams::copy_streams;
+use crate::secrets::Secrets;
+use crate::spawn::TaskUser;
+
+/// The most files that are being stored at once. Each holds a descriptor.
+const UNDER_WAY: usize = 64;
+
+/// The time in which a `tee` or another filter passes on what the task has just printed (estimated).
+const SETTLING: std::time::Duration = std::time::Duration::from_millis(20);
+
+/// The files of one attempt.
+pub(super) struct TaskFiles {
+    pub(super) folder: PathBuf,
+    pub(super) user: Option<TaskUser>,
+    pub(super) secrets: Secrets,
+    pub(super) surroundings: Surroundings,
+    /// With `--only-changed`, the matches of the patterns that no earlier attempt has changed.
+    pub(super) old: BTreeMap<Vec<u8>, Stamp>,
+}
+
+/// The state of these files at one moment.
+pub(super) struct Snapshot<'a> {
+    files: &'a TaskFiles,
+    stamps: BTreeMap<Vec<u8>, Stamp>,
+    streams: [File; 2],
+}
+
+/// A durable tree.
+pub(super) struct StoredTree {
+    pub(super) root: (FileId, u64),
+    pub(super) size_bytes: u64,
+}
+
+/// An entry of a folder, as a walk has found it.
+struct Found<'a> {
+    above: BorrowedFd<'a>,
+    name: &'a [u8],
+    path: &'a [u8],
+    state: &'a Stat,
+}
+
+/// Returns the node for an entry that is not a folder, or `None` to leave it out.
+type Visit<'a> = &'a mut dyn FnMut(Found<'_>) -> io::Result<Option<Node>>;
+
+impl TaskFiles {
+    /// Notes the state of all files, and copies the streams.
+    pub(super) fn snapshot(&self) -> io::Result<Snapshot<'_>> {
+        std::thread::sleep(SETTLING);
+        let (stamps, now) = (self.stamps()?, time_of_day());
+        let pause = stamps.values().map(|it| it.rest_of_tick(now)).max();
+        std::thread::sleep(pause.unwrap_or_default().to_std());
+        Ok(Snapshot { files: self, stamps, streams: copy_streams(&self.folder, &self.secrets)? })
+    }
+
+    fn stamps(&self) -> io::Result<BTreeMap<Vec<u8>, Stamp>> {
+        let mut stamps = BTreeMap::new();
+        self.walk(&mut |Found { path, state, .. }| {
+            let is_saved = matches!(
+                FileType::from_raw_mode(state.st_mode),
+                FileType::RegularFile | FileType::Symlink
+            );
+            stamps.extend(is_saved.then(|| (path.to_vec(), Stamp::of(state))));
+            Ok(None)
+        })?;
+        Ok(stamps)
+    }
+
+    fn walk(&self, visit: Visit<'_>) -> io::Result<Vec<Entry>> {
+        let root = open_root(&self.folder)?;
+        let present = FOLDERS.into_iter().filter(|it| self.folder.join(it).exists());
+        present
+            .filter_map(|it| entry_of(root.as_fd(), b"", it.as_bytes(), visit).transpose())
+            .collect()
+    }
+
+    fn is_unchanged(&self, name: &[u8], old: Stamp) -> bool {
+        // The stamp is that of a link or of its target.
+        let path = self.folder.join(WORK).join(OsStr::from_bytes(name));
+        [rustix::fs::lstat(&path), rustix::fs::stat(&path)]
+            .iter()
+            .flatten()
+            .any(|it| Stamp::of(it) == old)
+    }
+}
+
+fn entry_of(
+    above: BorrowedFd<'_>,
+    folder: &[u8],
+    name: &[u8],
+    visit: Visit<'_>,
+) -> io::Result<Option<Entry>> {
+    let path = below(folder, name);
+    let failed = |error: io::Error| match error.raw_os_error() {
+        Some(libc::ENOENT) => changed(&path),
+        Some(_) => io::Error::other(format!("cannot read {}: {error}", shown(inner(&path)))),
+        None => error,
+    };
+    let state = statat(above, OsStr::from_bytes(name), AtFlags::SYMLINK_NOFOLLOW)
+        .map_err(|it| failed(it.into()))?;
+    let node = if FileType::from_raw_mode(state.st_mode) != FileType::Directory {
+        visit(Found { above, name, path: &path, state: &state }).map_err(failed)?
+    } else if path.split(|it| *it == b'/').count() >= TREE_DEPTH {
+        return Err(io::Error::other(format!(
+            "the folder {:.200} is too deep",
+            shown(inner(&path))
+        )));
+    } else {
+        let (open, mut entries) =
+            (open_inside(above, name, OFlags::DIRECTORY).map_err(failed)?, Vec::new());
+        for entry in Dir::read_from(&open)? {
+            match entry?.file_name().to_bytes() {
+                b"." | b".." => {}
+                name => entries.extend(entry_of(open.as_fd(), &path, name, visit)?),
+            }
+        }
+        Some(Node::Folder(Folder::new(entries).map_err(io::Error::other)?))
+    };
+    let modified =
+        Some(ModificationTime { seconds: state.st_mtime, nanoseconds: state.st_mtime_nsec as u32 });
+    Ok(node.map(|node| Entry {
+        name: name.to_vec(),
+        mode: (state.st_mode & 0o777) as u16,
+        modified,
+        node,
+    }))
+}
+
+/// Returns a path as the task knows it.
+fn inner(path: &[u8]) -> &[u8] {
+    path.splitn(2, |it| *it == b'/').last().unwrap_or(path)
+}
+
+fn changed(path: &[u8]) -> io::Error {
+    let name = shown(inner(path));
+    io::Error::other(format!(
+        "{name} changed during the save: pause its writer, or keep it in $TMPDIR"
+    ))
+}
+
+impl Snapshot<'_> {
+    /// Stores the files, unless they differ from the snapshot by the time that they are durable.
+    pub(super) fn store(self, client: &Client) -> io::Result<StoredTree> {
+        let storing = Storing { client, under_way: VecDeque::new(), size_bytes: 0 };
+        let stored = storing.all(self.files, self.streams);
+        // A change also explains a failure.
+        let (before, after) = (&self.stamps, self.files.stamps()?);
+        match before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it)) {
+            Some(path) => Err(changed(path)),
+            None => stored,
+        }
+    }
+}
+
+struct Storing<'a> {
+    client: &'a Client,
+    under_way: VecDeque<(PendingResult<PutReport>, Option<File>)>,
+    size_bytes: u64,
+}
+
+impl Storing<'_> {
+    fn all(mut self, files: &TaskFiles, streams: [File; 2]) -> io::Result<StoredTree> {
+        let unchanged =
+            files.old.iter().filter(|it| files.is_unchanged(it.0, *it.1)).map(|it| it.0.clone());
+        let mut facts = Facts {
+            surroundings: files.surroundings.clone(),
+            unchanged: unchanged.collect(),
+            hard_links: Vec::new(),
+        };
+        let mut first_names = BTreeMap::new();
+        let mut entries =
+            files.walk(&mut |Found { above, name, path, state }| match FileType::from_raw_mode(
+                state.st_mode,
+            ) {
+                FileType::Symlink => {
+                    let target =
+                        readlinkat(above, OsStr::from_bytes(name), Vec::new())?.into_bytes();
+                    Ok(Some(Node::Link { target: saved_target(&files.folder, path, target) }))
+                }
+                FileType::RegularFile => {
+                    let file = open_inside(above, name, OFlags::empty())?;
+                    let open = fstat(&file)?;
+                    // Some systems let a task make a hard link to a file that it may not read.
+                    if open.st_mode != state.st_mode
+                        || files.user.is_some_and(|it| it.uid != open.st_uid)
+                    {
+                        return Err(io::Error::from_raw_os_error(libc::EACCES));
+                    }
+                    if open.st_nlink > 1 {
+                        let first = first_names
+                            .entry((open.st_dev, open.st_ino))
+                            .or_insert_with(|| path.to_vec());
+                        facts
+                            .hard_links
+                            .extend((first != path).then(|| (path.to_vec(), first.clone())));
+                    }
+                    self.file(file.into()).map(Some)
+                }
+                // Pipes and sockets hold no data.
+                _ => Ok(None),
+            })?;
+        let own =
+            |name: &[u8], node| Entry { name: name.to_vec(), mode: 0o644, modified: None, node };
+        for (name, stream) in STREAMS.into_iter().zip(streams) {
+            entries.push(own(name, self.file(stream)?));
+        }
+        let (file, length) = self.bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
+        entries.push(own(FACTS.as_bytes(), Node::File { file, length }));
+        let encoded = Folder::new(entries).and_then(|it| it.encode()).map_err(io::Error::other)?;
+        encoded.folders.into_iter().try_for_each(|it| self.bytes(it.bytes).map(drop))?;
+        let root = self.bytes(encoded.root.bytes)?;
+        self.wait(0)?;
+        Ok(StoredTree { root, size_bytes: self.size_bytes })
+    }
+
+    fn file(&mut self, open: fs::File) -> io::Result<Node> {
+        let path = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        let (file, length, begun) =
+            self.client.begin_put_file(&path).map_err(|it| unstored(&it))?;
+        self.size_bytes += length;
+        self.under_way.push_back((begun, Some(open)));
+        self.wait(UNDER_WAY).map(|()| Node::File { file, length })
+    }
+
+    fn bytes(&mut self, content: Vec<u8>) -> io::Result<(FileId, u64)> {
+        let length = content.len() as u64;
+        let (file, begun) = self.client.begin_put_bytes(content).map_err(|it| unstored(&it))?;
+        self.under_way.push_back((begun, None));
+        self.wait(UNDER_WAY).map(|()| (file, length))
+    }
+
+    /// Waits until at most `most` files are not durable.
+    fn wait(&mut self, most: usize) -> io::Result<()> {
+        for (begun, _open) in self.under_way.drain(..self.under_way.len().saturating_sub(most)) {
+            begun.wait().map_err(ClientError::Stopped).flatten().map_err(|it| unstored(&it))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn unstored(error: &ClientError) -> io::Error {
+    io::Error::other(node::log::chain(error))
+}

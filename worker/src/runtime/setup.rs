@@ -1,0 +1,127 @@
+//! Prepares all that the program of a task finds when it starts, on a worker or under `remuda debug`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use proto::description::PlaceholderValues;
+use proto::status::Cause;
+
+use super::cancel::Cancel;
+use super::checkpoints::{Resumed, Surroundings};
+use super::context::RuntimeContext;
+use super::error::RunError;
+use super::folder::TaskFolder;
+use super::invocation::Invocation;
+use super::pattern;
+use super::per_task_inputs::PerTaskInputs;
+use super::software::{Software, Wish};
+use super::stage::Stage;
+use super::startup::Startup;
+use super::task::Task;
+use crate::inputs::dates::backdate;
+use crate::inputs::placeholders::{origin, values};
+use crate::inputs::{JobInputs, Prepared};
+
+/// The surroundings of one attempt.
+pub(super) struct Setup {
+    places: PlaceholderValues,
+    inputs: PathBuf,
+    pub(super) start: PathBuf,
+    /// The newest mount that the program must see.
+    mount: PathBuf,
+    pub(super) software: Option<Software>,
+    /// Set for a job with `--checkpoint`.
+    pub(super) resumed: Option<Resumed>,
+    /// Remarks for the task's standard error.
+    pub(super) notes: Vec<String>,
+}
+
+impl Setup {
+    /// Fills a task's folder, and provides its inputs and software. `startup` is that of the slot's last task.
+    pub(super) fn make(
+        (context, task): (&RuntimeContext, &Task<'_>),
+        folder: &mut TaskFolder,
+        prepared: &Prepared,
+        stage: &mut Stage<'_>,
+        startup: &mut Arc<Startup>,
+        cancel: &Cancel,
+    ) -> Result<Setup, RunError> {
+        let (description, options) = (&task.spec.description, &task.spec.options);
+        let origin = origin(description, task.index)?;
+        let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
+        if options.fills_outputs {
+            let filled = description.outputs.iter().map(|it| pattern::fill(it, &places.places()));
+            let filled = filled.collect::<Result<_, _>>();
+            stage.sources.patterns =
+                filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
+        }
+        let (view, mut notes) = (prepared.view(), Vec::new());
+        let own = view.map(|view| {
+            let (view, shown) = ((&context.inputs, view), &mut stage.shown);
+            PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes, shown)
+        });
+        let own = own.transpose()?.unwrap_or_default();
+        let inputs = stage.set_inputs(task.spec, view, &own, folder, cancel)?;
+        if options.fills_inputs {
+            own.add_paths(task.spec, &inputs, &mut places);
+        }
+        let resumed = options.checkpoint.map(|_| {
+            folder.allow_checkpoints()?;
+            own.paths().filter(|it| it.starts_with(folder.path())).try_for_each(backdate)?;
+            Resumed::restore(
+                &context.client,
+                task,
+                folder,
+                surroundings(folder, view, &own),
+                cancel,
+            )
+        });
+        let resumed = resumed.transpose()?;
+        notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));
+        stage.set_start(task.spec, view, folder, cancel)?;
+        if options.keeps_only_changed {
+            stage.record_old_files(folder, context.clock, cancel)?;
+        }
+        if let (Some(old), Some(Resumed { unchanged: Some(unchanged), .. })) =
+            (&mut stage.sources.old, &resumed)
+        {
+            old.retain(|name, _| unchanged.contains(name));
+        }
+        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
+        Ok(Setup {
+            places,
+            inputs,
+            start: stage.sources.start.clone().unwrap_or_else(|| folder.scratch()),
+            mount: mount.map(Path::to_owned).unwrap_or_default(),
+            software: Wish::of(task.spec)?
+                .map(|it| context.provide(&it, startup, cancel))
+                .transpose()?,
+            resumed,
+            notes,
+        })
+    }
+
+    pub(super) fn invocation<'a>(
+        &'a self,
+        (context, task): (&'a RuntimeContext, &'a Task<'a>),
+        folder: &'a TaskFolder,
+        view: Option<&'a JobInputs>,
+    ) -> Invocation<'a> {
+        let Setup { places, inputs, start, mount, software, .. } = self;
+        // Only a process in an image sees the folders of its PATH.
+        let (software, looks_up) = (software.as_ref(), software.is_none());
+        Invocation { task, places, folder, view, inputs, start, mount, context, software, looks_up }
+    }
+}
+
+fn surroundings(
+    folder: &TaskFolder,
+    view: Option<&JobInputs>,
+    own: &PerTaskInputs,
+) -> Surroundings {
+    let of_job =
+        view.map(|it| [&*it.inputs, &*it.parts, it.program.as_deref().unwrap_or(Path::new(""))]);
+    let places = folder.places().into_iter().chain(of_job.into_iter().flatten()).chain(own.paths());
+    let gaps = view.iter().flat_map(|it| &it.results).filter_map(|it| it.gap.clone());
+    Surroundings::new(places, gaps.collect())
+}
