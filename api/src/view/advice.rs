@@ -57,18 +57,13 @@ pub(super) fn advice(
     let memory = limit(Cause::MemoryLimit, memory);
     let sizes = match memory {
         Some(_) => second_size(status, job),
+        None if job.has_checkpoints => None,
         None => two_sizes(status, job, usage).or_else(|| less_memory(status, job, usage)),
     };
     let time = limit(Cause::TimeLimit, time);
-    let all = [
-        memory,
-        sizes,
-        time,
-        cpus(job, usage),
-        short_tasks(status, job, usage),
-        slow_worker(usage),
-    ];
-    all.into_iter().flatten().collect()
+    let of_usage = [cpus(job, usage), short_tasks(status, job, usage), slow_worker(usage)];
+    let of_usage = of_usage.into_iter().filter(|_| !job.has_checkpoints);
+    [memory, sizes, time].into_iter().chain(of_usage).flatten().collect()
 }
 
 fn hint(text: String, flag: String) -> Advice {

@@ -55,6 +55,9 @@ pub struct Description {
     /// The numbers of the tasks, if the job runs a program for a whole array.
     #[serde(skip)]
     pub(super) array: Option<Array>,
+    /// True if the accounting of a task may cover only the last part of its work.
+    #[serde(skip)]
+    pub(super) has_checkpoints: bool,
 }
 
 /// # The description
@@ -138,6 +141,7 @@ impl Description {
             second_memory_bytes: Some(options.second_memory_bytes).filter(|it| *it > 0),
             time_limit: job.time_limit.map(|it| it.to_std()),
             resources: job.resources.clone(),
+            has_checkpoints: options.checkpoint.is_some(),
             retries: job.retries,
             array: Some(job.array).filter(|_| {
                 matches!(job.runtime, Runtime::Command { .. })

@@ -44,7 +44,8 @@ impl ResultReader {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn whole(&self) -> Lineage {
+    /// Returns the job as this reader has seen it last.
+    pub fn whole(&self) -> Lineage {
         self.state().whole.clone()
     }
 

@@ -26,7 +26,7 @@ use crate::partial::Partial;
 
 /// The most larger files that are fetched at once, each by a thread. One alone leaves a core idle, and
 /// waits for a round trip.
-const WRITERS: usize = 16;
+const WRITERS: usize = 8;
 
 /// The bytes that the fetch of one file holds at most, and that all of them may hold.
 const WRITER_BYTES: u64 = 32 << 20;

@@ -244,3 +244,20 @@ fn reuse_names_the_checkpoints_that_it_leaves() {
     let script = format!("{LONG_JOB} first --reuse=tasks; first --reuse=tasks --mem 1G");
     Cluster::small().says(&script, 0, "a new job takes no checkpoints");
 }
+
+#[test]
+fn a_replaced_result_of_an_input_gives_a_fresh_start() {
+    Cluster::small().prints(
+        r"submit --name up -- false || bad=$(remuda retry up --failed --wait -- echo wrong)
+          submit --name a --checkpoint 0 --retries 1 --input x=job:up/{task}/stdout -- sh -c 'cat $REMUDA_INPUTS/x; remuda checkpoint; exit 1' ||
+          remuda logs a --stdout; remuda forget $bad >&2; remuda retry up --failed --wait -- echo right >&2
+          remuda retry a --failed --wait >&2 || remuda logs a --stdout",
+        "wrong\nwrong\nright\nright\n",
+    );
+}
+
+#[test]
+fn a_report_advises_nothing_from_last_attempts() {
+    let script = "for it in '' --checkpoint=0; do submit --array 0-23 --mem 1G $it -- true; remuda report last | grep -c 'No task used' || true; done";
+    Cluster::small().prints(script, "1\n0\n");
+}

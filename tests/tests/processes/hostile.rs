@@ -179,6 +179,20 @@ fn a_task_that_prints_more_than_the_disk_holds_fails() {
 }
 
 #[test]
+fn a_task_that_has_met_a_full_disk_saves_no_checkpoint() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, _reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
+    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
+    let script = "cat /dev/zero >all; sleep 2; rm all; ! remuda checkpoint";
+    let job = submit(&cluster, &["--checkpoint", "0"], script);
+    assert_eq!(ended(&cluster, &job)["done"], 1);
+    cluster.says(&format!("remuda logs {job} --stderr >&2"), 0, "met a full disk");
+}
+
+#[test]
 fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
     let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");

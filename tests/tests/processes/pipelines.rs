@@ -61,6 +61,7 @@ fn the_cache_gives_way_to_tasks_on_a_small_disk() {
 fn a_task_fails_at_once_if_storage_lacks_its_own_input() {
     let cluster = apart("1");
     [
+        "a block is damaged and forgotten",
         "a block cannot be read",
         "inputs could not be read while a task ran",
         "a task cannot be executed here",

@@ -16,7 +16,7 @@ use mount::ResolvedInput;
 use proto::description::{PATH_BYTES, PlaceholderValues, ResultsInput};
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
-use proto::tree::TreeError;
+use proto::tree::{ModificationTime, TreeError};
 
 use super::dates::input_time;
 use super::error::{InputError, missing};
@@ -39,7 +39,7 @@ impl JobOutputsInput {
         spec: &JobSpec,
         fetch: &Fetch<'_>,
     ) -> Result<(Vec<JobOutputsInput>, PathBuf), InputError> {
-        let client = fetch.client;
+        let (client, modified) = (fetch.client, input_time(&spec.options));
         let mut all = Vec::new();
         let folder = fetch.folder.join(read_only::RESULTS);
         let (parts, trouble) = (folder.join("parts"), |error| fetch.trouble(&error));
@@ -63,7 +63,7 @@ impl JobOutputsInput {
                 input: input.clone(),
                 client: client.clone(),
                 reader: Arc::new(ResultReader::new(whole.clone())),
-                modified: input_time(&spec.options),
+
                 tree: None,
                 gap,
                 is_exposed: false,
@@ -75,7 +75,7 @@ impl JobOutputsInput {
                 let name = format!("{}/{}", read_only::RESULTS, all.len());
                 let is_mounted =
                     fetch.show.is_some() && (done <= MOUNTED_TASKS || !input.path.is_empty());
-                let tasks = match is_mounted.then(|| results.list(&name)) {
+                let tasks = match is_mounted.then(|| results.list(&name, modified)) {
                     None | Some(Err(ClientError::Tree(TreeError::TooLarge { .. }))) => {
                         results.copy(&whole, &fetch.folder.join(name), fetch)?
                     }
@@ -95,14 +95,14 @@ impl JobOutputsInput {
 
     /// Builds the tree of a shared input, for the folder `name` of the job's mount. If it is the whole job,
     /// returns the tasks in it.
-    fn list(&mut self, name: &str) -> Result<Vec<u64>, ClientError> {
+    fn list(&mut self, name: &str, modified: ModificationTime) -> Result<Vec<u64>, ClientError> {
         let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
         let ((tree, tasks), at) = if path.is_empty() {
-            (ResultTree::of_all(&self.client, &self.reader, self.modified, &mut cut)?, name.into())
+            (ResultTree::of_all(&self.client, &self.reader, modified, &mut cut)?, name.into())
         } else {
             let selection = Selection::of(&self.client, &self.reader, path, &mut cut)?;
             (
-                (ResultTree::of_selection(&selection, self.modified)?, Vec::new()),
+                (ResultTree::of_selection(&selection, modified)?, Vec::new()),
                 selection.path_in(name.as_ref()),
             )
         };
@@ -146,6 +146,7 @@ impl JobOutputsInput {
         &self,
         reader: Reader<'_>,
         to: &Path,
+        modified: ModificationTime,
         notes: &mut Vec<String>,
         (provider, shown): (&Inputs, &mut Vec<Shown>),
     ) -> Result<(String, PathBuf), InputError> {
@@ -154,7 +155,7 @@ impl JobOutputsInput {
             None => {
                 let mut cut = CutStreams::default();
                 let selection = self.select(reader, &mut cut)?;
-                let mounted = self.provide(&selection, to, provider)?;
+                let mounted = self.provide(&selection, to, modified, provider)?;
                 let folder = mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.clone());
                 shown.extend(mounted);
                 (selection.path_in(&folder), cut.note())
@@ -188,11 +189,12 @@ impl JobOutputsInput {
         &self,
         selection: &Selection,
         to: &Path,
+        modified: ModificationTime,
         provider: &Inputs,
     ) -> Result<Option<Shown>, InputError> {
         let failed = |error| refused(&self.input, &error);
         if provider.is_mounted() && selection.stored_files().next().is_some() {
-            return provider.show_alone(selection, self.modified);
+            return provider.show_alone(selection, modified);
         }
         let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));
         make_folders(to).map_err(trouble)?;

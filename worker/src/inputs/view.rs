@@ -7,7 +7,6 @@ use std::sync::Arc;
 use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
-use proto::tree::ModificationTime;
 
 use super::error::InputError;
 use super::lines::LineReader;
@@ -67,8 +66,8 @@ pub(super) enum Trees {
 pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
-    pub(super) reader: Arc<ResultReader>,
-    pub(super) modified: ModificationTime,
+    pub(crate) reader: Arc<ResultReader>,
+
     /// The folder in the job's mount and its content, if all tasks share the input through that.
     pub(super) tree: Option<(String, Arc<ResultTree>)>,
     /// Says how many tasks are missing from a folder of all results.

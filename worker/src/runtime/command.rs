@@ -126,7 +126,8 @@ impl CommandRuntime {
         let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
         let ended = supervision.wait(folder, &wake, saver.as_mut(), &has_read_all);
         drop(cgroup);
-        let is_sound = || ended.as_ref().is_ok_and(|it| it.kept_limits) && has_read_all();
+        let is_sound =
+            || ended.as_ref().is_ok_and(|it| it.kept_limits && !it.was_full) && has_read_all();
         notes.extend(saver.and_then(|it| it.finish(cancel, is_sound)));
         let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
         let failed_reads = || failed_reads(is_done);

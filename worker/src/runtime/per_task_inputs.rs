@@ -61,10 +61,11 @@ impl PerTaskInputs {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
+        let modified = input_time(&view.spec.options);
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
-                results.for_task((origin, places), &own, notes, (provider, mounted))?;
+                results.for_task((origin, places), &own, modified, notes, (provider, mounted))?;
             let is_root = folder.user().map_or(geteuid().is_root(), |user| user.uid == 0);
             if !results.is_exposed || !is_root || view.spec.description.writable_inputs {
                 return Ok((name, at));

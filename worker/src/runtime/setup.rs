@@ -122,6 +122,9 @@ fn surroundings(
     let of_job =
         view.map(|it| [&*it.inputs, &*it.parts, it.program.as_deref().unwrap_or(Path::new(""))]);
     let places = folder.places().into_iter().chain(of_job.into_iter().flatten()).chain(own.paths());
-    let gaps = view.iter().flat_map(|it| &it.results).filter_map(|it| it.gap.clone());
-    Surroundings::new(places, gaps.collect())
+    let mut around = Surroundings::new(places);
+    for input in view.iter().flat_map(|it| &it.results) {
+        around.add_source(&input.reader.whole(), input.gap.clone());
+    }
+    around
 }

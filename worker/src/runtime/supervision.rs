@@ -162,7 +162,7 @@ impl<'a> Supervision<'a> {
                     if let Some(saver) = &mut saver {
                         saver.attend(self.cancel, || {
                             self.measure(None);
-                            self.excess().is_none() && has_read_all()
+                            self.excess().is_none() && !self.was_full && has_read_all()
                         });
                     }
                     self.advance(now, saver.as_deref())?;

@@ -22,7 +22,9 @@ impl Life {
              for it in $(seq {step}); do remuda cat job:{name}/0/$it | cmp - <(yes {name}-$it | head -c 30000) >&2; done"
         ));
         match step {
-            STEPS => _ = self.ok(&format!("remuda forget {name}")),
+            STEPS => {
+                _ = self.ok(&format!("for it in $(seq {STEPS}); do remuda forget {name}; done"))
+            }
             _ => self.long_task = Some((name, step + 1)),
         }
     }

@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
         if interpreter.environment.has_checkpoints {
             let (folder, of) = (interpreter.folder(), (self.context, &self.task));
-            let around = Surroundings::new(folder.places(), Vec::new());
+            let around = Surroundings::new(folder.places());
             let mut resumed = Resumed::restore(&of.0.client, of.1, folder, around, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));

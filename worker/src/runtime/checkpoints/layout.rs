@@ -6,6 +6,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use client::{Client, ClientError, Lineage};
+use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::folder::{SCRATCH, WORK};
@@ -31,16 +33,37 @@ pub(in crate::runtime) struct Surroundings {
     /// The paths that links may lead into, in the same order for all attempts of a task.
     places: Vec<Vec<u8>>,
     /// The remarks on inputs that lack the results of some tasks.
-    pub(super) gaps: Vec<String>,
+    gaps: Vec<String>,
+    /// The jobs that it reads, each with its retries that have given results.
+    sources: Vec<(JobId, Vec<JobId>)>,
 }
 
 impl Surroundings {
-    pub(in crate::runtime) fn new<'a>(
-        places: impl IntoIterator<Item = &'a Path>,
-        gaps: Vec<String>,
-    ) -> Surroundings {
+    pub(in crate::runtime) fn new<'a>(places: impl IntoIterator<Item = &'a Path>) -> Surroundings {
         let places = places.into_iter().map(|it| it.as_os_str().as_bytes().to_vec()).collect();
-        Surroundings { places, gaps }
+        Surroundings { places, ..Surroundings::default() }
+    }
+
+    /// Adds a job whose results are an input.
+    pub(in crate::runtime) fn add_source(&mut self, whole: &Lineage, gap: Option<String>) {
+        let retries = whole.parts()[1..].iter().filter(|it| it.summary.done_count > 0);
+        self.sources.push((whole.id(), retries.map(|it| it.id()).collect()));
+        self.gaps.extend(gap);
+    }
+
+    /// Returns true if a later attempt reads the same results. Those of a forgotten retry can be replaced.
+    pub(super) fn has_results_of(
+        &self,
+        later: &Surroundings,
+        client: &Client,
+    ) -> Result<bool, ClientError> {
+        for (job, retries) in self.sources.iter().filter(|it| !it.1.is_empty()) {
+            let now = client.lineage(*job)?;
+            if !retries.iter().all(|retry| now.parts().iter().any(|it| it.id() == *retry)) {
+                return Ok(false);
+            }
+        }
+        Ok(self.gaps == later.gaps)
     }
 
     /// Returns the target that a link of this attempt must have in a later one.
@@ -75,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_link_leads_to_the_same_thing_in_the_next_attempt() {
-        let around = |paths: [&str; 3]| Surroundings::new(paths.map(Path::new), Vec::new());
+        let around = |paths: [&str; 3]| Surroundings::new(paths.map(Path::new));
         let (old, new) =
             (around(["/a/t-1", "/a/t-1/input-0", "/a/in"]), around(["/b/t-2", "/b/m/f", "/b/in"]));
         for (target, wanted) in [

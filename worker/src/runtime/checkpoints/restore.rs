@@ -132,7 +132,7 @@ impl Resumed {
         };
         let bytes = client.begin_get(*file, 0..u64::MAX, TREE_BYTES as u64).wait()??;
         let facts: Facts = postcard::from_bytes(&bytes).map_err(|_| ClientError::OtherAnswer)?;
-        if facts.surroundings.gaps != self.surroundings.gaps {
+        if !facts.surroundings.has_results_of(&self.surroundings, client)? {
             return Ok(None);
         }
         let moved = |target: &[u8]| facts.surroundings.moved(target, &self.surroundings);
