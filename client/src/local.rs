@@ -87,23 +87,19 @@ impl Client {
         progress: &mut dyn FnMut(FileProgress),
     ) -> Result<u64, ClientError> {
         let partial = Partial::file(path, mode.into())?;
-        let length = self.write_pieces(file, &partial.file, path, &mut |it| {
-            progress(it);
-            true
-        })?;
+        let length = self.write_pieces(file, &partial.file, path, progress)?;
         partial.finish(path)?;
         Ok(length)
     }
 
     /// Downloads a file into `target`, which must be empty, and returns its length. `path` is for
     /// error messages.
-    /// It gives up if `progress` returns false.
     pub(crate) fn write_pieces(
         &self,
         file: FileId,
         target: &std::fs::File,
         path: &Path,
-        progress: &mut dyn FnMut(FileProgress) -> bool,
+        progress: &mut dyn FnMut(FileProgress),
     ) -> Result<u64, ClientError> {
         let mut pieces = self.stream(file, 0..u64::MAX);
         let mut done = 0;
@@ -111,13 +107,7 @@ impl Client {
             node::files::write_sparse(target, &piece.content, piece.offset)
                 .map_err(|source| ClientError::file("write", path, source))?;
             done += piece.content.len() as u64;
-            if !progress(FileProgress { done, whole: pieces.length().unwrap_or(done) }) {
-                return Err(ClientError::file(
-                    "write",
-                    path,
-                    std::io::ErrorKind::Interrupted.into(),
-                ));
-            }
+            progress(FileProgress { done, whole: pieces.length().unwrap_or(done) });
         }
         target.set_len(done).map_err(|source| ClientError::file("write", path, source))?;
         Ok(done)

@@ -4,15 +4,12 @@
 //! escape that folder. Decoding rejects names that would lead outside. No link is followed, because
 //! each name occurs once and this module creates every folder that it writes into.
 
-use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
@@ -23,14 +20,6 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::modes::Modes;
 use crate::partial::Partial;
-
-/// The most larger files that are fetched at once, each by a thread. One alone leaves a core idle, and
-/// waits for a round trip.
-const WRITERS: usize = 8;
-
-/// The bytes that the fetch of one file holds at most, and that all of them may hold.
-const WRITER_BYTES: u64 = 32 << 20;
-const WRITERS_BYTES: u64 = 2 * WRITER_BYTES;
 
 impl Client {
     /// Recreates a tree as the folder `to`, which must be absent or empty; see
@@ -111,15 +100,6 @@ impl FinalAttributes {
     }
 }
 
-/// A larger file that is being fetched.
-struct Writer {
-    finish: FinalAttributes,
-    length: u64,
-    thread: JoinHandle<Result<u64, ClientError>>,
-    /// The thread gives up when this is dropped.
-    _wanted: Arc<()>,
-}
-
 /// A download of files and folders into a new folder.
 pub(crate) struct TreeDownload<'a> {
     client: &'a Client,
@@ -128,7 +108,6 @@ pub(crate) struct TreeDownload<'a> {
     so_far: TreeProgress,
     /// The small files in flight, with their lengths.
     window: Window<Vec<u8>, (FinalAttributes, u64)>,
-    writers: VecDeque<Writer>,
     /// The folders whose modes are set last, so that they stay writable while they are filled.
     /// Parents come first.
     folders: Vec<FinalAttributes>,
@@ -141,13 +120,12 @@ impl<'a> TreeDownload<'a> {
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> TreeDownload<'a> {
         let (so_far, window, folders) = (TreeProgress::default(), Window::new(), Vec::new());
-        TreeDownload { client, modes, progress, so_far, window, writers: VecDeque::new(), folders }
+        TreeDownload { client, modes, progress, so_far, window, folders }
     }
 
     /// Waits for all files, sets the modes of the folders, and returns the totals.
     pub(crate) fn finish(mut self) -> Result<TreeProgress, ClientError> {
         self.wait(true)?;
-        (0..self.writers.len()).try_for_each(|_| self.join_writer())?;
         self.folders.iter().rev().try_for_each(|it| it.apply(self.modes))?;
         Ok(self.so_far)
     }
@@ -223,31 +201,10 @@ impl<'a> TreeDownload<'a> {
             self.window.push((finish, length), begun, length);
             return self.wait(false);
         }
-        let held = |writers: &VecDeque<Writer>| -> u64 {
-            writers.iter().map(|it| it.length).chain([length]).map(|it| it.min(WRITER_BYTES)).sum()
-        };
-        while self.writers.len() >= WRITERS || held(&self.writers) > WRITERS_BYTES {
-            self.join_writer()?;
-        }
-        let (target, path, wanted) = (new_file(&finish.path)?, finish.path.clone(), Arc::new(()));
-        let (client, is_wanted) = (self.client.with_replicas(0), Arc::downgrade(&wanted));
-        let write = move || {
-            client.write_pieces(file, &target, &path, &mut |_| is_wanted.strong_count() > 0)
-        };
-        let thread = std::thread::Builder::new().name("remuda-get".to_owned()).spawn(write);
-        let thread =
-            thread.map_err(|it| ClientError::file("start a thread for", &finish.path, it))?;
-        self.writers.push_back(Writer { finish, length, thread, _wanted: wanted });
-        Ok(())
-    }
-
-    /// Waits for the oldest of the larger files.
-    fn join_writer(&mut self) -> Result<(), ClientError> {
-        let Some(Writer { finish, length, thread, _wanted }) = self.writers.pop_front() else {
-            return Ok(());
-        };
-        let written = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        self.finish_file(&finish, length, written.map_err(|it| it.at(&finish.path))?)
+        let target = new_file(&finish.path)?;
+        let written = self.client.write_pieces(file, &target, &finish.path, &mut |_| {});
+        let found = written.map_err(|it| it.at(&finish.path))?;
+        self.finish_file(&finish, length, found)
     }
 
     /// Waits for files and writes them until the window is within its limits, or empty if `all` is
