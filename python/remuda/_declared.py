@@ -24,7 +24,8 @@ class LimitArguments(TypedDict, total=False):
     resources: Mapping[str, int]
     # Time limit of each attempt, such as 90s or 1h30m [default: none]
     time_limit: float | str | datetime.timedelta | None
-    # Start a task only on a worker that has this much time left [default: the time limit, or two intervals of checkpoints]
+    # Start a task only on a worker that has this much time left [default: the time limit
+    # with checkpoints, two intervals]
     time_request: float | str | datetime.timedelta | None
     # Time between SIGTERM and SIGKILL of a program, at the time limit or a cancellation [default: 10s]
     grace: float | str | datetime.timedelta | None

@@ -152,7 +152,7 @@ declare! {
         /// Time limit of each attempt, such as 90s or 1h30m
         time_limit: Kind::Time, default "none" => job.time_limit, time_limit(Duration);
         /// Start a task only on a worker that has this much time left
-        time_request: Kind::Time, default "the time limit, or two intervals of checkpoints"
+        time_request: Kind::Time, default "the time limit; with checkpoints, two intervals"
             => options.time_request, time_request(Duration);
         /// Time between SIGTERM and SIGKILL of a program, at the time limit or a cancellation
         grace: Kind::TimeOrZero, default "10s" => options.grace, grace(Duration);

@@ -237,7 +237,7 @@ fn standard_output_that_a_released_worker_has_cut_is_neither_read_nor_reused() {
     let (print, count) =
         ("submit --name a --reuse -- seq 5000000", "run --stdin job:a/0/stdout -- wc -l");
     lab.site.ok(print);
-    lab.site.stop("old", Signal::TERM);
+    lab.site.stop("worker-old", Signal::TERM);
     lab.site.restart("worker-1");
     lab.site.says(
         "submit --stdin job:a/0/stdout -- wc -l || remuda logs last",
@@ -285,7 +285,7 @@ fn results_in_which_software_may_have_replaced_a_variable_are_not_reused() {
     let [whole, by_task] = ["--reuse", "--name rows --reuse=tasks"].map(seed);
     lab.site.says(&whole, 0, "1 task: workers before 0.4.0 may have let a .sif or conda replace");
     lab.site.prints(&seed("--name rows"), "1\n");
-    lab.site.stop("old", Signal::TERM);
+    lab.site.stop("worker-old", Signal::TERM);
     lab.site.restart("worker-1");
     lab.site.prints(&format!("{by_task}; {whole}"), "42\n42\n");
     lab.site.prints(&format!("{whole} 2>&1 | grep -c 'before 0.4.0' || true"), "0\n");
@@ -307,7 +307,7 @@ fn with_released_worker() -> Lab {
     let mut lab = Lab::start(1, Equipment::default());
     unpack_program(&lab.site.home, 3);
     lab.site.stop("worker-1", Signal::TERM);
-    lab.site.serve("old", "TMPDIR=$PWD ./old serve worker --cluster default");
+    lab.site.serve("worker-old", "TMPDIR=$PWD ./old serve worker --cluster default");
     lab
 }
 
