@@ -15,8 +15,8 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 SKIPPED := $(CURDIR)/target/skipped-tests
 
 # Seconds. A first build on two cores takes a few minutes.
-BUILD_TIMEOUT := 1800
-TEST_TIMEOUT := 2700
+BUILD_TIMEOUT := 2400
+TEST_TIMEOUT := 3600
 
 # Build the program and the Python module with the tests, because other flags would compile everything twice.
 build_tests := cargo build --locked --workspace --lib --bins --tests --examples

@@ -65,7 +65,7 @@ def options(api: dict[str, Any]) -> Iterator[str]:
         return (ROOT / "api/src" / path).read_text()
 
     declared = re.findall(
-        r"(?m)^ {8}(\w+): [^;]*?=> [\w.& ]+, (\w+)", source("options/declarations.rs")
+        r"(?m)^ {8}(\w+): [^=]*=> [\w.& ]+, (\w+)", source("options/declarations.rs")
     )
     others = re.findall(r'\["[\w-]+", "(\w+)", "(\w+)"\]', source("front_end.rs"))
     methods = dict(declared + others)

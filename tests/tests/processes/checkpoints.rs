@@ -185,7 +185,7 @@ fn two_attempts_that_save_at_once_give_one_whole_result() {
     cluster.shell(&format!("{COUNT} remuda submit --checkpoint 0 -- ./count.sh 40")).ok();
     let running = || cluster.run(&["tasks", "last", "--running", "--json"]).json();
     let first = until("a checkpoint", LONG, || {
-        Some(running()[0].take()).filter(|it| it["checkpoint"].is_object())
+        Some(running()[0].clone()).filter(|it| it["checkpoint"].is_object())
     });
     let worker = cluster.tier("worker").into_iter().find(|it| first["worker_name"] == it.name);
     let frozen = Frozen::freeze(worker.unwrap().pid.unwrap());
