@@ -204,7 +204,7 @@ impl Master {
     /// Returns when to call [`Master::handle`] with [`Event::Tick`] if nothing else happens.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        let register = (!self.is_registered).then_some(self.register_due);
+        let register = self.registration_due();
         let leases = self.leases.next_deadline();
         let (member, members) = (self.member.next_deadline(), self.members.next_deadline());
         let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
@@ -275,6 +275,15 @@ impl Master {
     #[must_use]
     pub fn leads(&self) -> bool {
         self.member.role() == consensus::Role::Leader
+    }
+
+    /// Returns false while an old data format may only mean that this master is replaying its log.
+    pub(crate) fn knows_format(&self) -> bool {
+        self.cluster().format == FORMAT || self.member.has_caught_up()
+    }
+
+    fn registration_due(&self) -> Option<Instant> {
+        (!self.is_registered && self.knows_format()).then_some(self.register_due)
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -474,7 +483,8 @@ impl Master {
         let (own, introduction) = (self.setting.node, &self.setting.introduction);
         // A registration from before format 3 lacks the name.
         self.is_registered &= !self.cluster().awaits_introduction(own, introduction);
-        if !self.is_registered && now >= self.register_due && votes {
+        let is_due = self.registration_due().is_some_and(|due| now >= due);
+        if is_due && votes {
             self.register_due = now + Duration::from_secs(6);
             let registration = Registration {
                 node: self.setting.node,
@@ -493,7 +503,7 @@ impl Master {
             };
             let command = self.cluster().registering(registration, Some(introduction));
             self.invoke(now, command, None, ReplyTarget::OwnRegistration, effects);
-        } else if !self.is_registered && now >= self.register_due {
+        } else if is_due {
             self.register_due = now + Duration::from_millis(200);
         }
         self.answer_watching(now, effects);

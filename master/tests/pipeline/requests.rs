@@ -3,6 +3,7 @@
 
 use proto::catalogue::MESSAGES;
 use proto::messages::job::{JobNews, JobWatch, ListEnd, WatchedJob};
+use proto::messages::part::JobLabel;
 use proto::messages::sweep::SweepMark;
 
 use super::*;
@@ -93,4 +94,14 @@ fn a_watch_is_answered_when_a_job_ends_or_it_times_out() {
     let news = driven.heard(CLIENT, |_, news: JobNews| (news.job_uuid, news.kept_for_us));
     assert_eq!(news, (job_uuid, master::logic::replicated::retention::RETENTION_US));
     assert_eq!(driven.heard(CLIENT, |_, end: ListEnd| end.count), 1);
+}
+
+#[test]
+fn a_master_that_has_not_caught_up_takes_its_cluster_for_no_old_one() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    TestMaster::bootstrap(folder.path());
+    let mut driven = TestMaster::begin(folder.path(), 1);
+    driven.say(CLIENT, encode(&JobLabel::default(), &[b""]));
+    // After `UnknownType`, the client would do without its labels.
+    assert_eq!(driven.heard(CLIENT, |_, it: ErrorReply| it.code), ErrorCode::Busy.to_wire());
 }

@@ -46,20 +46,6 @@ impl Cluster {
         Err(Output::refused(ErrorCode::Outdated, text))
     }
 
-    /// Applies [`Command::Register`]. A master that has not replayed its log yet sends that for any node.
-    /// The introduction of an earlier start must go then, or this start would look like a copy.
-    pub(crate) fn register_unintroduced(&mut self, new: Registration, index: LogIndex) -> Output {
-        let (node, known) = (new.node, self.nodes.nodes.get(&new.node));
-        let is_later = known.is_some_and(|it| it.registration.incarnation < new.incarnation);
-        let output = self.register(new, index);
-        if let Some(old) = self.profiles.introduction(node).filter(|_| is_later && self.format >= 4)
-            && matches!(output, Output::Registered { .. })
-        {
-            self.profiles.introduce(node, Introduction { start: 0, ..old.clone() });
-        }
-        output
-    }
-
     /// Applies [`Command::Introduce`].
     pub(crate) fn introduce(
         &mut self,

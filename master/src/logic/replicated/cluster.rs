@@ -236,7 +236,7 @@ impl Cluster {
                 self.remove_gone(&nodes, index, log_time_us);
                 Output::Noted
             }
-            Command::Register(registration) => self.register_unintroduced(registration, index),
+            Command::Register(registration) => self.register(registration, index),
             Command::Introduce(registration, introduction) => {
                 self.introduce(registration, introduction, index)
             }

@@ -227,7 +227,7 @@ impl Master {
         if format <= self.cluster().format {
             let change = ClientChange::Message { record: record.to_keep()? };
             self.propose(sender, record, change, effects);
-        } else if handlers::is_optional(record.message_type()) {
+        } else if handlers::is_optional(record.message_type()) && self.knows_format() {
             let refusal =
                 Output::refused(ErrorCode::UnknownType, "some masters are too old for it");
             self.refuse(sender, record, &refusal, effects);
@@ -316,6 +316,12 @@ impl Master {
             // Only the leader tracks whether these nodes are alive. A balancer that reaches only
             // followers would join a group and be removed again, endlessly.
             self.refuse_follower(sender.peer, record.request_id(), NodeRegister::TYPE, effects);
+            return Ok(());
+        }
+        if introduction.is_some() && !self.knows_format() {
+            // An old format has no introductions. That of the node's last start would stay, and make this one look like a copy.
+            let refusal = Output::refused(ErrorCode::NoLeader, "this master has not caught up yet");
+            self.refuse(sender, record, &refusal, effects);
             return Ok(());
         }
         let mut registration = Registration {
