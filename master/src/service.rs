@@ -179,6 +179,7 @@ impl Service {
             jobs: self.logic.cluster().jobs.len(),
             has_room: member.space() == LogSpace::Enough,
             deletion_paused: self.logic.cluster().is_deletion_paused(),
+            checkpoints_full: self.logic.cluster().are_checkpoints_full(),
             votes: Some(self.votes()),
             sick_nodes: sick.map(|(node, text)| (node.to_string(), text)).collect(),
         };

@@ -46,6 +46,8 @@ pub struct MasterStatus {
     pub jobs: usize,
     pub has_room: bool,
     pub deletion_paused: bool,
+    /// True if no further task can save a first checkpoint.
+    pub checkpoints_full: bool,
     pub votes: Option<bool>,
     /// The storage nodes that it cannot reach.
     pub sick_nodes: SickNodes,

@@ -263,6 +263,9 @@ fn masters(survey: &Survey) -> TierHealth {
     if !learners.is_empty() {
         masters.degrade(&format!("not voting yet: {learners}"));
     }
+    if nodes.iter().any(|it| survey.status(it).leader().is_some_and(|it| it.checkpoints_full)) {
+        masters.degrade("no room for further checkpoints: `remuda forget` jobs that have ended");
+    }
     masters
 }
 

@@ -47,7 +47,7 @@ impl Cluster {
             return Ok(());
         } else if let Some(refusal) = self.refuse_expired_stamp(save.stored_round) {
             return Err(refusal);
-        } else if old.is_none() && self.checkpoints.current.len() >= CHECKPOINTS {
+        } else if old.is_none() && self.are_checkpoints_full() {
             let text = format!(
                 "the cluster has {CHECKPOINTS} checkpoints: `remuda forget` jobs that have ended"
             );
@@ -68,6 +68,11 @@ impl Cluster {
         self.checkpoints.current.insert(key, checkpoint);
         Arc::make_mut(&mut self.jobs[&id]).excuse_attempts(task);
         Ok(())
+    }
+
+    /// Returns true if no further task can save a first checkpoint.
+    pub(crate) fn are_checkpoints_full(&self) -> bool {
+        self.checkpoints.current.len() >= CHECKPOINTS
     }
 
     /// Returns the first checkpoints of the tasks with these origins.
