@@ -9,6 +9,7 @@ use proto::description::{
     Runtime, Start, THREADS_VARIABLE,
 };
 use proto::ids::{FileId, JobId};
+use proto::time::Duration;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -37,6 +38,16 @@ impl Client {
         let all = self.whole(first)?;
         let mut versions = all.parts().iter().zip(self.versions_of_first(&all)?);
         Ok(vec![versions.find(|(part, _)| part.id() == whole.id()).map_or(1, |it| it.1)])
+    }
+
+    /// Returns the age of the first part that has the version of the part `job`.
+    pub fn age_of_version(&self, job: JobId) -> Result<Duration, ClientError> {
+        self.catch_up()?;
+        let whole = self.lineage(job)?;
+        let parts = Vec::from_iter(whole.parts().iter().zip(self.versions(&whole)?));
+        let own = parts.iter().find(|(part, _)| part.id() == job).map(|it| it.1);
+        let first = parts.iter().find(|(_, version)| Some(*version) == own);
+        Ok(first.map_or(Duration::ZERO, |(part, _)| part.summary.age))
     }
 
     /// Records that a retry runs a new version, although its description does not show that.

@@ -221,14 +221,19 @@ fn what_cannot_be_saved_is_refused() {
 }
 
 #[test]
-fn inputs_stay_older_than_what_an_earlier_attempt_has_made() {
-    Cluster::small().prints(
-        r#"submit --name up -- sh -c 'echo small; seq 100000 >$REMUDA_OUTPUTS/large'
-           submit --name a --checkpoint 0 --input all=job:up --input a=job:up/{task}/large --input b=job:up/{task}/stdout -- sh -c '
-               test -e made && exec find -L $REMUDA_INPUTS/* -type f ! -newer made -printf x; touch made; remuda checkpoint; exit 1' ||
-           remuda retry --failed --wait a >&2; remuda cat job:a/0/stdout"#,
-        "xxxx",
-    );
+fn results_are_newer_than_the_users_files_and_inputs_older_than_what_an_earlier_attempt_has_made() {
+    let script = r#"REMUDA_NODE_DATA=own REMUDA_WORKER_USER=$(id -u) remuda serve worker --cluster .remuda 2>log &
+        trap 'kill $!; wait' EXIT; submit --name up -- sh -c 'echo small; seq 100000 >$REMUDA_OUTPUTS/large'
+        renew() { mkdir -p w; echo >>w/stale; sleep 2; }; renew; touch data
+        submit --name a --checkpoint 0 --workdir w --env STALE=$PWD/w/stale --input data --input all=job:up --input a=job:up/{task}/large --input b=job:up/{task}/stdout -- sh -c '
+            find -L $REMUDA_INPUTS/[ab]* -type f -newer $STALE -printf n
+            if test -e made; then find -L $REMUDA_INPUTS/[abd]* -type f ! -newer made -printf o; else sleep 2; touch made; fi
+            remuda checkpoint; exit 1' || remuda retry --failed --wait a >&2 || remuda cat job:a/0/stdout
+        renew; remuda retry --failed --wait a --workdir w >&2 || remuda cat job:a/0/stdout"#;
+    for way in ["auto", "materialise"] {
+        let script = format!("REMUDA_WORKER_INPUTS={way} {script}");
+        without_workers().prints(&script, "nnnnnnnnooooonnnn");
+    }
 }
 
 #[test]

@@ -18,6 +18,7 @@ use proto::name::Pointer;
 use proto::status::Cause;
 use proto::tree::{Entry, Folder, Node, TreeError};
 
+use super::dates::Dates;
 use super::error::{InputError, is_link, missing, no_entry};
 use super::lines::LineReader;
 use super::mounted::NamedInputs;
@@ -70,15 +71,18 @@ impl Fetch<'_> {
         fs::create_dir_all(&self.folder)
             .and_then(|()| set_mode(&self.folder, PASSABLE))
             .map_err(|error| self.trouble(&error))?;
-        let (mut results, parts) = JobOutputsInput::prepare(&spec, self)?;
+        let dates = Dates::of(&spec, self.client).map_err(|it| missing("the job's parts", &it))?;
+        let (mut results, parts) = JobOutputsInput::prepare(&spec, self, dates)?;
         let (inputs, trees) = match self.show {
             Some(show) => self.shown(&spec, &mut results, show)?,
             None => (self.materialised(&spec)?, Trees::Stored(self.client.clone())),
         };
         let program = self.program(&spec)?;
+        dates.backdate(&self.folder).map_err(|error| self.trouble(&error))?;
+        JobOutputsInput::protect(&mut results, self);
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts })
+        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts, dates })
     }
 
     /// Checks that the inputs exist and mounts them. Without the check, a task would get a less

@@ -18,7 +18,7 @@ use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
 use proto::tree::{ModificationTime, TreeError};
 
-use super::dates::input_time;
+use super::dates::Dates;
 use super::error::{InputError, missing};
 use super::fetch::Fetch;
 use super::mounted::input_of;
@@ -38,8 +38,9 @@ impl JobOutputsInput {
     pub(super) fn prepare(
         spec: &JobSpec,
         fetch: &Fetch<'_>,
+        dates: Dates,
     ) -> Result<(Vec<JobOutputsInput>, PathBuf), InputError> {
-        let (client, modified) = (fetch.client, input_time(&spec.options));
+        let (client, modified) = (fetch.client, dates.now());
         let mut all = Vec::new();
         let folder = fetch.folder.join(read_only::RESULTS);
         let (parts, trouble) = (folder.join("parts"), |error| fetch.trouble(&error));
@@ -63,7 +64,6 @@ impl JobOutputsInput {
                 input: input.clone(),
                 client: client.clone(),
                 reader: Arc::new(ResultReader::new(whole.clone())),
-
                 tree: None,
                 gap,
                 is_exposed: false,
@@ -87,10 +87,15 @@ impl JobOutputsInput {
             }
             all.push(results);
         }
+        Ok((all, parts))
+    }
+
+    /// Makes the copies of [`JobOutputsInput::prepare`] read-only, if this worker can.
+    pub(super) fn protect(all: &mut [JobOutputsInput], fetch: &Fetch<'_>) {
+        let folder = fetch.folder.join(read_only::RESULTS);
         if all.iter().any(|it| it.shared.is_some()) && read_only::bind(&folder) {
             all.iter_mut().for_each(|it| it.is_exposed = false);
         }
-        Ok((all, parts))
     }
 
     /// Builds the tree of a shared input, for the folder `name` of the job's mount. If it is the whole job,

@@ -8,6 +8,7 @@ use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
+use super::dates::Dates;
 use super::error::InputError;
 use super::lines::LineReader;
 use crate::logic::job::JobSpec;
@@ -29,6 +30,7 @@ pub(crate) struct JobInputs {
     pub(crate) results: Vec<JobOutputsInput>,
     /// The folder that tasks with such inputs see as `$REMUDA_PARTS`.
     pub(crate) parts: PathBuf,
+    pub(crate) dates: Dates,
 }
 
 impl JobInputs {
@@ -67,7 +69,6 @@ pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
     pub(crate) reader: Arc<ResultReader>,
-
     /// The folder in the job's mount and its content, if all tasks share the input through that.
     pub(super) tree: Option<(String, Arc<ResultTree>)>,
     /// Says how many tasks are missing from a folder of all results.

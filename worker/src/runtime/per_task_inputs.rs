@@ -18,7 +18,6 @@ use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
 use super::copy::{copy, give, make_folder};
 use super::folder::TaskFolder;
-use crate::inputs::dates::input_time;
 use crate::inputs::placeholders::entry_path;
 use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
 use crate::logic::job::JobSpec;
@@ -61,7 +60,7 @@ impl PerTaskInputs {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
-        let modified = input_time(&view.spec.options);
+        let modified = view.dates.now();
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
@@ -183,9 +182,7 @@ fn entry(
     } else if found != at {
         // Beside a mounted file are those of other tasks, which reuse does not compare. Programs such as
         // tar would not follow a link.
-        if let Some(shown) =
-            provider.show_entry(input, path, name, input_time(&view.spec.options))?
-        {
+        if let Some(shown) = provider.show_entry(input, path, name, view.dates.now())? {
             at = shown.path.join(name);
             mounted.push(shown);
         } else {

@@ -18,7 +18,6 @@ use super::software::{Software, Wish};
 use super::stage::Stage;
 use super::startup::Startup;
 use super::task::Task;
-use crate::inputs::dates::backdate;
 use crate::inputs::placeholders::{origin, values};
 use crate::inputs::{JobInputs, Prepared};
 
@@ -67,7 +66,10 @@ impl Setup {
         }
         let resumed = options.checkpoint.map(|_| {
             folder.allow_checkpoints()?;
-            own.paths().filter(|it| it.starts_with(folder.path())).try_for_each(backdate)?;
+            if let Some(view) = view {
+                let mut copies = own.paths().filter(|it| it.starts_with(folder.path()));
+                copies.try_for_each(|it| view.dates.backdate(it))?;
+            }
             Resumed::restore(
                 &context.client,
                 task,
