@@ -15,6 +15,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod validation;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,6 +37,7 @@ pub use self::options::{
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;
 pub use self::validation::{Invalid, is_resource_name};
+pub use self::variables::{memory_variable, thread_variables};
 use crate::ids::{FileId, JobId, TaskIndex};
 use crate::limits;
 use crate::time::Duration;

@@ -51,6 +51,19 @@ def _stop_deferring() -> None:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
+def steady_path(path: str, file: str) -> str:
+    """Returns a path of a stored file to which a link of a checkpoint can lead.
+
+    The worker corrects links into the call's own folders, and each attempt makes this one there.
+    """
+    if not os.environ.get(VARIABLE):
+        return path
+    link = os.path.join(os.path.dirname(os.environ["REMUDA_PROGRESS"]), file)
+    with contextlib.suppress(FileExistsError):
+        os.symlink(os.path.dirname(path), link)
+    return os.path.join(link, os.path.basename(path))
+
+
 def request(now: bool) -> bool:
     global _child_faults
     path = os.environ.get(VARIABLE)

@@ -72,6 +72,7 @@ def debug(connection: Connection, job: str, task: int, fresh: bool, trust_owner:
         raise ClusterError("the job is from an earlier release: submit it again to debug it")
     agent, variables = _Agent(connection, call.job, call.origin), dict(call.variables)
     variables.update(REMUDA_OUTPUTS=agent.outputs, REMUDA_CLUSTER=connection.address)
+    variables.update(REMUDA_PROGRESS=agent.progress, TMPDIR=tempfile.gettempdir())
     variables[_checkpoint.VARIABLE] = ""
     if call.checkpoint and not fresh:
         connection.library.download(f"file:{call.checkpoint}/scratch", agent.scratch)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pickle import loads
 from typing import TYPE_CHECKING, Any
 
-from . import _task
+from . import _checkpoint, _task
 
 if TYPE_CHECKING:
     import pathlib
@@ -106,7 +106,7 @@ def path_of(pointer: Pointer, inside: str) -> pathlib.Path:
     """A `File` is pickled as a call of this function."""
     import pathlib
 
-    return pathlib.Path(_lasting_path(pointer), inside)
+    return pathlib.Path(_checkpoint.steady_path(_lasting_path(pointer), pointer[0]), inside)
 
 
 def future_result(position: int) -> Any:

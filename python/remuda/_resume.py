@@ -8,6 +8,7 @@ to the digests of its code.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 import pickle
 import uuid
@@ -110,6 +111,7 @@ class NamedMap:
 
     def __init__(self, connection: Connection, name: str, resume: Resume) -> None:
         self._connection, self._name, self._resume = connection, name, resume
+        self._read = functools.cache(functools.partial(read_whole, connection))
         # The newest job with this name, with any items, and its mark.
         self._namesake, self._latest = "", Mark()
         try:
@@ -295,7 +297,7 @@ class NamedMap:
             self._connection.jobs.cancel(part.job)
 
     def _record(self, mark: Mark) -> Record:
-        return Record(**json.loads(read_whole(self._connection, mark["record"])))
+        return Record(**json.loads(self._read(mark["record"])))
 
     def _warn_of_other_changes(self, history: History, record: Record, function: str) -> None:
         marks = (mark for part, mark in zip(history.parts, history.marks) if part.pieces)

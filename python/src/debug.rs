@@ -1,6 +1,6 @@
 //! Reads what `Job.debug` needs to run one call.
 
-use proto::description::{Lines, Runtime};
+use proto::description::{Lines, Runtime, memory_variable, thread_variables};
 use proto::ids::{FileId, TaskIndex};
 use remuda::blocking::{Debugged, Job};
 use remuda::{Error, Result};
@@ -21,10 +21,10 @@ pub(crate) fn call(job: &Job, task: u64, is_trusted: bool) -> Result<DebuggedCal
     let version = client::checkpoint_version(&description, &options, &script)?.to_wire();
     let checkpoints = client.checkpoints(part, index..index + 1)?;
     let checkpoint = checkpoints.iter().find(|it| it.is_for(version));
-    let mut variables = description.environment.clone();
-    let memory_mib = description.memory_bytes.max(options.second_memory_bytes) >> 20;
-    variables
-        .extend((memory_mib > 0).then(|| ("REMUDA_MEMORY_MIB".into(), memory_mib.to_string())));
+    let variables = thread_variables(description.cpu_milli)
+        .chain(description.environment.clone())
+        .chain(memory_variable(description.memory_bytes))
+        .collect();
     Ok(DebuggedCall {
         job: part.to_string(),
         origin: index,

@@ -76,6 +76,25 @@ def test_a_script_that_resumes_goes_on_from_checkpoints_unless_its_function_has_
     assert said == ["1 1", "2 2", "3 3", "1 1", "2 2"]
 
 
+def test_a_saved_link_to_an_argument_works_on_another_worker(tmp_path):
+    def read(path):
+        if not os.path.islink("link"):
+            os.symlink(path, "link")
+            remuda.current_task().checkpoint()
+            raise ValueError
+        return Path("link").read_text(), os.readlink("link") == str(path)
+
+    (tmp_path / "data").write_text("content")
+    with remuda.LocalCluster(folder=tmp_path / "cluster") as cluster:
+        data = cluster.client.upload(tmp_path / "data")
+        job = cluster.client.options(checkpoint=0).map(read, [data])
+        assert job.wait().failed == 1
+    with remuda.LocalCluster(folder=(tmp_path / "cluster").rename(tmp_path / "moved")) as cluster:
+        job = cluster.client.job(job.id)
+        job.retry().wait()
+        assert job[0] == ("content", True)
+
+
 def test_a_checkpoint_without_the_option_names_it(client):
     with pytest.raises(RuntimeError, match=r"options\(checkpoint="):
         client.submit(lambda: remuda.current_task().checkpoint()).result()
@@ -89,6 +108,8 @@ def test_only_a_hungry_call_gets_the_second_size(client):
 
     job = client.options(mem=("100M", "500M")).map(hold, [1, 200, 2])
     assert list(job) == [(1, "100"), (200, "500"), (2, "100")]
+    with pytest.warns(remuda.RemudaWarning):
+        assert [job.debug(it) for it in range(3)] == list(job)
 
 
 def test_a_debugger_stops_inside_a_call_of_an_earlier_script(scripts):
@@ -124,6 +145,16 @@ def test_a_debugger_stops_inside_a_call_of_an_earlier_script(scripts):
     scripts.write({"helper.py": "SCALE = 1\ndef divide(a, b):\n    return -1\n"})
     assert scripts.run(later) == "True\nTrue False\nTrue [-1]"
     assert "helper.py has changed since the job" in scripts.stderr
+
+
+def test_a_debugged_call_has_the_variables_of_a_worker(client):
+    def look(_):
+        places = [os.environ["TMPDIR"], os.path.dirname(os.environ["REMUDA_PROGRESS"])]
+        threads = [os.environ[f"{it}_NUM_THREADS"] for it in ("OMP", "MKL")]
+        return threads, all(map(os.path.isdir, places))
+
+    job = client.options(cpus=2, env={"MKL_NUM_THREADS": "7"}).map(look, [0])
+    assert job[0] == job.debug(0) == (["2", "7"], True)
 
 
 def test_each_kind_of_task_names_its_way_to_debug(client, cli):

@@ -59,6 +59,20 @@ def test_a_task_has_the_files_and_variables_of_its_image(site):
     assert inside(site, gpu, "--resource gpu") == "5\ndriver\nuncached"
 
 
+def test_a_task_in_an_image_saves_checkpoints_and_is_debugged_there(site):
+    script = "test ! -e /usr/bin; echo $A >>n; cat n; remuda checkpoint; exit 3"
+    inside(site, script, "--checkpoint 0 --retries 1", fails=True)
+    assert site.run("remuda debug last/0 --run 2>notes || echo $?") == "one two\n" * 3 + "3"
+    assert site.run("echo 'test -e /usr/bin || echo $B' | remuda debug last/0 2>notes") == "image"
+
+
+def test_a_debugged_task_has_its_conda_environment(site):
+    site.run("""mkdir -p own/bin own/conda-meta; echo '{"files": []}' >own/conda-meta/a.json
+        cp /bin/echo own/bin/own-tool; remuda put own own""")
+    assert site.task("--conda name:own -- own-tool hello") == "hello"
+    assert site.run("remuda debug last/0 --run") == "hello"
+
+
 def test_no_task_finds_the_temporary_files_of_another(site):
     # Workers do not list a folder that has long been unchanged.
     litter = "test $(({index} % 3)) != 0 || { : >/var/tmp/mark; test -e /tmp/mark; }"

@@ -13,7 +13,7 @@ pub struct Debugged {
     /// The part of the job that has run it last, and its position there.
     pub part: JobId,
     pub position: TaskIndex,
-    /// The whole description of that part.
+    /// The whole description of that part, with the memory of the task's last attempt.
     pub description: JobDescription,
     pub options: Options,
     pub script: Vec<u8>,
@@ -47,7 +47,12 @@ impl Job {
             }
         }
         let (full, script) = client.describe_fully(part)?;
-        let (options, description) = (full.options(), client.whole_description(full.description)?);
+        let (options, mut description) =
+            (full.options(), client.whole_description(full.description)?);
+        if options.second_memory_bytes > 0 {
+            let last = self.task(task)?.used.and_then(|it| it.memory_limit_bytes);
+            description.memory_bytes = last.unwrap_or(description.memory_bytes);
+        }
         let mut notes = differences(&description, &options);
         let end =
             whole.parts().iter().find(|it| it.id() == part).and_then(|it| it.summary.finished);

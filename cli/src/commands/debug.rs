@@ -27,7 +27,7 @@ pub(super) fn run(flags: &DebugTask) -> Result<(), Failure> {
     flags.dir.as_deref().map(refuse_used).transpose()?;
     let cluster = cluster(&flags.cluster_args)?;
     let job = job_to_read(&cluster, job)?;
-    let Debugged { part, position, mut description, mut options, script, notes } =
+    let Debugged { part, position, description, mut options, script, notes } =
         job.debugged(task, ("--trust-owner", flags.trust_owner))?;
     match description.runtime {
         Runtime::Command { .. } if !options.is_transfer => {}
@@ -39,10 +39,6 @@ pub(super) fn run(flags: &DebugTask) -> Result<(), Failure> {
     }
     output::notes(notes);
     options.checkpoint.take_if(|_| flags.fresh);
-    if options.second_memory_bytes > 0 {
-        let last = job.task(task)?.used.and_then(|it| it.memory_limit_bytes);
-        description.memory_bytes = last.unwrap_or(description.memory_bytes);
-    }
     let variables =
         options.secrets.iter().filter_map(|it| Some((it.into(), std::env::var_os(it)?))).collect();
     let spec = JobSpec {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use client::find;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, PlaceholderValues, Program,
-    Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
+    Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
 };
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
@@ -19,7 +19,7 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::software::Software;
-use super::task::{Task, memory_variable};
+use super::task::Task;
 use crate::inputs::JobInputs;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;

@@ -1,6 +1,5 @@
 //! A task as a runtime receives it, and its result.
 
-use std::ffi::OsString;
 use std::ops::Range;
 
 use proto::ids::TaskIndex;
@@ -124,9 +123,4 @@ impl Ending {
 pub trait Runtime: Send {
     /// Executes a task and blocks until it ends. A cancelled task ends soon, as lost.
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending;
-}
-
-/// Returns the variable that tells a task its limit of memory, if it has one.
-pub(super) fn memory_variable(bytes: u64) -> Option<(OsString, OsString)> {
-    (bytes > 0).then(|| ("REMUDA_MEMORY_MIB".into(), (bytes >> 20).to_string().into()))
 }

@@ -4,26 +4,14 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use proto::description::{ALL_CPUS, CONDA_PREFIX, Calls};
+use proto::description::{CONDA_PREFIX, Calls, memory_variable, thread_variables};
 use proto::name::Pointer;
 
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::software::Wish;
-use crate::runtime::task::{Task, memory_variable};
+use crate::runtime::task::Task;
 use crate::secrets::Secrets;
 use crate::spawn::programs::is_executable;
-
-/// The variables that limit the threads of numerical libraries, which otherwise start one per core.
-const THREAD_VARIABLES: [&str; 8] = [
-    "OMP_NUM_THREADS",
-    "OPENBLAS_NUM_THREADS",
-    "MKL_NUM_THREADS",
-    "BLIS_NUM_THREADS",
-    "NUMBA_NUM_THREADS",
-    "NUMEXPR_NUM_THREADS",
-    "POLARS_MAX_THREADS",
-    "RAYON_NUM_THREADS",
-];
 
 /// The settings that an interpreter was started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,11 +63,7 @@ impl Environment {
 
     /// Returns the variables that this environment adds to those of every task.
     pub(super) fn variables(&self) -> BTreeMap<OsString, OsString> {
-        let mut all = BTreeMap::new();
-        if self.cpu_milli != ALL_CPUS {
-            let threads = self.cpu_milli.div_ceil(1_000).to_string();
-            all.extend(THREAD_VARIABLES.map(|name| (name.into(), threads.clone().into())));
-        }
+        let mut all = BTreeMap::from_iter(thread_variables(self.cpu_milli));
         let own = self.variables.iter().chain(&self.devices);
         all.extend(own.map(|(name, value)| (name.into(), value.into())));
         all.extend(self.secrets.variables().chain(memory_variable(self.memory_bytes)));
