@@ -18,7 +18,7 @@ pub enum FrontEnd {
 }
 
 /// The options that are not declared, and that messages name: the flag, the key and the method.
-const OTHERS: [[&str; 3]; 19] = [
+const OTHERS: [[&str; 3]; 20] = [
     ["after-each", "after_each", "after_each"],
     ["array", "array", "array"],
     ["conda", "conda", "import_conda"],
@@ -26,6 +26,7 @@ const OTHERS: [[&str; 3]; 19] = [
     ["each-file", "each_file", "each_file"],
     ["each-line", "each_line", "each_line"],
     ["env", "env", "env"],
+    ["fresh", "fresh", "fresh"],
     ["image", "image", "import_image"],
     ["in-place", "in_place", "in_place"],
     ["input", "inputs", "input"],

@@ -104,7 +104,12 @@ impl Client {
         new: &FullDescription,
     ) -> Result<Result<(), &'static str>, ClientError> {
         if equal.summary().state == JobState::Failed || equal.cancelled_count() > 0 {
-            return Ok(Err("it has failed or was cancelled; `remuda retry` keeps done tasks"));
+            return Ok(Err(match new.options().checkpoint {
+                Some(_) => {
+                    "it has failed or was cancelled; `remuda retry` keeps done tasks and checkpoints"
+                }
+                None => "it has failed or was cancelled; `remuda retry` keeps done tasks",
+            }));
         }
         let versions = self.versions(equal)?;
         for (at, part) in equal.counted_parts() {

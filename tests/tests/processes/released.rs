@@ -218,6 +218,25 @@ fn checkpoints_and_two_sizes_wait_for_a_current_worker() {
 }
 
 #[test]
+fn a_released_balancer_loses_no_task_with_checkpoints_or_two_sizes() {
+    if !has(Need::Released(3)) {
+        return;
+    }
+    let mut lab = Lab::start(1, Equipment::default());
+    unpack_program(&lab.site.home, 3);
+    lab.site.stop("balancer-1", Signal::TERM);
+    let master = lab.site.master_address(1);
+    lab.site.serve("balancer-old", &format!("REMUDA_NODE_DATA=balancer-old REMUDA_NODE_MASTERS={master} REMUDA_NODE_LISTEN=ipc://$PWD/old.socket ./old serve balancer"));
+    lab.site.ok("submit -- true
+        remuda submit --name a --checkpoint 0 --retries 1 -- sh -c 'cat word && exit; echo saved >word; remuda checkpoint; exit 1'
+        remuda submit --name b --mem 40M,300M --array 0-3 --at-most 1 -- sh -c '(head -c 100M /dev/zero; sleep 1) | tail >/dev/null; echo $REMUDA_MEMORY_MIB'");
+    lab.site.prints(
+        "for it in a b; do remuda wait $it; remuda logs $it --stdout; done",
+        "saved\n300\n300\n300\n300\n",
+    );
+}
+
+#[test]
 fn nothing_is_deleted_on_the_word_of_a_released_worker() {
     let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
     let file = lab.site.ok("run -- true; echo a >a; remuda put a");

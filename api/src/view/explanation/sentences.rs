@@ -165,6 +165,10 @@ impl Sentences<'_> {
         let TaskExplanation { cpu_milli, memory_bytes, .. } = *self.explained;
         let needs = match memory_bytes {
             0 => cpus(cpu_milli),
+            // The text has that size.
+            _ if reason.text.contains("first size") => {
+                format!("{} and its second size", cpus(cpu_milli))
+            }
             bytes => format!("{} and {} of memory", cpus(cpu_milli), format_bytes(bytes)),
         };
         let has = if reason.text.is_empty() { cpus(reason.number) } else { reason.text.clone() };
