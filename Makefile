@@ -151,7 +151,7 @@ pictures: setup-tests ## photograph each page of the dashboard into target/pictu
 	@scripts/develop target/debug
 	@timeout 900 .venv/bin/python scripts/pictures.py target/pictures docs/job-page.png
 
-test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
+test-install: setup-tests wheel ## install the wheel with pip, and run the slow Python tests
 	@timeout 5400 scripts/test-install
 
 test-source: ## install the git repository with cargo and with pip, and run each on a closed cluster

@@ -145,6 +145,9 @@ def beside_peers(count: int) -> None:
         "GNU parallel": with_parallel,
         "Snakemake": with_snakemake,
     }
+    if count > 2_000:
+        # It needs five minutes for 2,000 files.
+        del systems["Snakemake"]
     print(f"{count:,} files of 16 KiB: pack, sum, merge. Remuda also stores and fetches them.")
     with files(count, 16):
         plain = 0.0
