@@ -9,6 +9,7 @@
 //! `fault_injection.rs` for fault injection, and `seen.rs` for the checkers' and scenarios'
 //! observations.
 
+mod disks;
 mod fault_injection;
 mod folders;
 mod load;
@@ -49,8 +50,8 @@ use crate::injected_bugs::InjectedBug;
 use crate::machine::Machine;
 use crate::network::{Arrival, Network, NotSent, SocketWritable, Source};
 use crate::pipeline::Loss;
-use crate::process::{Done, Event, Job, Process, ProcessId, ProcessSpec, Queue, Request, name_of};
-use crate::random::{Stream, span, stream};
+use crate::process::{Event, Process, ProcessId, ProcessSpec, Queue, Request, name_of};
+use crate::random::{Stream, stream};
 use crate::report::{Counter, Outcome, Report};
 use crate::story::{Notes, ScenarioHandler};
 use crate::trace::{Print, Trace, digest};
@@ -622,86 +623,6 @@ impl World {
             machine.alarm = Some(at);
             self.agenda.at(at, Delivery::Wake { process, life: machine.life });
         }
-    }
-
-    /// Schedules the next batch of a disk thread, unless the thread is busy.
-    fn schedule_disk_batch(&mut self, process: ProcessId) {
-        let (low, high) = self.swarm.disk;
-        let machine = &mut self.machines[process.0];
-        if machine.disk.is_busy || machine.disk.jobs.is_empty() {
-            return;
-        }
-        machine.disk.is_busy = true;
-        let before = span(&mut self.disk_rng, low, high) + machine.slow_disk;
-        self.agenda.after(before, Delivery::Work { process, life: machine.life });
-    }
-
-    fn work(&mut self, process: ProcessId, life: u64) -> Result<(), Violation> {
-        let machine = &mut self.machines[process.0];
-        if machine.life != life {
-            return Ok(());
-        }
-        if machine.pause.is_some() {
-            machine.held.push_back(Delivery::Work { process, life });
-            return Ok(());
-        }
-        self.begin_deletion(process);
-        let machine = &mut self.machines[process.0];
-        if let Some(pending_crash) = machine.pending_crash.take() {
-            self.crash_during_disk_batch(process, pending_crash);
-            return Ok(());
-        }
-        let Some(running) = &mut machine.process else { return Ok(()) };
-        let done = running.work(machine.disk.jobs.drain(..));
-        if let Done::Storage(done) = &done {
-            let disk = self.disk_of(process);
-            // Deletions come first: `durable` already omits blocks that were deleted after their
-            // put.
-            for &(block, is_deleted) in &done.collected {
-                self.blocks.resolved(disk, block, !is_deleted);
-                if is_deleted {
-                    self.report.add(Counter::BlocksCollected, 1);
-                    self.names.collected(block)?;
-                }
-            }
-            for &(block, version) in &done.deleted {
-                if self.names.garbage.contains(&block) {
-                    self.blocks.resolved(disk, block, false);
-                    continue;
-                }
-                let was_there = self.blocks.deleted(disk, block, version)?;
-                self.report.add(Counter::BlocksDeleted, u64::from(was_there));
-            }
-            for &(block, version) in &done.durable {
-                self.blocks.durable(disk, block, version);
-            }
-        }
-        let (low, _) = self.swarm.disk;
-        self.agenda.after(low, Delivery::Worked { process, life, done });
-        Ok(())
-    }
-
-    /// Marks the blocks that a disk thread is about to delete as possibly deleted.
-    fn begin_deletion(&mut self, process: ProcessId) {
-        let disk = self.disk_of(process);
-        for block in self.machines[process.0].disk.jobs.iter().flat_map(Job::deleted) {
-            self.blocks.begin_deletion(disk, block);
-        }
-    }
-
-    fn worked(&mut self, process: ProcessId, life: u64, done: Done) -> Result<(), Violation> {
-        let machine = &mut self.machines[process.0];
-        if machine.life != life || machine.process.is_none() {
-            return Ok(());
-        }
-        if machine.pause.is_some() {
-            machine.held.push_back(Delivery::Worked { process, life, done });
-            return Ok(());
-        }
-        machine.disk.is_busy = false;
-        self.schedule_disk_batch(process);
-        self.trace(process, "disk", &[], || format!("{done:?}"));
-        self.handle(process, Event::Worked(done))
     }
 
     /// Returns true if every member has been a voter for a while, so that one may lose its disk.

@@ -8,8 +8,7 @@ use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, Run
 use proto::messages::session::ErrorReply;
 use proto::messages::task::TaskRun;
 use proto::record::{Message, Record, RecordError};
-use proto::status::Verdict;
-use proto::status::{ErrorCode, FeedKind, Order};
+use proto::status::{ErrorCode, FeedKind, Order, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 

@@ -7,8 +7,7 @@ use std::cmp::Ordering;
 
 use node::display::format_bytes;
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
-use proto::description::JobDescription;
-use proto::description::MemorySize;
+use proto::description::{JobDescription, MemorySize};
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
 use proto::record::{Record, RecordError, set_request_id};

@@ -267,7 +267,6 @@ impl Service {
         }
     }
 
-    /// Writes the state into the keyspace if it has changed or is old.
     /// Takes the tasks out of the demand for which a pool of smaller machines starts workers, and notes
     /// those for which this is such a pool.
     fn leave_first_sizes(&mut self, demand: &mut Vec<Demand>) {
@@ -283,6 +282,7 @@ impl Service {
         }
     }
 
+    /// Writes the state into the keyspace if it has changed or is old.
     fn publish(&mut self, pool: &Pool) -> Result<(), ClientError> {
         let (mut state, now) = (self.state.clone(), self.clock.now());
         (state.workers, state.starting) = pool.counts();
