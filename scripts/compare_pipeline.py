@@ -145,7 +145,8 @@ def beside_peers(count: int) -> None:
         "GNU parallel": with_parallel,
         "Snakemake": with_snakemake,
     }
-    if count > 2_000:
+    is_long = count > 2_000
+    if is_long:
         # It needs five minutes for 2,000 files.
         del systems["Snakemake"]
     print(f"{count:,} files of 16 KiB: pack, sum, merge. Remuda also stores and fetches them.")
@@ -155,10 +156,8 @@ def beside_peers(count: int) -> None:
             if pipeline is with_parallel and not shutil.which("parallel"):
                 print(f"  {name}: not measured, because parallel is missing")
                 continue
-            # These two take minutes.
-            seconds = median_of(
-                pipeline, 1 if pipeline in (with_parallel, with_snakemake) else RUNS
-            )
+            takes_minutes = is_long or pipeline in (with_parallel, with_snakemake)
+            seconds = median_of(pipeline, 1 if takes_minutes else RUNS)
             plain = plain or seconds
             print(f"  {name}: {seconds:.1f} s, {seconds / plain:.2f} times xargs", flush=True)
 

@@ -1,5 +1,6 @@
 //! Runs the walk of `logic/check.rs` on a real cluster, and exchanges its findings with the masters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::ids::{BlockId, FileId, JobId, NodeId};
@@ -12,6 +13,7 @@ use proto::status::{BlockKind, ErrorCode};
 use proto::time::Duration;
 use proto::wire::{WireUuid, bytes_of};
 
+use crate::PendingResult;
 use crate::blocking::Client;
 use crate::census::{Census, PATIENT};
 use crate::direct::{NodeReply, ReadProgress};
@@ -79,7 +81,8 @@ impl Client {
         watcher: BlockWatcher<'_, E>,
     ) -> Result<Checkup, E> {
         let census = Census::begin(self, &keepers.storage)?;
-        check(keepers, depth == Depth::LiveSet, &mut Nodes { client: self, census, depth, watcher })
+        let mut nodes = Nodes { client: self, census, depth, watcher, ahead: BTreeMap::new() };
+        check(keepers, depth == Depth::LiveSet, &mut nodes)
     }
 
     /// Returns true if some results of a job are lost. Only looks if the masters suspect any loss.
@@ -173,24 +176,42 @@ struct Nodes<'a, 'w, E> {
     census: Census,
     depth: Depth,
     watcher: BlockWatcher<'w, E>,
+    /// The reads that have begun early.
+    ahead: BTreeMap<BlockId, PendingResult<Vec<u8>>>,
+}
+
+impl<E> Nodes<'_, '_, E> {
+    /// Begins to read the blocks that can be had. A read waits half a minute for a node that is away.
+    fn begin_reads(&mut self, blocks: &[BlockId]) {
+        let counted = (!self.census.silent.is_empty()).then(|| self.census.count(blocks));
+        for (at, &block) in blocks.iter().enumerate() {
+            if counted.as_ref().is_none_or(|it| it[at].found > 0) {
+                self.ahead
+                    .entry(block)
+                    .or_insert_with(|| self.client.begin_block(block, None, None));
+            }
+        }
+    }
 }
 
 impl<E: From<ClientError>> BlockStore for Nodes<'_, '_, E> {
     type Error = E;
 
+    fn read_ahead(&mut self, blocks: &[BlockId]) {
+        self.ahead.clear();
+        self.begin_reads(blocks);
+    }
+
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>, E> {
-        // A read waits half a minute for a node that is away.
-        let is_nowhere =
-            |census: &mut Census| census.count(&[block]).iter().all(|it| it.found == 0);
-        if !self.census.silent.is_empty() && is_nowhere(&mut self.census) {
-            return Ok(None);
+        if !self.ahead.contains_key(&block) {
+            self.begin_reads(&[block]);
         }
-        let mut pending = self.client.begin_block(block, None, None);
+        let Some(mut pending) = self.ahead.remove(&block) else { return Ok(None) };
         loop {
             match pending.wait_for(SLOW_READ).map_err(ClientError::from)? {
                 Some(Err(ClientError::Transfer(_))) => return Ok(None),
                 Some(result) => return Ok(Some(result?)),
-                None if is_nowhere(&mut self.census) => return Ok(None),
+                None if self.census.count(&[block])[0].found == 0 => return Ok(None),
                 None => {}
             }
         }

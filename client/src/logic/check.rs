@@ -25,6 +25,9 @@ const BATCH_READS: usize = 256;
 /// The number of blocks that stay in memory after a read. Neighbouring jobs share their segments.
 const RECENT_BLOCKS: usize = 4;
 
+/// The number of a job's segments that are fetched at once. A walk spends most of its time waiting for those.
+const SEGMENTS_AHEAD: usize = 16;
+
 /// The most keepers that a report names.
 const EXAMPLES: usize = 3;
 
@@ -45,6 +48,9 @@ pub trait BlockStore {
 
     /// Returns the verified bytes of a block of either kind, or `None` if they cannot be had now.
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>, Self::Error>;
+
+    /// Announces blocks that will be read before the next such call.
+    fn read_ahead(&mut self, _blocks: &[BlockId]) {}
 
     /// Returns the replicas of each block. Every needed block comes here at least once.
     fn count(&mut self, blocks: &[SourceBlock]) -> Result<Vec<Replicas>, Self::Error>;
@@ -262,9 +268,14 @@ impl<'a, S: BlockStore> Walk<'a, S> {
         self.branches.push(Branch::default());
         keeper.files.iter().for_each(|file| self.defer(*file));
         self.visit_deferred()?;
-        for (segment, wanted) in &keeper.segments {
-            visit_outputs(self, *segment, (keeper.job.unwrap_or_default(), wanted))?;
-            self.visit_deferred()?;
+        for segments in keeper.segments.chunks(SEGMENTS_AHEAD) {
+            let mut blocks = Vec::from_iter(segments.iter().map(|(segment, _)| BlockId(segment.0)));
+            blocks.retain(|block| self.recent.iter().all(|(known, _)| known != block));
+            self.store.read_ahead(&blocks);
+            for (segment, wanted) in segments {
+                visit_outputs(self, *segment, (keeper.job.unwrap_or_default(), wanted))?;
+                self.visit_deferred()?;
+            }
         }
         Ok(self.current)
     }

@@ -89,9 +89,29 @@ impl Losses {
 
     /// Begins the pause after a check. It grows with the check's cost and with the age of the news.
     pub(crate) fn pause(&mut self, begun_us: u64, log_time_us: u64) {
-        let for_cost = log_time_us.saturating_sub(begun_us.max(self.news_us)).saturating_mul(2);
+        // A check that a fault has overtaken has mostly waited for that node, and the fault needs its own.
+        let is_overtaken = self.has_news() && self.news_us > begun_us;
+        let cost =
+            if is_overtaken { 0 } else { log_time_us.saturating_sub(begun_us.max(self.news_us)) };
+        let for_cost = cost.saturating_mul(2);
         let for_age = log_time_us.saturating_sub(self.news_us) / 10;
         let pause = for_cost.max(for_age).clamp(SHORTEST_PAUSE_US, LONGEST_PAUSE_US);
         self.next_check_us = log_time_us.saturating_add(pause);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_during_a_slow_check_gets_its_own_check_soon() {
+        let mut losses = Losses::default();
+        losses.doubt(LogIndex(5), SECOND_US);
+        losses.pause(0, 30 * SECOND_US);
+        assert_eq!(losses.check_due_us(), Some(35 * SECOND_US));
+        // That one fails after 20 s.
+        losses.pause(35 * SECOND_US, 55 * SECOND_US);
+        assert_eq!(losses.check_due_us(), Some(95 * SECOND_US));
     }
 }
