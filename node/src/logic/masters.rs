@@ -10,7 +10,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::network::{Link, NetworkEffect, Peer};
-use super::pace::paced;
+use super::pace::{FRAMES_PER_S, paced};
 use super::refusal::Refusal;
 
 /// The first wait before the next address is tried. It doubles with each round of failures.
@@ -198,6 +198,19 @@ impl Masters {
         paced(base, self.worker_count, per_second)
     }
 
+    /// Returns the time to wait for a reply. It grows under overload, because a worker that leaves joins the end of
+    /// another queue, and may never be served.
+    #[must_use]
+    pub fn reply_timeout(&self, base: Duration) -> Duration {
+        base.max(self.for_overload(self.paced(Duration::ZERO, FRAMES_PER_S)))
+    }
+
+    /// Doubles a time for each further connection that was left unserved.
+    fn for_overload(&self, usual: Duration) -> Duration {
+        let doublings = self.unserved.saturating_sub(USUAL_UNSERVED).min(5);
+        usual.times(1 << doublings).min(LONGEST_SPREAD).max(usual)
+    }
+
     /// Records that the master served a request.
     pub fn answered(&mut self, now: Instant) {
         (self.answered_at, self.unserved) = (now, 0);
@@ -253,8 +266,7 @@ impl Masters {
         let herd = self.paced(FIRST_WAIT, 2 * CONNECTIONS_PER_S) - FIRST_WAIT;
         // Masters that accept connections can still be too busy with them to answer in time.
         self.unserved = self.unserved.saturating_add(self.is_connected().into());
-        let doublings = self.unserved.saturating_sub(USUAL_UNSERVED).min(5);
-        let herd = herd.times(1 << doublings).min(LONGEST_SPREAD).max(herd);
+        let herd = self.for_overload(herd);
         // Drawing only in a large cluster keeps the sequence of a small one's generator.
         let spread = if herd == Duration::ZERO { 0 } else { self.random.u64(0..=herd.0) };
         self.state = State::Waiting(now + wait + Duration(spread));

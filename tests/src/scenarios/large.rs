@@ -6,8 +6,8 @@ use proto::messages::raft::RaftMessage;
 use proto::messages::task::WorkerRequest;
 use proto::time::Duration;
 
-use super::stage::{ScenarioResult, arrives, begins, cast, job, ms, stage, tell};
-use crate::faults::{Death, Fault};
+use super::stage::{ScenarioResult, arrives, begins, cast, job, ms, stage, stage_of_seed, tell};
+use crate::faults::{Death, Fault, Swarm};
 use crate::inboxes::Costs;
 use crate::plans::JobPlan;
 
@@ -16,9 +16,12 @@ use crate::plans::JobPlan;
 /// A frame takes 1 ms, twenty times as long as was measured. The tasks of a round end together, so
 /// their reports keep a master busy for longer than an election timeout.
 #[must_use]
-pub fn a_thousand_workers_lose_the_leader_and_the_primary(has_backlog: bool) -> ScenarioResult {
+pub fn a_thousand_workers_lose_the_leader_and_the_primary(
+    seed: u64,
+    has_backlog: bool,
+) -> ScenarioResult {
     let plan = JobPlan { after: ms(12_000), ..job(2_000, ms(9_000)) };
-    let mut world = stage(cast(&[1; 1_000], vec![plan]));
+    let mut world = stage_of_seed(seed, Swarm::calm(), cast(&[1; 1_000], vec![plan]));
     world.charge(Costs { frame: ms(1), kib: Duration(20), has_backlog });
     let (mut has_begun, mut begun_count, mut leaders) = (false, 0, Vec::new());
     tell(

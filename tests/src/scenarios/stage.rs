@@ -101,7 +101,12 @@ pub(super) fn stage(specs: Vec<ProcessSpec>) -> World {
 
 /// Like `stage`, with other options.
 pub(super) fn stage_in(swarm: Swarm, specs: Vec<ProcessSpec>) -> World {
-    let mut world = World::of(1, swarm, Print::Nothing, specs);
+    stage_of_seed(1, swarm, specs)
+}
+
+/// Like `stage_in`, for a scenario that depends on chance.
+pub(super) fn stage_of_seed(seed: u64, swarm: Swarm, specs: Vec<ProcessSpec>) -> World {
+    let mut world = World::of(seed, swarm, Print::Nothing, specs);
     world.heal_at(Instant(0) + END);
     world
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
-use node::logic::pace::{FRAMES_PER_S, Stretch};
+use node::logic::pace::Stretch;
 use node::logic::ranges::without;
 use node::logic::refusal::Refusal;
 use proto::ids::Epoch;
@@ -155,7 +155,7 @@ impl Worker {
         for record in frame.records(self.setting.incarnation, request) {
             self.masters.send(record, network);
         }
-        self.frame_due = Some(now + self.masters.paced(FRAME_TIMEOUT, FRAMES_PER_S));
+        self.frame_due = Some(now + self.masters.reply_timeout(FRAME_TIMEOUT));
     }
 
     /// Returns the time until which the next frame waits for more outcomes.
@@ -248,7 +248,7 @@ impl Worker {
                 self.masters.fail(now, network);
             } else {
                 self.is_register_pending = true;
-                self.register_due = now + self.masters.paced(REGISTER_TIMEOUT, FRAMES_PER_S);
+                self.register_due = now + self.masters.reply_timeout(REGISTER_TIMEOUT);
                 let registration = self.registration();
                 self.masters.send(registration, network);
             }
