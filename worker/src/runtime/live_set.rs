@@ -76,6 +76,7 @@ impl LiveSetRuntime {
     fn walk(&self, cancel: &Cancel) -> Result<(), LiveSetError> {
         let go_on = || if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) };
         let (keepers, may_report) = self.client.keepers()?;
+        tracing::info!(keepers = keepers.keepers.len(), "checking the stored data");
         let mut live = PrefixSorter::new(self.place.clone());
         let checkup = self.client.check_keepers(&keepers, Depth::LiveSet, &mut |blocks| {
             if keepers.open_round.is_some() {
@@ -83,6 +84,8 @@ impl LiveSetRuntime {
             }
             go_on()
         })?;
+        let (harmed, silent_nodes) = (checkup.harmed.len(), checkup.silent_nodes.len());
+        tracing::info!(harmed, silent_nodes, "checked the stored data");
         if may_report {
             self.client.report_checkup(&keepers, &checkup)?;
         }
