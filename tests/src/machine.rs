@@ -45,6 +45,8 @@ pub(crate) struct DiskThread {
     pub(crate) jobs: Vec<Job>,
     /// True while a batch is in progress.
     pub(crate) is_busy: bool,
+    /// True if the disk was full during the last batch. Its result may arrive when there is room again.
+    pub(crate) was_full: bool,
 }
 
 /// A machine that runs one process.

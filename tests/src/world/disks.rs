@@ -36,6 +36,7 @@ impl World {
             return Ok(());
         }
         let Some(running) = &mut machine.process else { return Ok(()) };
+        machine.disk.was_full = machine.is_full;
         let done = running.work(machine.disk.jobs.drain(..));
         if let Done::Storage(done) = &done {
             let disk = self.disk_of(process);

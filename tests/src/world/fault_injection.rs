@@ -327,9 +327,11 @@ impl World {
         let now = self.agenda.now();
         let machine = &self.machines[process.0];
         self.trace.event(now, &machine.name, "gives up", &[], || reason.to_owned());
-        check(is_disk && machine.is_full, "no process gives up without a reason", || {
-            format!("{}: {reason}", machine.name)
-        })?;
+        check(
+            is_disk && (machine.is_full || machine.disk.was_full),
+            "no process gives up without a reason",
+            || format!("{}: {reason}", machine.name),
+        )?;
         self.report.add(Counter::DiskFailures, 1);
         self.end(process, Death::Killed);
         self.agenda.after(Duration::from_secs(1), Delivery::Repair(FaultEnd::Start(process)));
