@@ -266,3 +266,13 @@ fn a_report_advises_nothing_from_last_attempts() {
     let script = "for it in '' --checkpoint=0; do submit --array 0-23 --mem 1G $it -- true; remuda report last | grep -c 'No task used' || true; done";
     Cluster::small().prints(script, "1\n0\n");
 }
+
+#[test]
+fn a_task_saves_although_its_user_cannot_reach_the_workers_program() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.ok("mkdir -m 700 closed; cp $(command -v remuda) closed");
+    lab.site
+        .serve("worker-2", "PATH=/bin TMPDIR=$PWD closed/remuda serve worker --cluster default");
+    lab.site.prints(&format!("{LONG_JOB} first; again"), "1 2\n");
+}

@@ -184,7 +184,7 @@ fn a_task_that_has_met_a_full_disk_saves_no_checkpoint() {
         return;
     }
     let (cluster, _reported) = workerless();
-    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
     let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
     let script = "cat /dev/zero >all; sleep 2; rm all; ! remuda checkpoint";
     let job = submit(&cluster, &["--checkpoint", "0"], script);
