@@ -193,9 +193,10 @@ pub(super) fn shared_environment(
     variables
         .extend(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     variables.entry("PATH").and_modify(|path| {
-        // Put the folder of `remuda` last in the `PATH`.
+        // Put the folder of `remuda` last in the `PATH`. A copy comes first, because the task cannot run the original.
         let own = folder.has_checkpoints.then(|| folder.programs()).filter(|it| it.exists());
-        let folders = std::env::split_paths(path).chain(own.or_else(|| context.programs.clone()));
+        let folders =
+            own.into_iter().chain(std::env::split_paths(path)).chain(context.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
     if folder.user().is_some() {
