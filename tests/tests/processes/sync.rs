@@ -144,7 +144,8 @@ fn one_commit_costs_each_master_one_sync() {
         until_applied(&masters, last.0);
         let costs: Vec<u64> =
             counts().iter().zip(&before).map(|(after, before)| after - before).collect();
-        if last.1.0 - first.0 == COMMITS {
+        // One more commit also shows the entries that came after the last one, and before the count.
+        if submit(&client).1.0 - first.0 == COMMITS + 1 {
             assert_eq!(costs, [COMMITS; 3], "syncs of each master for {COMMITS} commits");
             return;
         }
