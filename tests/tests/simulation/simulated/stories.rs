@@ -24,9 +24,9 @@ fn a_thousand_workers_cause_no_election_and_no_false_death() {
 
 #[test]
 fn masters_that_read_raft_behind_the_workers_are_found() {
-    // The election timeouts are random, and a long one outlasts the reports.
-    let run = |seed| large::a_thousand_workers_lose_the_leader_and_the_primary(seed, false);
-    assert!((2..8).any(|seed| run(seed).notes.count("a master leads") > 2));
+    // With some seeds, the election timeouts outlast the reports.
+    let reported = large::a_thousand_workers_lose_the_leader_and_the_primary(2, false);
+    assert!(reported.notes.count("a master leads") > 2, "{}", reported.notes);
 }
 
 #[test]
