@@ -19,10 +19,20 @@ impl Client {
         job: JobId,
         origins: Range<u64>,
     ) -> Result<Vec<CheckpointEntry>, ClientError> {
-        let (job_uuid, first_origin, end_origin) = (job.to_wire(), origins.start, origins.end);
-        let query =
-            CheckpointQuery { job_uuid, first_origin, end_origin, ..CheckpointQuery::default() };
-        let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Vec::new()) };
+        self.list_checkpoints(&CheckpointQuery::of(job, origins))
+    }
+
+    /// Returns true if any task of a job or its retries has a checkpoint.
+    pub fn has_checkpoints(&self, job: JobId) -> Result<bool, ClientError> {
+        let query = CheckpointQuery { limit: 1, ..CheckpointQuery::of(job, 0..u64::MAX) };
+        Ok(!self.list_checkpoints(&query)?.is_empty())
+    }
+
+    fn list_checkpoints(
+        &self,
+        query: &CheckpointQuery,
+    ) -> Result<Vec<CheckpointEntry>, ClientError> {
+        let Some(reply) = self.ask_if_known(query, &[])? else { return Ok(Vec::new()) };
         let (_, [entries]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         Ok(items_of(entries).ok_or(ClientError::OtherAnswer)?.to_vec())
     }

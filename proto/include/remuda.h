@@ -2531,6 +2531,7 @@ struct checkpoint_query {
     uint64_t seen_index;
     uint64_t first_origin;
     uint64_t end_origin;
+    uint64_t limit;
 };
 
 /* Answers `checkpoint_query`. */
@@ -3405,7 +3406,7 @@ static_assert(sizeof(struct task_cancel) == 89, "packed");
 static_assert(sizeof(struct job_trouble) == 89, "packed");
 static_assert(sizeof(struct reuse_submit) == 89, "packed");
 static_assert(sizeof(struct checkpoint_save) == 161, "packed");
-static_assert(sizeof(struct checkpoint_query) == 97, "packed");
+static_assert(sizeof(struct checkpoint_query) == 105, "packed");
 static_assert(sizeof(struct checkpoint_list) == 73, "packed");
 
 #endif

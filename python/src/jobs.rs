@@ -130,8 +130,7 @@ impl Jobs {
         let (job_id, continued) = (id(&job.id)?, job.continues.as_deref().map(id).transpose()?);
         self.0.run(py, move |client| {
             if let Some(retry) = &description.retry
-                && (options.checkpoint.is_some()
-                    || !client.checkpoints(retry.job, 0..u64::MAX)?.is_empty())
+                && (options.checkpoint.is_some() || client.has_checkpoints(retry.job)?)
             {
                 let earlier = continued.map(|it| client.describe_fully(it)).transpose()?;
                 let earlier = earlier.map(|it| it.0.options());

@@ -34,7 +34,7 @@ impl Job {
     pub(super) fn checkpoints(&self, tasks: Range<u64>) -> Result<Vec<Checkpoint>> {
         let client = self.client();
         // The origins may be in storage, so a job without checkpoints does not ask for them.
-        if tasks.is_empty() || client.checkpoints(self.id, 0..u64::MAX)?.is_empty() {
+        if tasks.is_empty() || !client.has_checkpoints(self.id)? {
             return Ok(Vec::new());
         }
         let origins = Numbering::or_same(client.retried_tasks(self.id)?.map(|it| it.tasks));

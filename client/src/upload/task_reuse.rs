@@ -68,7 +68,7 @@ impl Client {
         }
         if let Some(newest) =
             old.first().map(Lineage::id).filter(|_| full.options().checkpoint.is_some())
-            && !self.checkpoints(newest, 0..u64::MAX)?.is_empty()
+            && self.has_checkpoints(newest)?
         {
             notes.push(format!("a new job takes no checkpoints; to go on from them, use `remuda retry --failed --cancelled {newest}`"));
         }

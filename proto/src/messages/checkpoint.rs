@@ -1,5 +1,8 @@
 //! Messages about the checkpoints of tasks.
 
+use std::ops::Range;
+
+use crate::ids::JobId;
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
 
@@ -41,6 +44,8 @@ message! {
         first_origin: u64,
         /// The origin after the last one.
         end_origin: u64,
+        /// The most entries that are wanted, or 0 for as many as a reply holds.
+        limit: u64,
     }
 }
 
@@ -75,6 +80,15 @@ message! {
     parts {
         /// The first 10,000 checkpoints, by origin.
         entries: [CheckpointEntry; "checkpoint_entry"] by entry_count,
+    }
+}
+
+impl CheckpointQuery {
+    /// Returns a query for the tasks with these origins.
+    #[must_use]
+    pub fn of(job: JobId, origins: Range<u64>) -> CheckpointQuery {
+        let (job_uuid, first_origin, end_origin) = (job.to_wire(), origins.start, origins.end);
+        CheckpointQuery { job_uuid, first_origin, end_origin, ..CheckpointQuery::default() }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use master::logic::replicated::cluster::Cluster;
 use proto::ids::{BlockId, FileId, JobId, LogIndex};
+use proto::messages::checkpoint::CheckpointQuery;
 use proto::name::{PREFIX, Pointer};
 
 use super::blocks::Blocks;
@@ -40,8 +41,10 @@ impl Names {
         let lost = reused.flatten().find(|it| is_newest && !stored.is_safe(it));
         let promise = "invariant 16: garbage collection deletes no result that a job has reused";
         check(lost.is_none(), promise, || format!("block {lost:?}"))?;
-        let listed =
-            self.reusing.keys().flat_map(|job| cluster.checkpoints_of(*job, &(0..u64::MAX), 0));
+        let listed = self
+            .reusing
+            .keys()
+            .flat_map(|job| cluster.checkpoints_of(&CheckpointQuery::of(*job, 0..u64::MAX), 0));
         let mut blocks = listed.flat_map(|it| &self.folders[&it.tree_uuid.into()]);
         let lost = blocks.find(|it| is_newest && !stored.is_safe(it));
         let promise = "invariant 16: garbage collection deletes nothing of a listed checkpoint";

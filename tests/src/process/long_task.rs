@@ -53,12 +53,7 @@ impl LongTask {
         } else {
             ORIGIN
         };
-        let query = CheckpointQuery {
-            job_uuid: job.to_wire(),
-            first_origin,
-            end_origin: first_origin + 1,
-            ..CheckpointQuery::default()
-        };
+        let query = CheckpointQuery::of(job, first_origin..first_origin + 1);
         let reply = steps.ask(encode(&query, &[]))?;
         let (_, [entries]) =
             Record::first(&reply).and_then(|it| it.open::<CheckpointList, 1>()).expect("a list");

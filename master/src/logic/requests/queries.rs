@@ -80,12 +80,7 @@ pub(crate) fn answer(
             vec![cluster.attempt_list(job_uuid.into(), &tasks)]
         }
         CheckpointQuery::TYPE => {
-            let CheckpointQuery { job_uuid, first_origin, end_origin, .. } = record.read()?;
-            let entries = cluster.checkpoints_of(
-                job_uuid.into(),
-                &(first_origin..end_origin),
-                around.log_time_us,
-            );
+            let entries = cluster.checkpoints_of(&record.read()?, around.log_time_us);
             let list = CheckpointList { index: cluster.applied.0, ..CheckpointList::default() };
             vec![encode(&list, &[bytes_of(&entries)])]
         }

@@ -7,7 +7,9 @@ use proto::access::OwnerId;
 use proto::description::NamedFile;
 use proto::ids::JobId;
 use proto::limits::TASKS_PER_JOB;
-use proto::messages::checkpoint::{CheckpointEntry, CheckpointList, CheckpointSave};
+use proto::messages::checkpoint::{
+    CheckpointEntry, CheckpointList, CheckpointQuery, CheckpointSave,
+};
 use proto::status::{ErrorCode, RootKind};
 use proto::wire::WireUuid;
 
@@ -79,10 +81,10 @@ impl Cluster {
     #[must_use]
     pub fn checkpoints_of(
         &self,
-        id: JobId,
-        origins: &Range<u64>,
+        query: &CheckpointQuery,
         log_time_us: u64,
     ) -> Vec<CheckpointEntry> {
+        let (id, origins) = (query.job_uuid.into(), &(query.first_origin..query.end_origin));
         let Some(job) = self.jobs.get(&id) else { return Vec::new() };
         let owner = self.proven_owner(job);
         let entry = |(key, it): (&Key, &Checkpoint)| CheckpointEntry {
@@ -95,7 +97,8 @@ impl Cluster {
             is_foreign: (key.owner != owner).into(),
         };
         let all = self.checkpoints.current.range(Key::all(job.original(id), origins));
-        all.take(CheckpointList::ENTRIES).map(entry).collect()
+        let limit = if query.limit == 0 { usize::MAX } else { query.limit as usize };
+        all.take(limit.min(CheckpointList::ENTRIES)).map(entry).collect()
     }
 
     /// Returns the trees that a job keeps: those of checkpoints, and those that only a backup needs.

@@ -276,7 +276,8 @@ fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_wor
     }
     let restored = Cluster::restore(&Cluster::encode(&masters.cluster)).unwrap();
     let works = |cluster: &Cluster| {
-        Vec::from_iter(cluster.checkpoints_of(job, &(0..1), 0).iter().map(|it| it.work_us))
+        let query = proto::messages::checkpoint::CheckpointQuery::of(job, 0..1);
+        Vec::from_iter(cluster.checkpoints_of(&query, 0).iter().map(|it| it.work_us))
     };
     assert_eq!((works(&restored), restored.jobs[&job].earlier_attempts(0..1).1), (vec![300], 300));
     masters.end(1, 0..1, 0);
