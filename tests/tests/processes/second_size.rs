@@ -37,7 +37,7 @@ fn a_task_waits_with_a_reason_until_a_worker_has_its_second_size() {
         "no worker has the second size",
     );
     cluster.prints(
-        "until remuda explain last | grep -q 'first size of --mem was too small'; do sleep 0.1; done
+        "until remuda explain last | grep -q 'and its second size.*first size of --mem was too small'; do sleep 0.1; done
          REMUDA_NODE_DATA=own REMUDA_WORKER_MEMORY_BYTES=$((100 << 40)) REMUDA_WORKER_USER=$(id -u) remuda serve worker --cluster .remuda 2>log &
          trap 'kill $!; wait' EXIT; remuda wait last; remuda logs last --stdout | xargs",
         "40 104857600\n",
