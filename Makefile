@@ -88,11 +88,8 @@ test: setup ## run setup, all checks and all tests, then list the skipped tests
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
 
-# The checks that `make test` leaves out, without those that need hours.
-FURTHER := docs test-workflows test-semver test-closed test-web test-libraries test-remote test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-arm64 test-containers sim years
-
-test-all: ## run `make test` and every further check that needs no hours; goes on after a failure
-	@$(MAKE) --no-print-directory --keep-going test $(FURTHER)
+test-all: ## run `make test` and the further checks, which takes hours; goes on after a failure, and lists the results
+	@scripts/test-all
 
 test-workflows: ## check the workflows for GitHub; needs actionlint
 	timeout 120 actionlint
@@ -235,10 +232,10 @@ TAG := latest
 images: build ## build a container image for each tier from `make build`: TAG=latest (needs a Docker engine)
 	@timeout 1800 deploy/images/build target/release/remuda $(TAG)
 
-test-containers: ## build the images, and kill one container of each tier of phase 4 while a job runs
+test-containers: setup-tests ## build the images, and kill one container of each tier of phase 4 while a job runs
 	@if docker info >/dev/null 2>&1; then \
-	  $(MAKE) --no-print-directory images TAG=test && \
 	  timeout $(BUILD_TIMEOUT) $(call build_with_test,processes) && \
+	  timeout 1800 deploy/images/build target/debug/remuda test && \
 	  timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- --ignored --exact \
 	    phases::phase_4_survives_one_container_of_each_tier; \
 	else echo "skipped: there is no Docker engine"; fi
