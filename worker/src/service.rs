@@ -43,7 +43,7 @@ use crate::running::Running;
 use crate::runtime::{RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
-use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
+use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, program_copy};
 
 /// The interval between status publications.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -156,6 +156,10 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         .of_worker(setting.node, setting.incarnation);
     context.uploads = Some(Uploads::new(setting.slot_count, waker.clone()));
     context.leaves_at = leaves_at;
+    context.program_copy = program_copy::provide(folder.path(), user).unwrap_or_else(|error| {
+        tracing::warn!(%error, "tasks cannot run `remuda`; install it where their user can reach it");
+        None
+    });
     context.runs_as_owners = worker.user == OWNER;
     context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {

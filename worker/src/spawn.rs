@@ -15,6 +15,7 @@ pub(crate) mod host_files;
 mod launch;
 mod pipes;
 pub(crate) mod processes;
+pub(crate) mod program_copy;
 pub(crate) mod programs;
 mod room;
 mod root;

@@ -75,6 +75,14 @@ pub struct JobSummary {
     pub owner: String,
 }
 
+impl JobSummary {
+    /// Returns how long before this summary a log time was.
+    #[must_use]
+    pub fn time_since(&self, log_time: Duration) -> Duration {
+        Duration((self.submitted + self.age).0.saturating_sub(log_time.0))
+    }
+}
+
 /// The definition of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedJob {

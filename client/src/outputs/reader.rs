@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, TaskOutputs};
 use proto::status::{JobState, TaskState};
+use proto::time::Duration;
 
 use super::cut::CutStreams;
 use crate::blocking::Client;
@@ -63,6 +64,15 @@ impl ResultReader {
         self.state().outputs(client, task)
     }
 
+    /// Returns the time of day at which the task of `TASK[/PATH]` was done, by its worker's clock. It is
+    /// zero for a task without accounting.
+    pub fn end_of(&self, client: &Client, path: &[u8]) -> Result<Duration, ClientError> {
+        let (part, TaskIndex(task)) = self.state().locate_done(client, split(path)?.0)?;
+        let section = client.sections(part, task..task + 1).next_section()?;
+        let entry = section.map(|it| it.entries()).transpose()?.and_then(|mut all| all.pop());
+        Ok(Duration(entry.map_or(0, |it| it.start_unix_us.saturating_add(it.wall_us))))
+    }
+
     /// Returns the output at `TASK[/PATH]` of a task that is done.
     pub(super) fn at(
         &self,
@@ -70,11 +80,8 @@ impl ResultReader {
         path: &[u8],
         cut: &mut CutStreams,
     ) -> Result<OutputAt, ClientError> {
-        let lossy = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let mut parts = path.splitn(2, |it| *it == b'/');
-        let task = parts.next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-        let task = task.ok_or_else(|| ClientError::NoEntry { path: lossy(path) })?;
-        let (inside, mut outputs) = (parts.next().unwrap_or_default(), self.outputs(client, task)?);
+        let (task, inside) = split(path)?;
+        let mut outputs = self.outputs(client, task)?;
         client.expand(&mut outputs)?;
         let found = at(outputs, inside)
             .ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
@@ -84,6 +91,18 @@ impl ResultReader {
         }
         Ok(found)
     }
+}
+
+/// Splits `TASK[/PATH]`.
+fn split(path: &[u8]) -> Result<(u64, &[u8]), ClientError> {
+    let mut parts = path.splitn(2, |it| *it == b'/');
+    let task = parts.next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    let task = task.ok_or_else(|| ClientError::NoEntry { path: lossy(path) })?;
+    Ok((task, parts.next().unwrap_or_default()))
+}
+
+fn lossy(path: &[u8]) -> String {
+    String::from_utf8_lossy(path).into_owned()
 }
 
 impl State {
@@ -96,7 +115,12 @@ impl State {
         (!segments.read.knows(segment)).then_some((job, segment))
     }
 
-    fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+    /// Returns the part that has done a task, and the task's number there.
+    fn locate_done(
+        &mut self,
+        client: &Client,
+        task: u64,
+    ) -> Result<(JobId, TaskIndex), ClientError> {
         if task >= self.whole.task_count() {
             return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
         }
@@ -109,7 +133,11 @@ impl State {
                 return Err(ClientError::NotEnded { task, state });
             }
         }
-        let (job, TaskIndex(task)) = self.whole.locate(task);
+        Ok(self.whole.locate(task))
+    }
+
+    fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+        let (job, TaskIndex(task)) = self.locate_done(client, task)?;
         let new = || Segments { listed: Vec::new(), read: SegmentCache::new(job) };
         let segments = self.parts.entry(job).or_insert_with(new);
         match segments.outputs(client, task) {

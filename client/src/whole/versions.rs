@@ -40,14 +40,15 @@ impl Client {
         Ok(vec![versions.find(|(part, _)| part.id() == whole.id()).map_or(1, |it| it.1)])
     }
 
-    /// Returns the age of the first part that has the version of the part `job`.
+    /// Returns the time since tasks could first start with the version of the part `job`.
     pub fn age_of_version(&self, job: JobId) -> Result<Duration, ClientError> {
         self.catch_up()?;
         let whole = self.lineage(job)?;
         let parts = Vec::from_iter(whole.parts().iter().zip(self.versions(&whole)?));
         let own = parts.iter().find(|(part, _)| part.id() == job).map(|it| it.1);
-        let first = parts.iter().find(|(_, version)| Some(*version) == own);
-        Ok(first.map_or(Duration::ZERO, |(part, _)| part.summary.age))
+        let same = parts.iter().filter(|(_, version)| Some(*version) == own);
+        let ages = same.filter_map(|(part, _)| Some(part.summary.time_since(part.ready()?)));
+        Ok(ages.max().unwrap_or_default())
     }
 
     /// Records that a retry runs a new version, although its description does not show that.

@@ -237,6 +237,28 @@ fn results_are_newer_than_the_users_files_and_inputs_older_than_what_an_earlier_
 }
 
 #[test]
+fn results_that_come_after_the_submission_are_newer_than_what_was_written_meanwhile() {
+    let script = r#"REMUDA_NODE_DATA=own REMUDA_WORKER_USER=$(id -u) remuda serve worker --cluster .remuda 2>log &
+        trap 'kill $!; wait' EXIT
+        remuda submit --name up --array 0-1 --cpus 0.1 --env GO=$PWD/go -- sh -c '
+          until test $REMUDA_TASK = 0 -o -e $GO; do sleep 0.1; done; echo small; seq 100000 >$REMUDA_OUTPUTS/large' >&2
+        for input in up up/1/large up/{task}/large up/{task}/stdout; do
+          remuda submit --array 0-1 --cpus 0.1 --checkpoint 0 --retries 1 --env STALE=$PWD/stale --input x=job:$input -- sh -c '
+            test $REMUDA_TASK = 1 || exit 0
+            test -e made || { sleep 2; touch made; remuda checkpoint; exit 1; }
+            find -L $REMUDA_INPUTS/x -type f -newer $STALE ! -newer made -printf x; echo'
+        done >readers
+        until remuda cat job:up/0/stdout >&2; do sleep 0.1; done; sleep 1; touch stale; sleep 2; touch go
+        for job in $(cat readers); do remuda wait $job >&2; remuda cat job:$job/1/stdout; done"#;
+    for way in ["auto", "materialise"] {
+        without_workers().prints(
+            &format!("REMUDA_WORKER_SLOTS=4 REMUDA_WORKER_INPUTS={way} {script}"),
+            "xxxx\nx\nx\nx\n",
+        );
+    }
+}
+
+#[test]
 fn the_last_calls_before_a_time_limit_save() {
     let script = format!(
         "{COUNT} submit --checkpoint 1h --time-limit 3s --retries 40 -- ./count.sh 40; counted 40"
@@ -268,11 +290,12 @@ fn a_report_advises_nothing_from_last_attempts() {
 }
 
 #[test]
-fn a_task_saves_although_its_user_cannot_reach_the_workers_program() {
+fn a_task_reports_and_saves_although_its_user_cannot_reach_the_workers_program() {
     let mut lab = Lab::start(1, Equipment::default());
     lab.site.stop("worker-1", Signal::TERM);
     lab.site.ok("mkdir -m 700 closed; cp $(command -v remuda) closed");
     lab.site
         .serve("worker-2", "PATH=/bin TMPDIR=$PWD closed/remuda serve worker --cluster default");
+    lab.site.ok("remuda submit --wait -- sh -c 'remuda progress 1/2'");
     lab.site.prints(&format!("{LONG_JOB} first; again"), "1 2\n");
 }

@@ -169,9 +169,9 @@ fn a_task_that_prints_more_than_the_disk_holds_fails() {
         return;
     }
     let (cluster, _reported) = workerless();
-    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
     let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
-    for script in ["yes", "head -c 200M /dev/zero || true"] {
+    for script in ["yes", "head -c 300M /dev/zero || true"] {
         let job = submit(&cluster, &[], script);
         assert_eq!(outcome(&cluster, &job), is("failed", -9, "disk_full"), "{script}");
         cluster.says(&format!("remuda logs {job} >/dev/null"), 0, "the middle of its stdout");
@@ -336,7 +336,7 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
         return;
     }
     let (cluster, reported) = workerless();
-    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m");
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
     let data = disk.folder().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 2", None);
 

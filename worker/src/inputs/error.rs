@@ -1,8 +1,10 @@
 //! The reasons why an input is not available.
 
 use client::ClientError;
+use client::logic::session::CallFailure;
 use client::logic::transfer::TransferError;
-use proto::status::Cause;
+use proto::description::ResultsInput;
+use proto::status::{Cause, ErrorCode};
 
 /// The reason why the inputs of a task are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,5 +55,25 @@ fn is_final(error: &ClientError) -> bool {
             true
         }
         _ => false,
+    }
+}
+
+/// Explains why an input from another job's results cannot be read.
+pub(super) fn refused(input: &ResultsInput, error: &ClientError) -> InputError {
+    let whose = format!("the input {:?} from job {}", input.name, input.job);
+    match error {
+        ClientError::NotEnded { task, state } => InputError::Job(
+            Cause::InputFailed,
+            format!("{whose} needs task {task}, which is {state}"),
+        ),
+        ClientError::NoTask { .. }
+        | ClientError::NoOutput { .. }
+        | ClientError::NoEntry { .. }
+        | ClientError::IsLink { .. }
+        | ClientError::Call(CallFailure::Refused {
+            code: ErrorCode::NotFound | ErrorCode::Forgotten,
+            ..
+        }) => InputError::Job(Cause::InputFailed, format!("{whose} is missing: {error}")),
+        _ => missing(&whose, error),
     }
 }

@@ -10,16 +10,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::logic::session::CallFailure;
 use client::{ClientError, CutStreams, Lineage, ResultReader, ResultTree, Selection};
 use mount::ResolvedInput;
-use proto::description::{PATH_BYTES, PlaceholderValues, ResultsInput};
+use proto::description::{PATH_BYTES, PlaceholderValues};
 use proto::ids::TaskIndex;
-use proto::status::{Cause, ErrorCode};
+use proto::status::Cause;
+use proto::time::Duration;
 use proto::tree::{ModificationTime, TreeError};
 
 use super::dates::Dates;
-use super::error::{InputError, missing};
+use super::error::{InputError, refused};
 use super::fetch::Fetch;
 use super::mounted::input_of;
 use super::view::JobOutputsInput;
@@ -179,14 +179,23 @@ impl JobOutputsInput {
     /// Returns what one task reads of an input that is not shared.
     pub(super) fn select(
         &self,
-        (origin, places): Reader<'_>,
+        reader: Reader<'_>,
         cut: &mut CutStreams,
     ) -> Result<Selection, InputError> {
+        Selection::of(&self.client, &self.reader, &self.path_for(reader), cut)
+            .map_err(|it| refused(&self.input, &it))
+    }
+
+    /// Returns the time of day at which one task's input was made, or `None` if the input is shared.
+    pub(crate) fn end_of_source(&self, reader: Reader<'_>) -> Option<Result<Duration, InputError>> {
+        let path = self.input.is_per_task().then(|| self.path_for(reader))?;
+        Some(self.reader.end_of(&self.client, &path).map_err(|it| refused(&self.input, &it)))
+    }
+
+    fn path_for(&self, (origin, places): Reader<'_>) -> Vec<u8> {
         let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
         let path = self.input.path.replace("{task}", &task.to_string());
-        let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
-        Selection::of(&self.client, &self.reader, &path, cut)
-            .map_err(|it| refused(&self.input, &it))
+        places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes())
     }
 
     /// Mounts a selection, or writes it into the folder `to`.
@@ -222,23 +231,4 @@ fn make_folders(path: &Path) -> io::Result<()> {
     let new: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
     new.first().map(fs::create_dir_all).transpose()?;
     new.iter().try_for_each(|it| fs::set_permissions(it, Permissions::from_mode(0o755)))
-}
-
-fn refused(input: &ResultsInput, error: &ClientError) -> InputError {
-    let whose = format!("the input {:?} from job {}", input.name, input.job);
-    match error {
-        ClientError::NotEnded { task, state } => InputError::Job(
-            Cause::InputFailed,
-            format!("{whose} needs task {task}, which is {state}"),
-        ),
-        ClientError::NoTask { .. }
-        | ClientError::NoOutput { .. }
-        | ClientError::NoEntry { .. }
-        | ClientError::IsLink { .. }
-        | ClientError::Call(CallFailure::Refused {
-            code: ErrorCode::NotFound | ErrorCode::Forgotten,
-            ..
-        }) => InputError::Job(Cause::InputFailed, format!("{whose} is missing: {error}")),
-        _ => missing(&whose, error),
-    }
 }

@@ -38,6 +38,8 @@ pub struct RuntimeContext {
     pub interpreters: Pool,
     /// The folder of the worker's executable, which tasks may want to call.
     pub programs: Option<PathBuf>,
+    /// A folder with a copy of that executable, if the user of tasks cannot run the original.
+    pub(crate) program_copy: Option<PathBuf>,
     /// The environment variables that describe the user of tasks.
     pub account: Vec<(&'static str, OsString)>,
     /// The starter of processes.
@@ -90,6 +92,7 @@ impl RuntimeContext {
             clock,
             interpreters,
             programs,
+            program_copy: None,
             account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
             leaves_at: None,
             runs_as_owners: false,

@@ -132,24 +132,6 @@ impl TaskFolder {
         Ok(())
     }
 
-    /// Puts `remuda` into this folder, if the task's user cannot reach the folder `programs` that has it.
-    pub(super) fn add_program(&self, programs: &Path) -> io::Result<()> {
-        if self.user.is_none_or(|user| matches!(user.closed(programs), Ok(None))) {
-            return Ok(());
-        }
-        let copy = self.programs().join("remuda");
-        fs::create_dir(self.programs())?;
-        fs::copy("/proc/self/exe", &copy)?;
-        [self.programs(), copy]
-            .iter()
-            .try_for_each(|it| fs::set_permissions(it, Permissions::from_mode(0o755)))
-    }
-
-    /// Returns the folder of [`TaskFolder::add_program`].
-    pub(super) fn programs(&self) -> PathBuf {
-        self.path.join("bin")
-    }
-
     pub(super) fn checkpoint_socket(&self) -> PathBuf {
         self.path.join("checkpoint")
     }

@@ -194,7 +194,7 @@ pub(super) fn shared_environment(
         .extend(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     variables.entry("PATH").and_modify(|path| {
         // Put the folder of `remuda` last in the `PATH`. A copy comes first, because the task cannot run the original.
-        let own = folder.has_checkpoints.then(|| folder.programs()).filter(|it| it.exists());
+        let own = context.program_copy.clone();
         let folders =
             own.into_iter().chain(std::env::split_paths(path)).chain(context.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());

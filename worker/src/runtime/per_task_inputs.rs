@@ -60,7 +60,9 @@ impl PerTaskInputs {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
-        let modified = view.dates.now();
+        let ends = view.results.iter().filter_map(|it| it.end_of_source((origin, places)));
+        let dates = view.dates.of_task(ends)?;
+        let modified = dates.now();
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
@@ -89,7 +91,13 @@ impl PerTaskInputs {
                     .map_err(|it| cannot_copy(&own.name, &it, cancel))?;
             }
         }
-        Ok(PerTaskInputs(found))
+        let found = PerTaskInputs(found);
+        for copy in found.paths().filter(|it| it.starts_with(folder.path())) {
+            dates.backdate(copy).map_err(|it| {
+                InputError::Trouble(format!("cannot set the time of an input: {it}"))
+            })?;
+        }
+        Ok(found)
     }
 
     /// Adds the path of each input to a task's placeholders. An input that its row does not name has an

@@ -66,11 +66,6 @@ impl Setup {
         }
         let resumed = options.checkpoint.map(|_| {
             folder.allow_checkpoints()?;
-            context.programs.iter().try_for_each(|it| folder.add_program(it))?;
-            if let Some(view) = view {
-                let mut copies = own.paths().filter(|it| it.starts_with(folder.path()));
-                copies.try_for_each(|it| view.dates.backdate(it))?;
-            }
             Resumed::restore(
                 &context.client,
                 task,
