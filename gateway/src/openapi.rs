@@ -19,12 +19,15 @@ pub(crate) fn document(table: &[Route]) -> Value {
         json!({ "summary": summary, "parameters": parameters, "responses": responses })
     };
     let mut paths = json!({});
-    let as_bytes = |kind: &str| json!({ "description": "The content.", "content": { kind: {} } });
+    let as_bytes = |kinds: &[&str]| {
+        let content = Value::from_iter(kinds.iter().map(|kind| (*kind, json!({}))));
+        json!({ "description": "The content.", "content": content })
+    };
     for route in table {
         let query = route.query.map(|it| query_parameters(it().as_value())).unwrap_or_default();
         let answer = match route.output {
             Output::Json(schema) => as_json("Success.", schema(&mut types)),
-            Output::Other(kind) => as_bytes(kind),
+            Output::Other(kinds) => as_bytes(kinds),
         };
         let mut described = operation(route.path, route.summary, query, answer);
         if route.right == Right::Download {
@@ -32,7 +35,8 @@ pub(crate) fn document(table: &[Route]) -> Value {
         }
         if has_body(&route.method) {
             let json = route.body.map(|schema| as_json("An empty body counts as `{}`.", schema()));
-            described["requestBody"] = json.unwrap_or_else(|| as_bytes("application/octet-stream"));
+            described["requestBody"] =
+                json.unwrap_or_else(|| as_bytes(&["application/octet-stream"]));
         }
         if route.right == Right::Open {
             described["security"] = json!([]);

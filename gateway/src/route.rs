@@ -56,8 +56,8 @@ pub(crate) struct Route {
 #[derive(Clone, Copy)]
 pub(crate) enum Output {
     Json(fn(&mut SchemaGenerator) -> Schema),
-    /// Bytes of this media type.
-    Other(&'static str),
+    /// Bytes of one of these media types.
+    Other(&'static [&'static str]),
 }
 
 pub(crate) enum Work {

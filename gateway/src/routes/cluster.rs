@@ -48,7 +48,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::stream(
             "GET /metrics",
             "Measure all tiers for Prometheus",
-            Output::Other(metrics::MEDIA_TYPE),
+            Output::Other(&[metrics::MEDIA_TYPE]),
             |call, Nothing {}, _| async move {
                 let text = call.shared.metrics.text(&call.shared.cluster).await?;
                 Ok(([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response())

@@ -47,7 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::stream(
             "GET /api/v1/events/stream",
             "Follow the events; resumes at `Last-Event-ID`",
-            Output::Other("text/event-stream"),
+            Output::Other(&["text/event-stream"]),
             stream,
         ),
     ]

@@ -61,7 +61,7 @@ struct Uploaded {
 
 pub(super) fn routes() -> Vec<Route> {
     let sends = |request, summary| {
-        Route::stream(request, summary, Output::Other(BYTES), download).needs(Right::Download)
+        Route::stream(request, summary, Output::Other(&[BYTES]), download).needs(Right::Download)
     };
     let stored = Output::json::<Uploaded>();
     vec![

@@ -180,7 +180,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::stream(
             "GET /api/v1/jobs/{job}/results",
             "Give a table of each task's row, state, time, memory and standard output",
-            Output::Other("text/csv"),
+            Output::Other(&["text/csv", "application/jsonl"]),
             results,
         ),
     ]
