@@ -190,5 +190,11 @@ impl Drop for Site {
             }
             self.stop(&name, if name.starts_with("worker") { Signal::TERM } else { Signal::KILL });
         }
+        // A worker that a test has killed leaves its mounts.
+        for entry in fs::read_dir(self.home.place()).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().contains("worker") && entry.path().is_dir() {
+                worker::inputs::clean(&entry.path()).iter().for_each(|it| eprintln!("{it}"));
+            }
+        }
     }
 }

@@ -112,7 +112,7 @@ fn tasks_that_are_signalled_before_their_worker_are_neither_done_nor_failed() {
 #[test]
 fn workers_that_are_gone_are_forgotten_together_and_temporary_ones_do_not_count() {
     let mut site = Site::closed();
-    site.serve("worker-own", "remuda serve worker --cluster default");
+    site.serve("worker-own", "TMPDIR=$PWD remuda serve worker --cluster default");
     site.await_count("worker", 2);
     site.stop("worker-own", Signal::KILL);
     site.await_count("worker", 1);
@@ -132,7 +132,7 @@ fn a_temporary_worker_is_forgotten_with_its_key() {
     let mut site = Site::closed();
     let keys = site.ok("remuda access");
     for signal in [Signal::TERM, Signal::KILL] {
-        site.serve("worker-own", "remuda serve worker --cluster default");
+        site.serve("worker-own", "TMPDIR=$PWD remuda serve worker --cluster default");
         site.await_count("worker", 2);
         assert_ne!(site.ok("remuda access").lines().count(), keys.lines().count());
         site.stop("worker-own", signal);
