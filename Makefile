@@ -129,7 +129,7 @@ test-libraries: setup-tests ## run the tests of joblib, fsspec and CPython, and 
 	@VENV=$(CURDIR)/target/libraries timeout $(TEST_TIMEOUT) scripts/test-python --slow --timeout 600 -rsf \
 	  tests/{library,joblib}_checks.py tests/test_{executor,fsspec}.py $(TESTS)
 
-test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, rclone, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
+test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, a newer rclone than Debian 12's, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
 

@@ -114,6 +114,7 @@ CALM = {
     'remuda_nodes{tier="worker",state="silent"}': "0x90",
     "remuda_warnings": "0x90",
     "remuda_storage_lacking_blocks": "0x90",
+    'remuda_data_findings{state="lost"}': "0x90",
     "remuda_master_term": "2x90",
     'remuda_tasks{state="queued"}': "0x90",
     'remuda_tasks{state="running"}': "0x90",
@@ -127,6 +128,7 @@ TROUBLES = {
     "RemudaNodeSilent": {'remuda_nodes{tier="worker",state="silent"}': "3x90"},
     "RemudaWarnings": {"remuda_warnings": "1x90"},
     "RemudaBlocksLacking": {"remuda_storage_lacking_blocks": "5x90"},
+    "RemudaDataMissing": {'remuda_data_findings{state="lost"}': "1x90"},
     "RemudaLeaderUnsteady": {"remuda_master_term": "2+1x90"},
     "RemudaWorkStalled": {'remuda_tasks{state="queued"}': "9x90"},
 }
