@@ -46,7 +46,7 @@ pub struct Entry {
     pub node: Node,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModificationTime {
     /// Seconds since 1970; negative for earlier times.
     pub seconds: i64,

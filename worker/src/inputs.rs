@@ -12,7 +12,7 @@
 //! because tasks share them, but a task that runs as root can still write to them.
 
 pub(crate) mod ahead;
-mod dates;
+pub(crate) mod dates;
 mod error;
 mod fetch;
 mod lines;

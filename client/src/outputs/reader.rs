@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, TaskOutputs};
 use proto::status::{JobState, TaskState};
-use proto::time::Duration;
 
 use super::cut::CutStreams;
 use crate::blocking::Client;
@@ -62,15 +61,6 @@ impl ResultReader {
             segments.read.take_copy(segment, &bytes);
         }
         self.state().outputs(client, task)
-    }
-
-    /// Returns the time of day at which the task of `TASK[/PATH]` was done, by its worker's clock. It is
-    /// zero for a task without accounting.
-    pub fn end_of(&self, client: &Client, path: &[u8]) -> Result<Duration, ClientError> {
-        let (part, TaskIndex(task)) = self.state().locate_done(client, split(path)?.0)?;
-        let section = client.sections(part, task..task + 1).next_section()?;
-        let entry = section.map(|it| it.entries()).transpose()?.and_then(|mut all| all.pop());
-        Ok(Duration(entry.map_or(0, |it| it.start_unix_us.saturating_add(it.wall_us))))
     }
 
     /// Returns the output at `TASK[/PATH]` of a task that is done.

@@ -259,6 +259,28 @@ fn results_that_come_after_the_submission_are_newer_than_what_was_written_meanwh
 }
 
 #[test]
+fn results_get_no_time_from_the_clock_of_the_worker_that_made_them() {
+    if !has(Need::Faketime) {
+        return;
+    }
+    let script = r#"worker() { env REMUDA_WORKER_USER=$(id -u) "$@" remuda serve worker --cluster .remuda 2>log & }
+        trap 'kill $!; wait' EXIT
+        remuda submit --name up --array 0-1 -- sh -c 'test $REMUDA_TASK = 0 || sleep 600' >&2
+        remuda submit --name a --array 0-1 --cpus 2 --checkpoint 0 --retries 1 --env STALE=$PWD/stale --input x=job:up/{task}/stdout -- sh -c '
+            test -e made || { sleep 1; touch made; remuda checkpoint; exit 1; }
+            find -L $REMUDA_INPUTS/x -newer $STALE ! -newer made -printf x' >&2
+        sleep 2; touch stale
+        worker REMUDA_NODE_DATA=wrong REMUDA_WORKER_SLOTS=1 'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' \
+            FAKETIME=$shift FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0
+        until remuda cat job:up/0/stdout; do sleep 0.1; done; kill $!; wait
+        worker REMUDA_NODE_DATA=right REMUDA_WORKER_SLOTS=3
+        until remuda cat job:a/0/stdout; do sleep 0.1; done"#;
+    for shift in ["-1h", "+1h"] {
+        without_workers().prints(&format!("shift={shift}; {script}"), "x");
+    }
+}
+
+#[test]
 fn the_last_calls_before_a_time_limit_save() {
     let script = format!(
         "{COUNT} submit --checkpoint 1h --time-limit 3s --retries 40 -- ./count.sh 40; counted 40"

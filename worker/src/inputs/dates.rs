@@ -1,26 +1,27 @@
 //! Chooses the modification time of inputs that are put together for an attempt.
 //!
 //! It is that of a copy: with an old one, `make` and `cp -u` would skip new results. With checkpoints, they
-//! must also skip what an earlier attempt has made, so the time stops when the task could first start.
+//! must also skip what an earlier attempt has made, so the time stops: for shared inputs when the job could
+//! first start, and for a task's own at the attempt that its checkpoint goes back to.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use client::Client;
+use client::{Client, Lineage};
 use node::clock::time_of_day;
 use proto::time::Duration;
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 
-use super::error::{InputError, missing, refused};
+use super::error::{InputError, missing};
 use crate::logic::job::JobSpec;
 
 /// The times of the inputs of a job, or of one task.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dates {
     /// With checkpoints: the time of day at which the time stops.
-    latest: Option<Duration>,
+    pub(crate) latest: Option<ModificationTime>,
 }
 
 impl Dates {
@@ -29,43 +30,26 @@ impl Dates {
         if spec.options.checkpoint.is_none() {
             return Ok(Dates { latest: None });
         }
-        let mut age =
-            client.age_of_version(spec.job).map_err(|it| missing("the job's parts", &it))?;
-        for input in spec.options.results.iter().filter(|it| !it.is_per_task()) {
-            let source = client.lineage(input.job).map_err(|it| refused(input, &it))?.summary();
-            // A retry may read more results than the first part.
-            age = age.min(source.finished.map_or(Duration::ZERO, |it| source.time_since(it)));
-        }
-        let now = time_of_day();
-        Ok(Dates { latest: Some(now - age.min(now)) })
+        let age = client.age_of_version(spec.job).map_err(|it| missing("the job's parts", &it))?;
+        Ok(Dates { latest: Some(time_ago(age)) })
     }
 
-    /// Returns the times of one task's own inputs. With checkpoints, it reads the `ends` of the tasks that
-    /// have made them.
-    pub(crate) fn of_task(
-        self,
-        ends: impl Iterator<Item = Result<Duration, InputError>>,
-    ) -> Result<Dates, InputError> {
-        let Some(mut latest) = self.latest else { return Ok(self) };
-        for end in ends {
-            latest = latest.max(end?);
-        }
-        // The clock of the source's worker may be ahead.
-        Ok(Dates { latest: Some(latest.min(time_of_day())) })
+    /// Moves the time to the end of a job that all tasks read: a retry may read more than the first part.
+    pub(super) fn move_after(&mut self, source: &Lineage) {
+        let source = source.summary();
+        let age = source.finished.map_or(Duration::ZERO, |it| source.time_since(it));
+        self.latest = self.latest.map(|it| it.max(time_ago(age)));
     }
 
     /// Returns the time for an input that is mounted now.
     pub(crate) fn now(self) -> ModificationTime {
-        let time = self.latest.unwrap_or_else(time_of_day).to_std();
-        ModificationTime { seconds: time.as_secs().cast_signed(), nanoseconds: time.subsec_nanos() }
+        self.latest.unwrap_or_else(|| time_ago(Duration::ZERO))
     }
 
     /// Makes a copied input no newer than a mounted one.
     pub(crate) fn backdate(self, path: &Path) -> io::Result<()> {
-        if self.latest.is_none() {
-            return Ok(());
-        }
-        let (found, wanted) = (path.symlink_metadata()?, self.now());
+        let Some(wanted) = self.latest else { return Ok(()) };
+        let found = path.symlink_metadata()?;
         if found.is_dir() {
             fs::read_dir(path)?.try_for_each(|entry| self.backdate(&entry?.path()))?;
         }
@@ -76,4 +60,10 @@ impl Dates {
         }
         Ok(())
     }
+}
+
+/// Returns the time of a file of that age, by this machine's clock.
+pub(crate) fn time_ago(age: Duration) -> ModificationTime {
+    let time = time_of_day().to_std().saturating_sub(age.to_std());
+    ModificationTime { seconds: time.as_secs().cast_signed(), nanoseconds: time.subsec_nanos() }
 }

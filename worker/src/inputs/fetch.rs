@@ -71,8 +71,8 @@ impl Fetch<'_> {
         fs::create_dir_all(&self.folder)
             .and_then(|()| set_mode(&self.folder, PASSABLE))
             .map_err(|error| self.trouble(&error))?;
-        let dates = Dates::of(&spec, self.client)?;
-        let (mut results, parts) = JobOutputsInput::prepare(&spec, self, dates)?;
+        let mut dates = Dates::of(&spec, self.client)?;
+        let (mut results, parts) = JobOutputsInput::prepare(&spec, self, &mut dates)?;
         let (inputs, trees) = match self.show {
             Some(show) => self.shown(&spec, &mut results, show)?,
             None => (self.materialised(&spec)?, Trees::Stored(self.client.clone())),

@@ -15,7 +15,6 @@ use mount::ResolvedInput;
 use proto::description::{PATH_BYTES, PlaceholderValues};
 use proto::ids::TaskIndex;
 use proto::status::Cause;
-use proto::time::Duration;
 use proto::tree::{ModificationTime, TreeError};
 
 use super::dates::Dates;
@@ -38,9 +37,9 @@ impl JobOutputsInput {
     pub(super) fn prepare(
         spec: &JobSpec,
         fetch: &Fetch<'_>,
-        dates: Dates,
+        dates: &mut Dates,
     ) -> Result<(Vec<JobOutputsInput>, PathBuf), InputError> {
-        let (client, modified) = (fetch.client, dates.now());
+        let client = fetch.client;
         let mut all = Vec::new();
         let folder = fetch.folder.join(read_only::RESULTS);
         let (parts, trouble) = (folder.join("parts"), |error| fetch.trouble(&error));
@@ -71,11 +70,12 @@ impl JobOutputsInput {
                 chosen,
             };
             if !input.is_per_task() {
+                dates.move_after(&whole);
                 make_folders(&parts).map_err(trouble)?;
                 let name = format!("{}/{}", read_only::RESULTS, all.len());
                 let is_mounted =
                     fetch.show.is_some() && (done <= MOUNTED_TASKS || !input.path.is_empty());
-                let tasks = match is_mounted.then(|| results.list(&name, modified)) {
+                let tasks = match is_mounted.then(|| results.list(&name, dates.now())) {
                     None | Some(Err(ClientError::Tree(TreeError::TooLarge { .. }))) => {
                         results.copy(&whole, &fetch.folder.join(name), fetch)?
                     }
@@ -184,12 +184,6 @@ impl JobOutputsInput {
     ) -> Result<Selection, InputError> {
         Selection::of(&self.client, &self.reader, &self.path_for(reader), cut)
             .map_err(|it| refused(&self.input, &it))
-    }
-
-    /// Returns the time of day at which one task's input was made, or `None` if the input is shared.
-    pub(crate) fn end_of_source(&self, reader: Reader<'_>) -> Option<Result<Duration, InputError>> {
-        let path = self.input.is_per_task().then(|| self.path_for(reader))?;
-        Some(self.reader.end_of(&self.client, &path).map_err(|it| refused(&self.input, &it)))
     }
 
     fn path_for(&self, (origin, places): Reader<'_>) -> Vec<u8> {

@@ -18,6 +18,7 @@ use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
 use super::copy::{copy, give, make_folder};
 use super::folder::TaskFolder;
+use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
 use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
 use crate::logic::job::JobSpec;
@@ -44,8 +45,8 @@ impl PerTaskInputs {
     /// Adds remarks for the task's standard error to `notes`, and what is mounted for it alone to `mounted`.
     pub(super) fn find(
         (provider, view): (&Inputs, &JobInputs),
-        origin: TaskIndex,
-        places: &PlaceholderValues,
+        (origin, places): (TaskIndex, &PlaceholderValues),
+        dates: Dates,
         folder: &TaskFolder,
         cancel: &Cancel,
         notes: &mut Vec<String>,
@@ -60,8 +61,6 @@ impl PerTaskInputs {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
-        let ends = view.results.iter().filter_map(|it| it.end_of_source((origin, places)));
-        let dates = view.dates.of_task(ends)?;
         let modified = dates.now();
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));

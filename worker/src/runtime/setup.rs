@@ -18,6 +18,7 @@ use super::software::{Software, Wish};
 use super::stage::Stage;
 use super::startup::Startup;
 use super::task::Task;
+use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::{origin, values};
 use crate::inputs::{JobInputs, Prepared};
 
@@ -55,24 +56,24 @@ impl Setup {
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
         let (view, mut notes) = (prepared.view(), Vec::new());
+        let resumed = options.checkpoint.map(|_| {
+            let around = surroundings(folder, view, &PerTaskInputs::default());
+            Resumed::find(&context.client, task, around, cancel)
+        });
+        let resumed = resumed.transpose()?;
+        let dates = Dates { latest: resumed.as_ref().map(|it| it.inputs_time) };
         let own = view.map(|view| {
             let (view, shown) = ((&context.inputs, view), &mut stage.shown);
-            PerTaskInputs::find(view, origin, &places, folder, cancel, &mut notes, shown)
+            PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
         });
         let own = own.transpose()?.unwrap_or_default();
         let inputs = stage.set_inputs(task.spec, view, &own, folder, cancel)?;
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
-        let resumed = options.checkpoint.map(|_| {
+        let resumed = resumed.map(|it| {
             folder.allow_checkpoints()?;
-            Resumed::restore(
-                &context.client,
-                task,
-                folder,
-                surroundings(folder, view, &own),
-                cancel,
-            )
+            it.restore(&context.client, folder, surroundings(folder, view, &own), cancel)
         });
         let resumed = resumed.transpose()?;
         notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));

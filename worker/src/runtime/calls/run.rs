@@ -149,7 +149,8 @@ impl<'a> Run<'a> {
         if interpreter.environment.has_checkpoints {
             let (folder, of) = (interpreter.folder(), (self.context, &self.task));
             let around = Surroundings::new(folder.places());
-            let mut resumed = Resumed::restore(&of.0.client, of.1, folder, around, self.cancel)?;
+            let found = Resumed::find(&of.0.client, of.1, around.clone(), self.cancel)?;
+            let mut resumed = found.restore(&of.0.client, folder, around, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
         }

@@ -15,7 +15,8 @@ use crate::runtime::folder::{SCRATCH, WORK};
 /// The folders of a task that are saved. The second exists only with `--workdir`.
 pub(super) const FOLDERS: [&str; 2] = [SCRATCH, WORK];
 
-/// The file with the [`Facts`], in postcard. Other facts need another name.
+/// The file with the [`Facts`], in postcard. Other facts need another name. It has the modification time of
+/// the task's own inputs.
 pub(super) const FACTS: &str = "facts-1";
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -10,17 +10,19 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 
 use client::{Client, ClientError};
 use proto::ids::FileId;
 use proto::limits::{TREE_BYTES, TREE_DEPTH};
 use proto::messages::checkpoint::CheckpointSave;
-use proto::tree::{Entry, Folder, Node, TreeError};
+use proto::time::Duration;
+use proto::tree::{Entry, Folder, ModificationTime, Node, TreeError};
 use rustix::fs::{AtFlags, OFlags, linkat, unlinkat};
 
 use super::layout::{FACTS, FOLDERS, Facts, Surroundings};
+use crate::inputs::dates::time_ago;
 use crate::inputs::placeholders::origin;
 use crate::inputs::{InputError, missing};
 use crate::runtime::cancel::Cancel;
@@ -40,6 +42,10 @@ pub(in crate::runtime) struct Resumed {
     /// All that the attempt's saves share, with the work that it inherits.
     pub(super) record: CheckpointSave,
     pub(super) surroundings: Surroundings,
+    /// The time of the task's own inputs: that of its checkpoint, or else the attempt's start.
+    pub(in crate::runtime) inputs_time: ModificationTime,
+    /// Those of a usable checkpoint, until it is restored.
+    facts: Option<Facts>,
     /// If a checkpoint was restored: the matches of `--only-changed` that no attempt has changed.
     pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
     /// The reason why the task starts fresh although it has a checkpoint.
@@ -47,11 +53,10 @@ pub(in crate::runtime) struct Resumed {
 }
 
 impl Resumed {
-    /// Restores the task's checkpoint, if it has a usable one. Fails if the cluster cannot give it now.
-    pub(in crate::runtime) fn restore(
+    /// Looks for a usable checkpoint of the task. Fails if the cluster cannot give it now.
+    pub(in crate::runtime) fn find(
         client: &Client,
         task: &Task<'_>,
-        folder: &TaskFolder,
         surroundings: Surroundings,
         cancel: &Cancel,
     ) -> Result<Resumed, RunError> {
@@ -64,24 +69,28 @@ impl Resumed {
             version_uuid: version.map_err(|it| unfetched(&it))?.to_wire(),
             ..CheckpointSave::default()
         };
+        let inputs_time = time_ago(Duration::ZERO);
+        Resumed { record, surroundings, inputs_time, facts: None, unchanged: None, note: None }
+            .fetched(client, None, cancel)
+    }
+
+    /// Restores the checkpoint that was found, once the inputs have their places in `surroundings`.
+    pub(in crate::runtime) fn restore(
+        mut self,
+        client: &Client,
+        folder: &TaskFolder,
+        surroundings: Surroundings,
+        cancel: &Cancel,
+    ) -> Result<Resumed, RunError> {
+        self.surroundings = surroundings;
+        if self.facts.is_none() {
+            return Ok(self);
+        }
         let private = folder.path().join("restored");
         DirBuilder::new().mode(OWN_FOLDER).create(&private)?;
-        let (client, to, (sender, result)) =
-            (client.with_replicas(0), private.join("tree"), channel());
-        let mut resumed = Resumed { record, surroundings, unchanged: None, note: None };
-        // A download cannot be cancelled, but it fails once the task's folder is gone.
-        std::thread::Builder::new().name("checkpoints".to_owned()).spawn(move || {
-            _ = sender.send(resumed.fetch_latest(&client, &to).map(|facts| (resumed, facts, to)));
-        })?;
-        let (mut resumed, facts, tree) = loop {
-            match result.recv_timeout(LOOK) {
-                Ok(fetched) => break fetched?,
-                Err(_) if cancel.is_cancelled() => return Err(RunError::Cancelled),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(error) => return Err(io::Error::other(error).into()),
-            }
-        };
-        if let Some(facts) = facts {
+        let tree = private.join("tree");
+        let mut resumed = self.fetched(client, Some(tree.clone()), cancel)?;
+        if let Some(facts) = resumed.facts.take() {
             facts.hard_links.iter().try_for_each(|(path, first)| link_again(&tree, path, first))?;
             move_in(&tree, folder)?;
             resumed.unchanged = Some(facts.unchanged);
@@ -89,8 +98,35 @@ impl Resumed {
         Ok(resumed)
     }
 
-    /// Fetches the checkpoint to the new folder `to`, and returns its facts.
-    fn fetch_latest(&mut self, client: &Client, to: &Path) -> Result<Option<Facts>, InputError> {
+    /// Waits for [`Resumed::fetch_latest`], or for the task's cancellation.
+    fn fetched(
+        mut self,
+        client: &Client,
+        to: Option<PathBuf>,
+        cancel: &Cancel,
+    ) -> Result<Resumed, RunError> {
+        let (client, (sender, result)) = (client.with_replicas(0), channel());
+        // A download cannot be cancelled, but it fails once the task's folder is gone.
+        std::thread::Builder::new().name("checkpoints".to_owned()).spawn(move || {
+            let facts = self.fetch_latest(&client, to.as_deref());
+            _ = sender.send(facts.map(|facts| Resumed { facts, ..self }));
+        })?;
+        loop {
+            match result.recv_timeout(LOOK) {
+                Ok(fetched) => return Ok(fetched?),
+                Err(_) if cancel.is_cancelled() => return Err(RunError::Cancelled),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(error) => return Err(io::Error::other(error).into()),
+            }
+        }
+    }
+
+    /// Returns the facts of the checkpoint. With a new folder `to`, also fetches its files.
+    fn fetch_latest(
+        &mut self,
+        client: &Client,
+        to: Option<&Path>,
+    ) -> Result<Option<Facts>, InputError> {
         let (job, origin) =
             (self.record.job_uuid.into(), proto::ids::TaskIndex(self.record.origin));
         let mut lost = None;
@@ -121,13 +157,15 @@ impl Resumed {
 
     /// Returns `None` if the checkpoint was made from other inputs.
     fn fetch(
-        &self,
+        &mut self,
         client: &Client,
         tree: FileId,
-        to: &Path,
+        to: Option<&Path>,
     ) -> Result<Option<Facts>, ClientError> {
         let root = client.read_tree(tree)?;
-        let Some(Node::File { file, .. }) = root.entry(FACTS.as_bytes()).map(|it| &it.node) else {
+        let Some(Entry { node: Node::File { file, .. }, modified, .. }) =
+            root.entry(FACTS.as_bytes())
+        else {
             return Err(ClientError::NoEntry { path: FACTS.to_owned() });
         };
         let bytes = client.begin_get(*file, 0..u64::MAX, TREE_BYTES as u64).wait()??;
@@ -135,8 +173,11 @@ impl Resumed {
         if !facts.surroundings.has_results_of(&self.surroundings, client)? {
             return Ok(None);
         }
-        let moved = |target: &[u8]| facts.surroundings.moved(target, &self.surroundings);
-        client.get_folder(&with_links(client, &root, &moved, 0)?, to, &mut |_| {})?;
+        self.inputs_time = modified.unwrap_or(self.inputs_time);
+        if let Some(to) = to {
+            let moved = |target: &[u8]| facts.surroundings.moved(target, &self.surroundings);
+            client.get_folder(&with_links(client, &root, &moved, 0)?, to, &mut |_| {})?;
+        }
         Ok(Some(facts))
     }
 }

@@ -61,7 +61,7 @@ impl Saver {
     pub(in crate::runtime) fn start(
         (context, task): (&RuntimeContext, &Task<'_>),
         folder: &TaskFolder,
-        Resumed { record, surroundings, .. }: Resumed,
+        Resumed { record, surroundings, inputs_time, .. }: Resumed,
         old: BTreeMap<Vec<u8>, Stamp>,
         wake: &OwnedFd,
     ) -> io::Result<Saver> {
@@ -79,7 +79,14 @@ impl Saver {
         let server = Server {
             clock,
             client: context.client.with_replicas(task.spec.description.output_replicas()),
-            files: TaskFiles { folder: folder.path().to_owned(), user, secrets, surroundings, old },
+            files: TaskFiles {
+                folder: folder.path().to_owned(),
+                user,
+                secrets,
+                surroundings,
+                inputs_time,
+                old,
+            },
             record,
             started: clock.now(),
             pace: Pace::new(clock.now(), options.checkpoint.unwrap_or_default(), first_end),

@@ -38,6 +38,7 @@ pub(super) struct TaskFiles {
     pub(super) user: Option<TaskUser>,
     pub(super) secrets: Secrets,
     pub(super) surroundings: Surroundings,
+    pub(super) inputs_time: ModificationTime,
     /// With `--only-changed`, the matches of the patterns that no earlier attempt has changed.
     pub(super) old: BTreeMap<Vec<u8>, Stamp>,
 }
@@ -228,7 +229,8 @@ impl Storing<'_> {
             entries.push(own(name, self.file(stream)?));
         }
         let (file, length) = self.bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
-        entries.push(own(FACTS.as_bytes(), Node::File { file, length }));
+        let facts = own(FACTS.as_bytes(), Node::File { file, length });
+        entries.push(Entry { modified: Some(files.inputs_time), ..facts });
         let encoded = Folder::new(entries).and_then(|it| it.encode()).map_err(io::Error::other)?;
         encoded.folders.into_iter().try_for_each(|it| self.bytes(it.bytes).map(drop))?;
         let root = self.bytes(encoded.root.bytes)?;
