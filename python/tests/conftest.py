@@ -1,5 +1,6 @@
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import textwrap
@@ -70,7 +71,7 @@ class Scripts:
         head = "import os, sys, time\nimport remuda\nclient = remuda.Client()\nHERE = os.getcwd()\n"
         (self.folder / "script.py").write_text(head + textwrap.dedent(text))
         process = subprocess.Popen(
-            [sys.executable, "-B", "script.py"],
+            [sys.executable, "-B", "-X", "faulthandler", "script.py"],
             cwd=self.folder,
             env=self.env,
             stdout=subprocess.PIPE,
@@ -83,7 +84,12 @@ class Scripts:
     def run(self, text, returncode=0):
         """Returns the standard output, or the standard error of a script that is to fail."""
         process = self.start(text)
-        stdout, self.stderr = process.communicate(timeout=100)
+        try:
+            stdout, self.stderr = process.communicate(timeout=100)
+        except subprocess.TimeoutExpired:
+            # It then prints where its threads are.
+            process.send_signal(signal.SIGABRT)
+            pytest.fail("the script did not end:\n" + "".join(process.communicate(timeout=30)))
         assert process.returncode == returncode, self.stderr
         return (self.stderr if returncode else stdout).strip()
 
