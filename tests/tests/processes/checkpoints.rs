@@ -266,7 +266,7 @@ fn results_get_no_time_from_the_clock_of_the_worker_that_made_them() {
     let script = r#"worker() { env REMUDA_WORKER_USER=$(id -u) "$@" remuda serve worker --cluster .remuda 2>log & }
         trap 'kill $!; wait' EXIT
         remuda submit --name up --array 0-1 -- sh -c 'test $REMUDA_TASK = 0 || sleep 600' >&2
-        remuda submit --name a --array 0-1 --cpus 2 --checkpoint 0 --retries 1 --env STALE=$PWD/stale --input x=job:up/{task}/stdout -- sh -c '
+        remuda submit --name a --after-each up --cpus 2 --checkpoint 0 --retries 1 --env STALE=$PWD/stale --input x=job:up/{task}/stdout -- sh -c '
             test -e made || { sleep 1; touch made; remuda checkpoint; exit 1; }
             find -L $REMUDA_INPUTS/x -newer $STALE ! -newer made -printf x' >&2
         sleep 2; touch stale
