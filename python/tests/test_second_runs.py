@@ -123,3 +123,33 @@ def test_what_a_call_does_to_its_streams_leaves_later_calls_alone(client):
     job = client.options(echo=False).map(work, range(30))
     printed = [(it.stdout.decode(), it.stderr.decode()) for it in map(job.output, range(30))]
     assert printed == [(f"{n}\n", f"<{n}>") for n in range(30)]
+
+
+@pytest.mark.parametrize("at_import", [False, True])
+@pytest.mark.parametrize(
+    "stream",
+    [
+        "io.TextIOWrapper(sys.stdout.buffer)",
+        "io.TextIOWrapper(sys.stdout.detach())",
+        "open(1, 'w')",
+    ],
+)
+def test_a_new_standard_output_loses_no_text(scripts, stream, at_import):
+    module = f"""
+        import io, sys
+        if {at_import} and sys.argv != ["script.py"]:
+            sys.stdout = {stream}
+        def work(n):
+            if not {at_import} and n == 2:
+                sys.stdout = {stream}
+            print(n, end="o")
+            print(n, end="e", file=sys.stderr)
+    """
+    scripts.write({"streams.py": module})
+    script = """
+        from streams import work
+        job = client.options(echo=False, cpus=4).map(work, range(6))
+        list(job)
+        print(*[(it.stdout + it.stderr).decode() for it in map(job.output, range(6))])
+    """
+    assert scripts.run(script).split() == [f"{n}o{n}e" for n in range(6)]

@@ -142,6 +142,10 @@ class Agent:
         # This byte is set before anything leaves a pipe.
         self._printed = mmap.mmap(self._mark, 1, prot=mmap.PROT_READ)
         self._flush_c = flush_c
+        self._streams = sys.stdout, sys.stderr
+        self._buffers = sys.stdout.buffer, sys.stderr.buffer
+        # Users' streams around the same buffers, which they would close if they were freed.
+        self._wrappers: list[object] = []
         self._unwritten = select.poll()
         for pipe in self._pipes:
             self._unwritten.register(os.open(f"/proc/self/fd/{pipe}", os.O_RDONLY), select.POLLIN)
@@ -271,7 +275,8 @@ class Agent:
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
         unwritten, printed = self._unwritten.poll, self._printed
-        flush, flush_errors, flush_c = sys.stdout.flush, sys.stderr.flush, self._flush_c
+        stdout, stderr = self._streams
+        flush, flush_errors, flush_c = stdout.flush, stderr.flush, self._flush_c
         write, lock = os.write, self._lock
         self._restore_streams()
         self._reset_peak()
@@ -296,12 +301,15 @@ class Agent:
             if not self._calls_left:
                 is_spent = True
             flush_c()
+            if sys.stdout is not stdout or sys.stderr is not stderr:
+                self._take_back_streams()
             try:
                 flush()
                 flush_errors()
             except (OSError, ValueError):
                 # The call closed one of its streams.
                 is_spent = True
+                self._take_back_streams()
             if wall > BRIEF_NS:
                 self._restore_streams()
             is_plain = type(result) is bytes and not (is_spent or self.has_outputs)
@@ -321,6 +329,20 @@ class Agent:
                 self._reset_peak()
             began = monotonic_ns()
 
+    def _take_back_streams(self) -> None:
+        """Writes what the streams and their replacements hold, and undoes the replacement."""
+        for own, used in zip(self._streams, (sys.stdout, sys.stderr)):
+            for stream in (own, used):
+                # It may be closed, or any object of the user.
+                with contextlib.suppress(Exception):
+                    stream.flush()
+                    if stream not in self._streams and stream.buffer in self._buffers:
+                        self._wrappers.append(stream)
+        # A replacement may close the descriptor when it is freed.
+        del used, stream
+        sys.stdout, sys.stderr = self._streams
+        self._restore_streams()
+
     def _restore_streams(self) -> None:
         """Takes back a `dup2`, by which calls silence libraries."""
         os.dup2(self._pipes[0], 1)
@@ -337,7 +359,7 @@ class Agent:
         if os.getpid() != self._pid:
             # A forked child returned from the call.
             os._exit(0)
-        sys.stdout, sys.stderr, strays = sys.__stdout__, sys.__stderr__, self._strays
+        strays = self._strays
         if strays.threads or strays.have_written or threading.active_count() > 1:
             strays.look()
         now = cpu_ns()
