@@ -1,8 +1,8 @@
 //! Reads the results of single tasks of a whole job, and fetches each segment once for many of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, TaskOutputs};
@@ -18,12 +18,17 @@ use crate::segment_map::{SegmentCache, SegmentMap};
 
 /// A reader of a whole job's results, which threads may share. It notices tasks that are done later.
 #[derive(Debug)]
-pub struct ResultReader(Mutex<State>);
+pub struct ResultReader {
+    state: Mutex<State>,
+    fetch_ended: Condvar,
+}
 
 #[derive(Debug)]
 struct State {
     whole: Lineage,
     parts: BTreeMap<JobId, Segments>,
+    /// The segments that threads are fetching without the lock.
+    fetching: BTreeSet<FileId>,
 }
 
 /// The segments of one part.
@@ -37,11 +42,12 @@ impl ResultReader {
     /// Creates a reader without fetching anything.
     #[must_use]
     pub fn new(whole: Lineage) -> ResultReader {
-        ResultReader(Mutex::new(State { whole, parts: BTreeMap::new() }))
+        let state = State { whole, parts: BTreeMap::new(), fetching: BTreeSet::new() };
+        ResultReader { state: Mutex::new(state), fetch_ended: Condvar::new() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the job as this reader has seen it last.
@@ -51,16 +57,29 @@ impl ResultReader {
 
     /// Returns the outputs of a task that is done, as its segment lists them.
     pub(super) fn outputs(&self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
-        // Threads that read other tasks must not wait for this segment.
-        let lacking = self.state().lacking_segment(task);
-        if let Some((job, segment)) = lacking
-            && let Ok(Ok(bytes)) = begin_segment(client, segment).wait()
-            && let Some(segments) = self.state().parts.get_mut(&job)
-            && !segments.read.knows(segment)
-        {
-            segments.read.take_copy(segment, &bytes);
+        let is_coming = |state: &mut State| {
+            state
+                .lacking_segment(task)
+                .is_some_and(|(_, segment)| state.fetching.contains(&segment))
+        };
+        let state = self.fetch_ended.wait_while(self.state(), is_coming);
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        if let Some((job, segment)) = state.lacking_segment(task) {
+            state.fetching.insert(segment);
+            // Threads that read other segments must not wait for this one.
+            drop(state);
+            let fetched = begin_segment(client, segment).wait();
+            state = self.state();
+            state.fetching.remove(&segment);
+            self.fetch_ended.notify_all();
+            if let Ok(Ok(bytes)) = fetched
+                && let Some(segments) = state.parts.get_mut(&job)
+                && !segments.read.knows(segment)
+            {
+                segments.read.take_copy(segment, &bytes);
+            }
         }
-        self.state().outputs(client, task)
+        state.outputs(client, task)
     }
 
     /// Returns the output at `TASK[/PATH]` of a task that is done.
@@ -105,12 +124,7 @@ impl State {
         (!segments.read.knows(segment)).then_some((job, segment))
     }
 
-    /// Returns the part that has done a task, and the task's number there.
-    fn locate_done(
-        &mut self,
-        client: &Client,
-        task: u64,
-    ) -> Result<(JobId, TaskIndex), ClientError> {
+    fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
         if task >= self.whole.task_count() {
             return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
         }
@@ -123,11 +137,7 @@ impl State {
                 return Err(ClientError::NotEnded { task, state });
             }
         }
-        Ok(self.whole.locate(task))
-    }
-
-    fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
-        let (job, TaskIndex(task)) = self.locate_done(client, task)?;
+        let (job, TaskIndex(task)) = self.whole.locate(task);
         let new = || Segments { listed: Vec::new(), read: SegmentCache::new(job) };
         let segments = self.parts.entry(job).or_insert_with(new);
         match segments.outputs(client, task) {

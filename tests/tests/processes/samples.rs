@@ -1,9 +1,11 @@
 //! Tests jobs in terms of samples: rows that name files, tasks without a sheet, followers, and results.
 
+use client::{CutStreams, ResultReader, Selection};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::counters::storage_counters;
+use crate::images::client_of;
 
 #[test]
 fn rows_name_their_files_in_any_ordinary_spelling() {
@@ -193,4 +195,21 @@ fn tasks_that_each_read_one_result_fetch_little_more_than_that() {
         println!("{times:.2} times the needed bytes");
         assert!((1.0..3.0).contains(&times), "{times}");
     }
+    // Slots seldom ask for a segment at the same moment, but these threads always do.
+    let job = cluster
+        .shell("remuda submit --wait --array 1-40 -- sh -c 'sleep 0.2; head -c 2000 /dev/urandom'")
+        .ok();
+    let client = client_of(&cluster);
+    let reader = ResultReader::new(client.whole(job.trim().parse().unwrap()).unwrap());
+    let before = storage_counters(&cluster).get_bytes;
+    for path in (0..40).map(|task| format!("{task}/stdout")) {
+        let start = std::sync::Barrier::new(8);
+        let read = || {
+            start.wait();
+            Selection::of(&client, &reader, path.as_bytes(), &mut CutStreams::default()).unwrap()
+        };
+        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(read))));
+    }
+    let fetched = storage_counters(&cluster).get_bytes - before;
+    assert!((80_000..160_000).contains(&fetched), "{fetched}");
 }
