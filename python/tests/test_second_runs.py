@@ -125,18 +125,19 @@ def test_what_a_call_does_to_its_streams_leaves_later_calls_alone(client):
     assert printed == [(f"{n}\n", f"<{n}>") for n in range(30)]
 
 
+NEW_STREAMS = [
+    "io.TextIOWrapper(sys.stdout.buffer)",
+    "io.TextIOWrapper(sys.stdout.detach())",
+    "codecs.getwriter('utf-8')(sys.stdout.detach())",
+    "open(1, 'w')",
+]
+
+
 @pytest.mark.parametrize("at_import", [False, True])
-@pytest.mark.parametrize(
-    "stream",
-    [
-        "io.TextIOWrapper(sys.stdout.buffer)",
-        "io.TextIOWrapper(sys.stdout.detach())",
-        "open(1, 'w')",
-    ],
-)
+@pytest.mark.parametrize("stream", NEW_STREAMS)
 def test_a_new_standard_output_loses_no_text(scripts, stream, at_import):
     module = f"""
-        import io, sys
+        import codecs, io, sys
         if {at_import} and sys.argv != ["script.py"]:
             sys.stdout = {stream}
         def work(n):
@@ -153,3 +154,23 @@ def test_a_new_standard_output_loses_no_text(scripts, stream, at_import):
         print(*[(it.stdout + it.stderr).decode() for it in map(job.output, range(6))])
     """
     assert scripts.run(script).split() == [f"{n}o{n}e" for n in range(6)]
+
+
+@pytest.mark.parametrize("stream", NEW_STREAMS)
+def test_a_module_may_keep_its_new_standard_output(scripts, stream):
+    module = f"""
+        import codecs, io, os, sys
+        if sys.argv != ["script.py"]:
+            out = sys.stdout = {stream}
+        def work(n):
+            out.write(f"<{{n}}>")
+            return os.getpid()
+    """
+    scripts.write({"streams.py": module})
+    script = """
+        from streams import work
+        job = client.options(echo=False, cpus=4).map(work, range(20))
+        assert len(set(job)) < 10, "calls share interpreters"
+        print(*[job.output(n).stdout.decode() for n in range(20)])
+    """
+    assert scripts.run(script).split() == [f"<{n}>" for n in range(20)]

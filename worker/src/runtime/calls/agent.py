@@ -20,6 +20,7 @@ import struct
 import sys
 import threading
 import warnings
+import weakref
 from time import monotonic_ns, process_time_ns, sleep
 from typing import Any, Callable
 
@@ -143,9 +144,8 @@ class Agent:
         self._printed = mmap.mmap(self._mark, 1, prot=mmap.PROT_READ)
         self._flush_c = flush_c
         self._streams = sys.stdout, sys.stderr
-        self._buffers = sys.stdout.buffer, sys.stderr.buffer
-        # Users' streams around the same buffers, which they would close if they were freed.
-        self._wrappers: list[object] = []
+        # The streams that calls have put in their place. A module may go on writing to its own.
+        self._replacements: list[weakref.ref[Any]] = []
         self._unwritten = select.poll()
         for pipe in self._pipes:
             self._unwritten.register(os.open(f"/proc/self/fd/{pipe}", os.O_RDONLY), select.POLLIN)
@@ -301,7 +301,7 @@ class Agent:
             if not self._calls_left:
                 is_spent = True
             flush_c()
-            if sys.stdout is not stdout or sys.stderr is not stderr:
+            if self._replacements or sys.stdout is not stdout or sys.stderr is not stderr:
                 self._take_back_streams()
             try:
                 flush()
@@ -331,13 +331,19 @@ class Agent:
 
     def _take_back_streams(self) -> None:
         """Writes what the streams and their replacements hold, and undoes the replacement."""
-        for own, used in zip(self._streams, (sys.stdout, sys.stderr)):
-            for stream in (own, used):
-                # It may be closed, or any object of the user.
-                with contextlib.suppress(Exception):
-                    stream.flush()
-                    if stream not in self._streams and stream.buffer in self._buffers:
-                        self._wrappers.append(stream)
+        used: list[Any] = [
+            *self._streams,
+            *(it() for it in self._replacements),
+            sys.stdout,
+            sys.stderr,
+        ]
+        self._replacements = []
+        for stream in {id(it): it for it in used}.values():
+            # It may be closed or freed, or any object of the user.
+            with contextlib.suppress(Exception):
+                stream.flush()
+                if stream not in self._streams:
+                    self._replacements.append(weakref.ref(stream))
         # A replacement may close the descriptor when it is freed.
         del used, stream
         sys.stdout, sys.stderr = self._streams
@@ -456,6 +462,16 @@ def peak_bytes() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
+def keep_open(stream: Any) -> None:
+    """Lets a stream outlive the wrappers that users put around its buffer, often for another encoding."""
+
+    def detach() -> Any:
+        stream.flush()
+        return stream.buffer
+
+    stream.detach, stream.buffer.close = detach, stream.buffer.flush
+
+
 def print_lines_at_once() -> Callable[[], object]:
     """Makes Python and C write each line at once, so that a crash loses no output.
 
@@ -486,6 +502,8 @@ def main() -> None:
     del sys.argv[1:]
     sys.path[:1] = code
     flush_c = print_lines_at_once()
+    keep_open(sys.stdout)
+    keep_open(sys.stderr)
     faulthandler.enable()
     # A call with checkpoints answers SIGTERM with a last one.
     if "REMUDA_CHECKPOINT" not in os.environ:
