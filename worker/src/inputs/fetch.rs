@@ -82,7 +82,7 @@ impl Fetch<'_> {
         JobOutputsInput::protect(&mut results, self);
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts, dates })
+        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts })
     }
 
     /// Checks that the inputs exist and mounts them. Without the check, a task would get a less

@@ -179,17 +179,14 @@ impl JobOutputsInput {
     /// Returns what one task reads of an input that is not shared.
     pub(super) fn select(
         &self,
-        reader: Reader<'_>,
+        (origin, places): Reader<'_>,
         cut: &mut CutStreams,
     ) -> Result<Selection, InputError> {
-        Selection::of(&self.client, &self.reader, &self.path_for(reader), cut)
-            .map_err(|it| refused(&self.input, &it))
-    }
-
-    fn path_for(&self, (origin, places): Reader<'_>) -> Vec<u8> {
         let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
         let path = self.input.path.replace("{task}", &task.to_string());
-        places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes())
+        let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
+        Selection::of(&self.client, &self.reader, &path, cut)
+            .map_err(|it| refused(&self.input, &it))
     }
 
     /// Mounts a selection, or writes it into the folder `to`.

@@ -8,7 +8,6 @@ use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
-use super::dates::Dates;
 use super::error::InputError;
 use super::lines::LineReader;
 use crate::logic::job::JobSpec;
@@ -30,7 +29,6 @@ pub(crate) struct JobInputs {
     pub(crate) results: Vec<JobOutputsInput>,
     /// The folder that tasks with such inputs see as `$REMUDA_PARTS`.
     pub(crate) parts: PathBuf,
-    pub(crate) dates: Dates,
 }
 
 impl JobInputs {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use proto::description::{Input, PlaceholderValues, input_placeholder};
 use proto::ids::TaskIndex;
+use proto::tree::ModificationTime;
 use rustix::process::geteuid;
 
 use super::baseline::FOR_INPUTS;
@@ -52,16 +53,15 @@ impl PerTaskInputs {
         notes: &mut Vec<String>,
         mounted: &mut Vec<Shown>,
     ) -> Result<PerTaskInputs, InputError> {
-        let mut found = Vec::new();
+        let (mut found, modified) = (Vec::new(), dates.now());
         for (number, input) in view.spec.per_task_inputs().enumerate() {
             let at = folder.path().join(format!("input-{number}"));
             let path = entry_path(input, places);
-            if let Some((path, shown)) = entry((provider, view), input, &path, at, cancel, mounted)?
-            {
+            let entry = entry((provider, view), input, &path, at, modified, cancel, mounted)?;
+            if let Some((path, shown)) = entry {
                 found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
             }
         }
-        let modified = dates.now();
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
@@ -164,6 +164,7 @@ fn entry(
     input: &Input,
     path: &[u8],
     mut at: PathBuf,
+    modified: ModificationTime,
     cancel: &Cancel,
     mounted: &mut Vec<Shown>,
 ) -> Result<Option<(PathBuf, PathBuf)>, InputError> {
@@ -189,7 +190,7 @@ fn entry(
     } else if found != at {
         // Beside a mounted file are those of other tasks, which reuse does not compare. Programs such as
         // tar would not follow a link.
-        if let Some(shown) = provider.show_entry(input, path, name, view.dates.now())? {
+        if let Some(shown) = provider.show_entry(input, path, name, modified)? {
             at = shown.path.join(name);
             mounted.push(shown);
         } else {

@@ -56,12 +56,11 @@ impl Setup {
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
         let (view, mut notes) = (prepared.view(), Vec::new());
-        let resumed = options.checkpoint.map(|_| {
-            let around = surroundings(folder, view, &PerTaskInputs::default());
-            Resumed::find(&context.client, task, around, cancel)
+        let latest = options.checkpoint.map(|_| {
+            Resumed::fresh(task, surroundings(folder, view, &PerTaskInputs::default()))?
+                .find_inputs_time(&context.client, cancel)
         });
-        let resumed = resumed.transpose()?;
-        let dates = Dates { latest: resumed.as_ref().map(|it| it.inputs_time) };
+        let dates = Dates { latest: latest.transpose()? };
         let own = view.map(|view| {
             let (view, shown) = ((&context.inputs, view), &mut stage.shown);
             PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
@@ -71,9 +70,11 @@ impl Setup {
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
-        let resumed = resumed.map(|it| {
+        let resumed = dates.latest.map(|inputs_time| {
             folder.allow_checkpoints()?;
-            it.restore(&context.client, folder, surroundings(folder, view, &own), cancel)
+            let mut fresh = Resumed::fresh(task, surroundings(folder, view, &own))?;
+            fresh.inputs_time = inputs_time;
+            fresh.restore(&context.client, folder, cancel)
         });
         let resumed = resumed.transpose()?;
         notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));

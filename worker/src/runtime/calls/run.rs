@@ -148,9 +148,8 @@ impl<'a> Run<'a> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
         if interpreter.environment.has_checkpoints {
             let (folder, of) = (interpreter.folder(), (self.context, &self.task));
-            let around = Surroundings::new(folder.places());
-            let found = Resumed::find(&of.0.client, of.1, around.clone(), self.cancel)?;
-            let mut resumed = found.restore(&of.0.client, folder, around, self.cancel)?;
+            let fresh = Resumed::fresh(of.1, Surroundings::new(folder.places()))?;
+            let mut resumed = fresh.restore(&of.0.client, folder, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
         }

@@ -44,8 +44,6 @@ pub(in crate::runtime) struct Resumed {
     pub(super) surroundings: Surroundings,
     /// The time of the task's own inputs: that of its checkpoint, or else the attempt's start.
     pub(in crate::runtime) inputs_time: ModificationTime,
-    /// Those of a usable checkpoint, until it is restored.
-    facts: Option<Facts>,
     /// If a checkpoint was restored: the matches of `--only-changed` that no attempt has changed.
     pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
     /// The reason why the task starts fresh although it has a checkpoint.
@@ -53,12 +51,10 @@ pub(in crate::runtime) struct Resumed {
 }
 
 impl Resumed {
-    /// Looks for a usable checkpoint of the task. Fails if the cluster cannot give it now.
-    pub(in crate::runtime) fn find(
-        client: &Client,
+    /// Returns the state of a task without a checkpoint.
+    pub(in crate::runtime) fn fresh(
         task: &Task<'_>,
         surroundings: Surroundings,
-        cancel: &Cancel,
     ) -> Result<Resumed, RunError> {
         let spec = task.spec;
         let version = client::checkpoint_version(&spec.description, &spec.options, &spec.program);
@@ -70,27 +66,30 @@ impl Resumed {
             ..CheckpointSave::default()
         };
         let inputs_time = time_ago(Duration::ZERO);
-        Resumed { record, surroundings, inputs_time, facts: None, unchanged: None, note: None }
-            .fetched(client, None, cancel)
+        Ok(Resumed { record, surroundings, inputs_time, unchanged: None, note: None })
     }
 
-    /// Restores the checkpoint that was found, once the inputs have their places in `surroundings`.
+    /// Returns the time for the task's own inputs, which get their places before the checkpoint is restored.
+    pub(in crate::runtime) fn find_inputs_time(
+        self,
+        client: &Client,
+        cancel: &Cancel,
+    ) -> Result<ModificationTime, RunError> {
+        Ok(self.fetched(client, None, cancel)?.0.inputs_time)
+    }
+
+    /// Restores the task's checkpoint, if it has a usable one. Fails if the cluster cannot give it now.
     pub(in crate::runtime) fn restore(
-        mut self,
+        self,
         client: &Client,
         folder: &TaskFolder,
-        surroundings: Surroundings,
         cancel: &Cancel,
     ) -> Result<Resumed, RunError> {
-        self.surroundings = surroundings;
-        if self.facts.is_none() {
-            return Ok(self);
-        }
         let private = folder.path().join("restored");
         DirBuilder::new().mode(OWN_FOLDER).create(&private)?;
         let tree = private.join("tree");
-        let mut resumed = self.fetched(client, Some(tree.clone()), cancel)?;
-        if let Some(facts) = resumed.facts.take() {
+        let (mut resumed, facts) = self.fetched(client, Some(tree.clone()), cancel)?;
+        if let Some(facts) = facts {
             facts.hard_links.iter().try_for_each(|(path, first)| link_again(&tree, path, first))?;
             move_in(&tree, folder)?;
             resumed.unchanged = Some(facts.unchanged);
@@ -104,12 +103,12 @@ impl Resumed {
         client: &Client,
         to: Option<PathBuf>,
         cancel: &Cancel,
-    ) -> Result<Resumed, RunError> {
+    ) -> Result<(Resumed, Option<Facts>), RunError> {
         let (client, (sender, result)) = (client.with_replicas(0), channel());
         // A download cannot be cancelled, but it fails once the task's folder is gone.
         std::thread::Builder::new().name("checkpoints".to_owned()).spawn(move || {
             let facts = self.fetch_latest(&client, to.as_deref());
-            _ = sender.send(facts.map(|facts| Resumed { facts, ..self }));
+            _ = sender.send(facts.map(|facts| (self, facts)));
         })?;
         loop {
             match result.recv_timeout(LOOK) {
