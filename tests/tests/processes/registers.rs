@@ -41,10 +41,21 @@ fn a_register_is_stored_on_its_replicas_and_readable_through_any_node() {
         let ring = client.ring().ok()?;
         (ring.ring.members().len() == 5 && ring.older.is_empty()).then_some(())
     });
-    // Use a long-lived client: one that exits after reaching a majority may skip the third replica.
-    client.register_write(17, b"shared".to_vec()).expect("a write");
     let owners = owners(&client, 17);
     assert_eq!((owners.len(), majority(owners.len())), (3, 2));
+    // A replica refuses writes until it has heard of that ring, and a write does not wait for the third.
+    let parts = part_count(&client.ring().expect("the ring").ring);
+    let neighbour =
+        (18..u64::MAX).find(|it| part_of(*it, parts) == part_of(17, parts)).expect("an address");
+    for owner in &owners {
+        until("an owner that takes writes", LONG, || {
+            client.register_write(neighbour, b"ready".to_vec()).expect("a write");
+            let get = ["register", "get", &neighbour.to_string(), "--node", &owner.to_string()];
+            (cluster.run(&get).exit == 0).then_some(())
+        });
+    }
+    // Use a long-lived client: one that exits after reaching a majority may skip the third replica.
+    client.register_write(17, b"shared".to_vec()).expect("a write");
     for node in cluster.tier("storage") {
         let is_owner = owners.iter().any(|owner| owner.to_string() == node.node);
         let at_it = ["register", "get", "17", "--node", &node.node];

@@ -20,13 +20,22 @@ assert prctl(22, word(2), program, word(0), word(0)) == 0
 os.execvp(sys.argv[1], sys.argv[1:])
 "#;
 
+/// Waits until two workers get tasks. `health` counts a new worker before its balancer has heard of it.
+fn await_both_at_work(site: &Site) {
+    site.await_count("worker", 2);
+    site.await_ok(
+        "remuda submit --wait --array 1-8 -- sleep 0.1 && remuda accounting last >ran &&
+         grep ' worker-1  *index=' ran && grep ' worker-2  *index=' ran",
+    );
+}
+
 #[test]
 fn a_worker_that_cannot_start_a_program_hands_its_tasks_back() {
     let mut site = Site::closed();
     site.ok("mkdir bin; ln -s /bin/sh bin/lab-shell; printf '#!/usr/bin/env lab-shell\n' >bin/x");
     site.ok("printf '#!/bin/sh\nsleep 0.05\n' >bin/analyse; chmod -R 755 bin");
     site.invite("worker-2", "PATH=$PWD/bin:$PATH REMUDA_WORKER_SLOTS=1");
-    site.await_count("worker", 2);
+    await_both_at_work(&site);
     site.ok("submit --array 1-20 -- analyse");
     site.prints("remuda accounting last | grep -c ' worker-2  *index='", "20\n");
     site.await_log("worker-1", "cannot start a task");
@@ -40,7 +49,7 @@ fn a_worker_that_cannot_start_a_program_hands_its_tasks_back() {
 fn a_worker_that_fails_everything_is_avoided_named_and_set_aside() {
     let mut site = Site::closed();
     site.invite("worker-2", "LD_LIBRARY_PATH=/sick REMUDA_WORKER_SLOTS=4");
-    site.await_count("worker", 2);
+    await_both_at_work(&site);
     let task = "-- sh -c 'test \"$LD_LIBRARY_PATH\" != /sick && sleep 0.2'";
     site.says(&format!("submit --array 1-24 {task}"), 1, ") on worker-2");
     site.ok("remuda tasks last --failed | grep ' worker-2  *index='");
