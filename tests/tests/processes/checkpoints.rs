@@ -6,6 +6,7 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Frozen, LONG};
 use crate::counters::storage_counters;
+use crate::false_clock;
 use crate::lab::{Equipment, Lab};
 
 /// Writes `count.sh N`, which counts to N with a checkpoint after each step, and notes its steps outside.
@@ -270,13 +271,13 @@ fn results_get_no_time_from_the_clock_of_the_worker_that_made_them() {
             test -e made || { sleep 1; touch made; remuda checkpoint; exit 1; }
             find -L $REMUDA_INPUTS/x -newer $STALE ! -newer made -printf x' >&2
         sleep 2; touch stale
-        worker REMUDA_NODE_DATA=wrong REMUDA_WORKER_SLOTS=1 'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' \
-            FAKETIME=$shift FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0
+        worker REMUDA_NODE_DATA=wrong REMUDA_WORKER_SLOTS=1 "$@"
         until remuda cat job:up/0/stdout; do sleep 0.1; done; kill $!; wait
         worker REMUDA_NODE_DATA=right REMUDA_WORKER_SLOTS=3
         until remuda cat job:a/0/stdout; do sleep 0.1; done"#;
     for shift in ["-1h", "+1h"] {
-        without_workers().prints(&format!("shift={shift}; {script}"), "x");
+        let clock = false_clock::wall();
+        without_workers().prints(&format!("set -- {clock} FAKETIME={shift}; {script}"), "x");
     }
 }
 

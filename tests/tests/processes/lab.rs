@@ -7,14 +7,11 @@ use rustix::process::Signal;
 
 use crate::closed_site::Site;
 use crate::cluster::LONG;
+use crate::false_clock;
 use crate::small_disk::SmallDisk;
 
 /// The size of a small disk. It takes memory only for its content, and `health` wants 1 GiB free.
 pub(crate) const DISK_BYTES: u64 = 2 << 30;
-
-/// The variables with which libfaketime shifts all clocks by the content of the file `clock`.
-const FAKETIME: &str = "'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' FAKETIME_NO_CACHE=1 \
-                        FAKETIME_DONT_FAKE_MONOTONIC=0 FAKETIME_TIMESTAMP_FILE=$PWD/clock";
 
 /// The hints of `health` that an admin follows without a doubt, once all nodes run that ever will.
 const HINTS: &str = "remuda (check --give-up|check|cluster resume-deletion|(nodes forget|ring remove) [0-9a-f-]{36})";
@@ -49,7 +46,7 @@ impl Lab {
     }
 
     fn start_nodes(&mut self, storage_count: usize) {
-        let clock = if self.equipment.has_false_clock { FAKETIME } else { "" };
+        let clock = if self.equipment.has_false_clock { false_clock::all() } else { String::new() };
         self.site.serve("master-1", &format!("{clock} remuda serve master --config master-1.toml"));
         self.serve("balancer-1", "");
         self.serve("worker-1", "REMUDA_WORKER_SLOTS=4");

@@ -33,6 +33,7 @@ mod explain;
 mod failover;
 mod failover_rules;
 mod failover_storage;
+mod false_clock;
 mod faults;
 mod figures;
 mod files;

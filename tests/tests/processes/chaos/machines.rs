@@ -9,6 +9,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::closed_site::Site;
 use crate::cluster::Frozen;
+use crate::false_clock;
 use crate::namespaces::Network;
 use crate::small_disk::SmallDisk;
 
@@ -17,10 +18,6 @@ const TIERS: [(&str, usize); 4] = [("master", 3), ("storage", 3), ("balancer", 2
 
 /// The port of every node.
 pub(super) const PORT: u16 = 7_000;
-
-/// The variables with which libfaketime shifts the wall clock by the content of a file.
-const FAKETIME: &str = "'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' FAKETIME_CACHE_DURATION=1 \
-                        FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0";
 
 /// The nodes and their machines. The order of the fields is the order in which they end.
 pub(super) struct Machines {
@@ -64,7 +61,8 @@ impl Machines {
             (self.site.home.place().display(), self.address(&name), self.network.path(&name));
         let prefix = format!(
             "REMUDA_NODE_DATA={name}/data REMUDA_NODE_LISTEN={address} REMUDA_WORKER_SLOTS=3 REMUDA_WORKER_INPUTS=materialise \
-             nsenter --net={namespace} -- env {FAKETIME} FAKETIME_TIMESTAMP_FILE={place}/{name}.clock"
+             nsenter --net={namespace} -- env {} FAKETIME_TIMESTAMP_FILE={place}/{name}.clock",
+            false_clock::wall()
         );
         (name, prefix)
     }

@@ -5,6 +5,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::closed_site::Site;
+use crate::false_clock;
 
 /// Returns the findings of one check that are in this state, each as `NAME: TEXT`.
 fn findings(diagnosis: &Value, check: &str, state: &str) -> Vec<String> {
@@ -69,8 +70,7 @@ fn the_doctor_finds_a_wrong_clock() {
     }
     let mut site = Site::closed();
     let command = site.ok("remuda invite balancer");
-    let clock = "'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1' FAKETIME=+90s \
-                 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0";
+    let clock = format!("{} FAKETIME=+90s", false_clock::wall());
     site.serve("balancer-2", &format!("{clock} REMUDA_NODE_DATA=b2 REMUDA_NODE_NAME=b2 {command}"));
     site.await_count("balancer", 2);
     let late = findings(&diagnose(&site).1, "clock", "warning");
