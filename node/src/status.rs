@@ -90,6 +90,8 @@ pub struct WorkerStatus<R> {
     /// The way in which it enforces them.
     pub memory_limits: String,
     pub drained: bool,
+    /// True if it has reached none of its balancers for some seconds.
+    pub cut_off: bool,
     pub explanation: String,
     pub machine: Option<MachineUse>,
     /// The release of its program. Those before 0.4.0 do not say.

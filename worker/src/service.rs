@@ -48,6 +48,9 @@ use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, progra
 /// The interval between status publications.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time without a balancer that `remuda health` tolerates. It covers a start, and a move to another group.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
+
 /// The shortest idle timeout of a worker whose results are not recorded yet.
 const UNDELIVERED_TIMEOUT: Duration = Duration::from_secs(1_800);
 
@@ -196,6 +199,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         leaves_at,
         idle_timeout: node::units::duration(&worker.idle_timeout).ok(),
         last_busy: (status_due, 0),
+        had_balancer_at: status_due,
     };
     if let Some(left) = left {
         tracing::info!(%left, slot_count, "the worker leaves before its time ends");
@@ -298,6 +302,8 @@ struct Service {
     idle_timeout: Option<Duration>,
     /// The last time that the worker was seen busy, and the number of ended tasks at that time.
     last_busy: (Instant, u64),
+    /// The last time that the worker was seen with a balancer, or else its start.
+    had_balancer_at: Instant,
 }
 
 impl Service {
@@ -449,7 +455,10 @@ impl Service {
     }
 
     fn publish(&mut self, faults: Vec<String>) -> String {
-        let inputs = self.inputs.status();
+        let (inputs, now) = (self.inputs.status(), self.daemon.clock.now());
+        if self.logic.has_balancer() {
+            self.had_balancer_at = now;
+        }
         let status = WorkerStatus {
             slots: self.slot_count.into(),
             free_slots: self.logic.usable_slot_count().into(),
@@ -464,8 +473,9 @@ impl Service {
             resources: Some(self.logic.resources()),
             memory_limits: self.memory_limits.to_owned(),
             drained: self.logic.is_drained(),
+            cut_off: self.had_balancer_at + CUT_OFF_AFTER < now,
             explanation: self.logic.explain(),
-            machine: self.meter.read(self.daemon.clock.now()),
+            machine: self.meter.read(now),
             version: Some(env!("CARGO_PKG_VERSION").into()),
         };
         self.daemon.publish(status, faults, serde_json::to_string)

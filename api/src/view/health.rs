@@ -455,6 +455,15 @@ mod tests {
     }
 
     #[test]
+    fn a_worker_without_a_balancer_is_sick_only_if_one_runs() {
+        let mut nodes = whole();
+        nodes[5].status = Some(r#"{"cut_off":true}"#.into());
+        assert_eq!(states(&nodes)[2], HealthState::Degraded);
+        (nodes[3].status, nodes[4].status) = (None, None);
+        assert_eq!(states(&nodes)[1..3], [HealthState::Down, HealthState::Ok]);
+    }
+
+    #[test]
     fn a_balancer_without_a_seat_is_in_no_group() {
         let mut nodes = whole();
         (nodes[4].status, nodes[4].node.group) = (None, 0);

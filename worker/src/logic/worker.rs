@@ -436,6 +436,12 @@ impl Worker {
         self.capacity.usable_slot_count()
     }
 
+    /// Returns true if a balancer of its group is connected.
+    #[must_use]
+    pub fn has_balancer(&self) -> bool {
+        !self.balancers.are_all_gone()
+    }
+
     /// Returns the number of tasks that have ended since startup, with any outcome.
     #[must_use]
     pub fn ended_count(&self) -> u64 {

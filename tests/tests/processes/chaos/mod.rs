@@ -25,11 +25,15 @@ pub(crate) fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |it| it.parse().expect("a whole number"))
 }
 
-#[test]
-fn a_closed_cluster_keeps_its_promises_under_every_kind_of_fault() {
+fn in_network(test: fn(Network)) {
     let Some(network) = has(Need::Faketime).then(Network::new).flatten() else { return };
     // This thread enters the clients' namespace, so it must not be a thread of the test runner.
-    std::thread::spawn(|| run(network)).join().expect("the run passes");
+    std::thread::spawn(move || test(network)).join().expect("the run passes");
+}
+
+#[test]
+fn a_closed_cluster_keeps_its_promises_under_every_kind_of_fault() {
+    in_network(run);
 }
 
 fn run(network: Network) {
@@ -67,4 +71,17 @@ fn run(network: Network) {
     let lost =
         KnownJob { id: "0198a4a2-0000-7000-8000-000000000000".to_owned(), ..jobs[0].clone() };
     assert!(lost.check(&machines.site).is_err(), "the check misses a lost job");
+}
+
+#[test]
+fn health_names_a_worker_that_reaches_no_balancer() {
+    in_network(|network| {
+        let mut machines = Machines::start(network);
+        let (worker, balancers) = (machines.names("worker").remove(0), machines.names("balancer"));
+        machines.network.cut(&worker, &[&balancers[0], &balancers[1]]);
+        let address = machines.network.address(&worker);
+        machines.site.await_named(&format!("{address}:"), "reaches none of its balancers");
+        machines.network.heal(&worker);
+        machines.await_health();
+    });
 }

@@ -15,7 +15,7 @@ use crate::closed_site::Site;
 impl Site {
     /// Waits until `remuda health` fails, with a line that has the node's name and then `words`.
     #[track_caller]
-    fn await_named(&self, node: &str, words: &str) {
+    pub(crate) fn await_named(&self, node: &str, words: &str) {
         self.await_ok(&format!(
             "if remuda health >health 2>&1; then exit 1; fi; grep '{node}.*{words}' health"
         ));
