@@ -52,7 +52,7 @@ dist: build ## pack a release archive into target/dist
 	@timeout 300 scripts/dist target/release/remuda target/dist
 
 wheel: setup ## build the wheel of the Python package into target/dist, for glibc 2.28 and later
-	@timeout 3600 scripts/wheel
+	@timeout 7200 scripts/wheel
 
 released: setup ## build the programs of the earlier releases into target/released, for the tests of upgrades
 	@timeout 7200 scripts/released
