@@ -137,8 +137,8 @@ NEW_STREAMS = [
 @pytest.mark.parametrize("stream", NEW_STREAMS)
 def test_a_new_standard_output_loses_no_text(scripts, stream, at_import):
     module = f"""
-        import codecs, io, sys
-        if {at_import} and sys.argv != ["script.py"]:
+        import codecs, io, os, sys
+        if {at_import} and "REMUDA_OUTPUTS" in os.environ:
             sys.stdout = {stream}
         def work(n):
             if not {at_import} and n == 2:
@@ -160,7 +160,7 @@ def test_a_new_standard_output_loses_no_text(scripts, stream, at_import):
 def test_a_module_may_keep_its_new_standard_output(scripts, stream):
     module = f"""
         import codecs, io, os, sys
-        if sys.argv != ["script.py"]:
+        if "REMUDA_OUTPUTS" in os.environ:
             out = sys.stdout = {stream}
         def work(n):
             out.write(f"<{{n}}>")
