@@ -6,9 +6,12 @@ import contextlib
 import os
 import resource
 import signal
-import sys
+from typing import TYPE_CHECKING
 
 from ._errors import ClusterError
+
+if TYPE_CHECKING:
+    from ._task import Agent
 
 # The path of the worker's socket. It is empty under `Job.debug`, which saves nothing.
 VARIABLE = "REMUDA_CHECKPOINT"
@@ -64,16 +67,14 @@ def steady_path(path: str, file: str) -> str:
     return os.path.join(link, os.path.basename(path))
 
 
-def request(now: bool) -> bool:
+def request(agent: Agent, now: bool) -> bool:
     global _child_faults
     path = os.environ.get(VARIABLE)
     if path is None:
         raise RuntimeError('checkpoint() needs an interval, such as options(checkpoint="10m")')
     if not path:
         return False
-    for stream in filter(None, (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)):
-        with contextlib.suppress(ValueError):
-            stream.flush()
+    agent.flush()
     reply = _ask(path, b"n" if now or _is_ending else b"d")
     if reply not in ("saved", "not due"):
         raise ClusterError(f"cannot save a checkpoint: {reply or 'the worker has stopped'}")

@@ -54,6 +54,9 @@ class _Agent:
         entry = arrival[2][0]
         return [{RESULT: entry} if isinstance(entry, bytes) else {it[0]: it[2] for it in entry}]
 
+    def flush(self) -> None:
+        """Nothing is saved."""
+
     def lend(self) -> int:
         return 0
 

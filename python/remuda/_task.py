@@ -29,6 +29,7 @@ class Agent(Protocol):
 
     def path(self, file: str, length: int, is_tree: bool) -> str: ...
     def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]: ...
+    def flush(self) -> None: ...
     def lend(self) -> int: ...
     def reclaim(self, token: int) -> None: ...
 
@@ -93,7 +94,7 @@ class Task:
         returns False at once, unless `now` is set or the call is about to be stopped. If the save fails,
         it raises `ClusterError`, and the last checkpoint stays.
         """
-        return _checkpoint.request(now)
+        return _checkpoint.request(self._agent, now)
 
 
 def current_task() -> Task:

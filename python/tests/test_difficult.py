@@ -1,11 +1,14 @@
 """Tests checkpoints, two sizes of memory and `Job.debug` for calls."""
 
+import ctypes
+import io
 import os
 import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -59,6 +62,28 @@ def test_a_retry_has_the_earlier_outputs_even_if_it_writes_nothing(client, cli, 
         assert "will go on from a checkpoint" in capsys.readouterr().err
         assert (job[0], job.output(0).stdout) == (names, b"0 1 2 ")
         assert cli("cat", f"job:{job.id}/0/all") == "0\n1\n2\n"
+
+
+def print_save_and_die(way):
+    if os.path.exists("saved"):
+        return
+    if way == "wrapper":
+        sys.stdout = io.TextIOWrapper(sys.stdout.detach())
+    elif way == "no flush":
+        sys.stdout = SimpleNamespace(write=sys.stdout.write)
+    if way == "C":
+        ctypes.CDLL(None).printf(b"half a line")
+    else:
+        print("half a line", end="")
+    Path("saved").touch()
+    remuda.current_task().checkpoint()
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@pytest.mark.parametrize("way", ["C", "wrapper", "no flush"])
+def test_a_checkpoint_has_an_unfinished_line(client, way):
+    job = client.options(checkpoint=0, retries=1).map(print_save_and_die, [way])
+    assert (list(job), job.output(0).stdout) == ([None], b"half a line")
 
 
 def test_a_script_that_resumes_goes_on_from_checkpoints_unless_its_function_has_changed(scripts):

@@ -329,8 +329,9 @@ class Agent:
                 self._reset_peak()
             began = monotonic_ns()
 
-    def _take_back_streams(self) -> None:
-        """Writes what the streams and their replacements hold, and undoes the replacement."""
+    def flush(self) -> None:
+        """Writes what C, the streams and their replacements hold. Needs a worker after release 0.3.0."""
+        self._flush_c()
         used: list[Any] = [
             *self._streams,
             *(it() for it in self._replacements),
@@ -344,9 +345,11 @@ class Agent:
                 stream.flush()
                 if stream not in self._streams:
                     self._replacements.append(weakref.ref(stream))
-        # A replacement may close the descriptor when it is freed.
-        del used, stream
+
+    def _take_back_streams(self) -> None:
+        self.flush()
         sys.stdout, sys.stderr = self._streams
+        # A replacement may have closed the descriptor when it was freed.
         self._restore_streams()
 
     def _restore_streams(self) -> None:
