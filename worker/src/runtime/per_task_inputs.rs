@@ -42,6 +42,11 @@ struct Own {
 }
 
 impl PerTaskInputs {
+    /// Returns true if the tasks of a job can have any.
+    pub(super) fn exist(view: &JobInputs) -> bool {
+        view.spec.per_task_inputs().next().is_some() || !view.results.is_empty()
+    }
+
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
     /// Adds remarks for the task's standard error to `notes`, and what is mounted for it alone to `mounted`.
     pub(super) fn find(

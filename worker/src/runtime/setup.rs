@@ -56,11 +56,12 @@ impl Setup {
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
         let (view, mut notes) = (prepared.view(), Vec::new());
-        let latest = options.checkpoint.map(|_| {
-            Resumed::fresh(task, surroundings(folder, view, &PerTaskInputs::default()))?
-                .find_inputs_time(&context.client, cancel)
-        });
-        let dates = Dates { latest: latest.transpose()? };
+        let fresh = options.checkpoint.map(|_| Resumed::fresh(task, surroundings(folder, view)));
+        let mut fresh = fresh.transpose()?;
+        let mut dates = Dates { latest: None };
+        if let Some(fresh) = fresh.as_mut().filter(|_| view.is_some_and(PerTaskInputs::exist)) {
+            dates.latest = Some(fresh.find_inputs_time(&context.client, cancel)?);
+        }
         let own = view.map(|view| {
             let (view, shown) = ((&context.inputs, view), &mut stage.shown);
             PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
@@ -70,10 +71,9 @@ impl Setup {
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
-        let resumed = dates.latest.map(|inputs_time| {
+        let resumed = fresh.map(|mut fresh| {
             folder.allow_checkpoints()?;
-            let mut fresh = Resumed::fresh(task, surroundings(folder, view, &own))?;
-            fresh.inputs_time = inputs_time;
+            fresh.surroundings.add_places(own.paths());
             fresh.restore(&context.client, folder, cancel)
         });
         let resumed = resumed.transpose()?;
@@ -114,14 +114,10 @@ impl Setup {
     }
 }
 
-fn surroundings(
-    folder: &TaskFolder,
-    view: Option<&JobInputs>,
-    own: &PerTaskInputs,
-) -> Surroundings {
+fn surroundings(folder: &TaskFolder, view: Option<&JobInputs>) -> Surroundings {
     let of_job =
         view.map(|it| [&*it.inputs, &*it.parts, it.program.as_deref().unwrap_or(Path::new(""))]);
-    let places = folder.places().into_iter().chain(of_job.into_iter().flatten()).chain(own.paths());
+    let places = folder.places().into_iter().chain(of_job.into_iter().flatten());
     let mut around = Surroundings::new(places);
     for input in view.iter().flat_map(|it| &it.results) {
         around.add_source(&input.reader.whole(), input.gap.clone());

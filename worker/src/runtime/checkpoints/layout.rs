@@ -41,8 +41,13 @@ pub(in crate::runtime) struct Surroundings {
 
 impl Surroundings {
     pub(in crate::runtime) fn new<'a>(places: impl IntoIterator<Item = &'a Path>) -> Surroundings {
-        let places = places.into_iter().map(|it| it.as_os_str().as_bytes().to_vec()).collect();
-        Surroundings { places, ..Surroundings::default() }
+        let mut around = Surroundings::default();
+        around.add_places(places);
+        around
+    }
+
+    pub(in crate::runtime) fn add_places<'a>(&mut self, more: impl IntoIterator<Item = &'a Path>) {
+        self.places.extend(more.into_iter().map(|it| it.as_os_str().as_bytes().to_vec()));
     }
 
     /// Adds a job whose results are an input.

@@ -37,13 +37,13 @@ use crate::spawn::TaskUser;
 const LOOK: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The state in which an attempt of a job with `--checkpoint` begins.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::runtime) struct Resumed {
     /// All that the attempt's saves share, with the work that it inherits.
     pub(super) record: CheckpointSave,
-    pub(super) surroundings: Surroundings,
+    pub(in crate::runtime) surroundings: Surroundings,
     /// The time of the task's own inputs: that of its checkpoint, or else the attempt's start.
-    pub(in crate::runtime) inputs_time: ModificationTime,
+    pub(super) inputs_time: ModificationTime,
     /// If a checkpoint was restored: the matches of `--only-changed` that no attempt has changed.
     pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
     /// The reason why the task starts fresh although it has a checkpoint.
@@ -71,11 +71,12 @@ impl Resumed {
 
     /// Returns the time for the task's own inputs, which get their places before the checkpoint is restored.
     pub(in crate::runtime) fn find_inputs_time(
-        self,
+        &mut self,
         client: &Client,
         cancel: &Cancel,
     ) -> Result<ModificationTime, RunError> {
-        Ok(self.fetched(client, None, cancel)?.0.inputs_time)
+        self.inputs_time = self.clone().fetched(client, None, cancel)?.0.inputs_time;
+        Ok(self.inputs_time)
     }
 
     /// Restores the task's checkpoint, if it has a usable one. Fails if the cluster cannot give it now.
