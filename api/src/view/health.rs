@@ -459,7 +459,12 @@ mod tests {
         let mut nodes = whole();
         nodes[5].status = Some(r#"{"cut_off":true}"#.into());
         assert_eq!(states(&nodes)[2], HealthState::Degraded);
-        (nodes[3].status, nodes[4].status) = (None, None);
+        (nodes[4].status, nodes[4].node.group, nodes[5].node.group) = (None, 2, 2);
+        assert_ne!(states(&nodes)[1], HealthState::Ok);
+        assert_eq!(states(&nodes)[2], HealthState::Ok);
+        nodes[5].node.group = 0;
+        assert_eq!(states(&nodes)[2], HealthState::Degraded);
+        nodes[3].status = None;
         assert_eq!(states(&nodes)[1..3], [HealthState::Down, HealthState::Ok]);
     }
 

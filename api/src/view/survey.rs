@@ -100,12 +100,15 @@ impl Survey {
     /// Returns the ways in which nodes harm work, as they or their judges report them.
     pub(super) fn faults(&self) -> Vec<(&NodeSummary, String)> {
         let mut faults = Vec::new();
-        // Without a primary, the fault is not that of the workers.
-        let has_primary = self.statuses.values().any(|it| it.primary().is_some());
+        // In a group without a primary, the fault is not that of the workers.
+        let primaries = self.nodes.iter().filter(|it| self.status(it).primary().is_some());
+        // Any primary would do for a worker without a group, which has the number 0.
+        let served: BTreeSet<u64> = primaries.flat_map(|it| [0, it.node.group]).collect();
         for node in &self.nodes {
             let texts = self.status(node).node.faults.iter().chain(self.sick.get(&node.node.node));
             faults.extend(texts.map(|it| (&node.node, it.clone())));
-            if has_primary && self.status(node).worker.as_ref().is_some_and(|it| it.cut_off) {
+            let is_cut_off = self.status(node).worker.as_ref().is_some_and(|it| it.cut_off);
+            if is_cut_off && served.contains(&node.node.group) {
                 let text = "it reaches none of its balancers, so it gets no tasks: look for a firewall between them";
                 faults.push((&node.node, text.to_owned()));
             }
