@@ -10,6 +10,7 @@ import contextlib
 import filecmp
 import os
 import pickle
+import re
 import shutil
 import sys
 import tempfile
@@ -19,12 +20,23 @@ from pathlib import Path
 from typing import Any
 
 from . import _checkpoint, _draws, _modules, _native, _runner, _scope, _script, _settings, _task
-from ._connection import Connection
-from ._errors import ClusterError, RemudaWarning
+from ._connection import Connection, local_clusters
+from ._errors import CallFailed, ClusterError, RemudaWarning
 from ._imports import Imports, imports
 from ._parcels import RESULT
 from ._pickler import ResultPickler
 from ._rebuild import load_result
+from ._upstream import ArgumentFailed
+
+# This process's variables that a call keeps: those that a worker gives of its own, and those that
+# clients, libraries and debuggers need here.
+_KEPT = re.compile(
+    "PATH|HOME|USER|LOGNAME|LANG|TZ|LD_LIBRARY_PATH|CUDA_DEVICE_ORDER|(CUDA|ROCR)_VISIBLE_DEVICES"
+    "|(REMUDA|XDG|PYDEVD|DEBUGPY)_.*|PYTHON(HOME|PATH|BREAKPOINT)|TERM|DISPLAY|XAUTHORITY"
+)
+
+# The variables that Python and the C library read when a process starts.
+_READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG")
 
 
 class _Agent:
@@ -73,7 +85,8 @@ def debug(connection: Connection, job: str, task: int, fresh: bool, trust_owner:
     header, notes = pickle.loads(call.program), list(call.notes)
     if "reuse" not in header:
         raise ClusterError("the job is from an earlier release: submit it again to debug it")
-    agent, variables = _Agent(connection, call.job, call.origin), dict(call.variables)
+    agent = _Agent(connection, call.job, call.origin)
+    variables = _variables(connection, dict(call.variables), notes)
     variables.update(REMUDA_OUTPUTS=agent.outputs, REMUDA_CLUSTER=connection.address)
     variables.update(REMUDA_PROGRESS=agent.progress, TMPDIR=tempfile.gettempdir())
     variables[_checkpoint.VARIABLE] = ""
@@ -88,10 +101,24 @@ def debug(connection: Connection, job: str, task: int, fresh: bool, trust_owner:
         warnings.warn(note, RemudaWarning, stacklevel=3)
     with _settings.lent(variables, trees[:count], trees[count:]), _as_interpreter(sources, trees):
         os.chdir(agent.scratch)
-        value = _runner.Runner(agent, call.program).call_here(call.origin, call.item)
+        try:
+            value = _runner.Runner(agent, call.program).call_here(call.origin, call.item)
+        except ArgumentFailed as failure:
+            text = "an argument has failed, so debug its call:\n{traceback}{hint}"
+            raise CallFailed(text.format_map(failure.report), "input_failed") from None
         # The value gets this script's classes, like any result.
         data = ResultPickler(float("inf")).dumps(value)[0]
     return load_result(data)
+
+
+def _variables(connection: Connection, of_job: dict[str, str], notes: list[str]) -> dict[str, str]:
+    notes.extend(
+        f"the job's {name} counts only at the start of a process: start Python with {name}={value}"
+        for name, value in of_job.items()
+        if name.startswith(_READ_AT_START) and os.environ.get(name) != value
+    )
+    own = {name: value for name, value in os.environ.items() if _KEPT.fullmatch(name)}
+    return {**own, **(local_clusters.get(connection.address) or {}), **of_job}
 
 
 def _sources(trees: list[str], notes: list[str]) -> dict[str, str]:

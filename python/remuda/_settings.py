@@ -12,6 +12,7 @@ import importlib
 import os
 import re
 import sys
+import time
 import warnings
 from collections.abc import Iterable, Iterator
 from typing import Any, Callable
@@ -133,15 +134,17 @@ def call_strictly(settings: dict[str, Any], function: Callable[[], Any]) -> Any:
 
 @contextlib.contextmanager
 def lent(variables: dict[str, str], first: list[str], last: list[str]) -> Iterator[None]:
-    """Lends this process to a call, with further variables and module folders, and takes it back."""
+    """Lends this process to a call, with these variables and further module folders, and takes it back."""
     own, environment, path = of_script(True), dict(os.environb), list(sys.path)
-    logging = importlib.import_module("logging")
-    last_resort = logging.lastResort.level
+    umask = os.umask(0o077)
+    os.umask(umask)
+    os.environ.clear()
     os.environ.update(variables)
+    time.tzset()
     _variables.clear()
     _variables.update(os.environb)
     sys.path[:] = _path[:] = [*first, *map(os.path.abspath, path), *last]
-    with warnings.catch_warnings():
+    with warnings.catch_warnings(), _logging_lent():
         try:
             yield
         finally:
@@ -149,9 +152,35 @@ def lent(variables: dict[str, str], first: list[str], last: list[str]) -> Iterat
             _variables.update(environment)
             _path[:] = path
             apply(own)
+            time.tzset()
+            os.umask(umask)
             _levels.clear()
             sys.setrecursionlimit(own["recursion"])
-            logging.lastResort.setLevel(last_resort)
+
+
+@contextlib.contextmanager
+def _logging_lent() -> Iterator[None]:
+    """Starts without a root handler, as a worker does, and takes back what the block sets up."""
+    logging = importlib.import_module("logging")
+
+    def loggers() -> list[Any]:
+        named = list(logging.root.manager.loggerDict.values())
+        return [logging.root, *(it for it in named if isinstance(it, logging.Logger))]
+
+    before = {it: (it.handlers[:], it.level, it.propagate, it.disabled) for it in loggers()}
+    modules, last_resort = set(sys.modules), logging.lastResort.level
+    disabled_level, logging.root.handlers = logging.root.manager.disable, []
+    try:
+        yield
+    finally:
+        # A library sets its loggers up only once, at its import.
+        imported = sys.modules.keys() - modules
+        for it in loggers():
+            if it.name.partition(".")[0] not in imported:
+                it.handlers, level, it.propagate, it.disabled = before.get(it, ([], 0, True, False))
+                it.setLevel(level)
+        logging.lastResort.setLevel(last_resort)
+        logging.disable(disabled_level)
 
 
 def show_packages(folders: list[str]) -> None:

@@ -23,6 +23,7 @@ pub(crate) fn call(job: &Job, task: u64, is_trusted: bool) -> Result<DebuggedCal
     let checkpoint = checkpoints.iter().find(|it| it.is_for(version));
     let variables = thread_variables(description.cpu_milli)
         .chain(description.environment.clone())
+        .chain(options.secrets.iter().filter_map(|it| Some((it.clone(), std::env::var(it).ok()?))))
         .chain(memory_variable(description.memory_bytes))
         .collect();
     Ok(DebuggedCall {

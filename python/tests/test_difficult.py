@@ -182,6 +182,51 @@ def test_a_debugged_call_has_the_variables_of_a_worker(client):
     assert job[0] == job.debug(0) == (["2", "7"], True)
 
 
+def test_a_debugged_call_and_its_caller_keep_their_settings_apart(scripts):
+    printed = scripts.run("""
+        import logging, os, time, remuda
+        def look(_):
+            log = remuda.current_task().outputs / "log"
+            logging.basicConfig(filename=log, format="%(message)s")
+            logging.error("call")
+            os.umask(0o77)
+            names = ["SCALE", "LENT"]
+            return log.read_text().strip(), time.localtime(0).tm_hour, *map(os.environ.get, names)
+        client = remuda.Client()
+        client.set_secret("LENT", "stored-value")
+        env = {"TZ": "JST-9", "PYTHONHASHSEED": "7"}
+        job = client.options(env=env, secrets="LENT", fresh=True).map(look, [0])
+        print(*job[0][:3])
+        os.environ.update(SCALE="1000", LENT="own")
+        os.umask(0o22)
+        before = time.localtime(0)
+        print(*job.debug(0))
+        logging.basicConfig(filename="mine.log", format="%(message)s")
+        print(*job.debug(0))
+        logging.error("mine")
+        print(os.umask(0) == 0o22, time.localtime(0) == before, open("mine.log").read())
+        client.remove_secret("LENT")
+    """)
+    assert printed.splitlines() == ["call 9 None", *["call 9 None own"] * 2, "True True mine"]
+    assert "start Python with PYTHONHASHSEED=7" in scripts.stderr
+
+
+def test_a_debugged_call_has_what_a_local_cluster_has_inherited(monkeypatch):
+    monkeypatch.setenv("SCALE", "1")
+    with remuda.LocalCluster(workers=1, slots=1) as cluster:
+        job = cluster.client.map(os.getenv, ["SCALE"])
+        monkeypatch.setenv("SCALE", "2")
+        assert job[0] == job.debug(0) == "1"
+
+
+def test_debug_names_the_call_of_a_failed_argument(client):
+    first = client.map(lambda n: 1 // n, [0])
+    job = client.map(str, first)
+    job.wait()
+    with pytest.raises(remuda.CallFailed, match=f"(?s)ZeroDivisionError.*task 0 of job {first.id}"):
+        job.debug(0)
+
+
 def test_each_kind_of_task_names_its_way_to_debug(client, cli):
     calls, command = client.map(int, ["x"], name="unparsed"), client.submit_command(["false"])
     calls.wait()
