@@ -6,12 +6,9 @@ import contextlib
 import os
 import resource
 import signal
-from typing import TYPE_CHECKING
+from typing import Callable
 
 from ._errors import ClusterError
-
-if TYPE_CHECKING:
-    from ._task import Agent
 
 # The path of the worker's socket. It is empty under `Job.debug`, which saves nothing.
 VARIABLE = "REMUDA_CHECKPOINT"
@@ -67,14 +64,14 @@ def steady_path(path: str, file: str) -> str:
     return os.path.join(link, os.path.basename(path))
 
 
-def request(agent: Agent, now: bool) -> bool:
+def request(now: bool, flush: Callable[[], None]) -> bool:
     global _child_faults
     path = os.environ.get(VARIABLE)
     if path is None:
         raise RuntimeError('checkpoint() needs an interval, such as options(checkpoint="10m")')
     if not path:
         return False
-    agent.flush()
+    flush()
     reply = _ask(path, b"n" if now or _is_ending else b"d")
     if reply not in ("saved", "not due"):
         raise ClusterError(f"cannot save a checkpoint: {reply or 'the worker has stopped'}")

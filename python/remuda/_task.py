@@ -94,7 +94,8 @@ class Task:
         returns False at once, unless `now` is set or the call is about to be stopped. If the save fails,
         it raises `ClusterError`, and the last checkpoint stays.
         """
-        return _checkpoint.request(self._agent, now)
+        # Released workers lack `flush`, and run no job with checkpoints.
+        return _checkpoint.request(now, getattr(self._agent, "flush", lambda: None))
 
 
 def current_task() -> Task:
