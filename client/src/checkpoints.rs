@@ -66,7 +66,8 @@ impl Client {
             (usable, "will go on from a checkpoint; --fresh starts from nothing"),
             (
                 others,
-                "will start fresh, and not from a checkpoint: the program, arguments, variables or folder differ, or it is from before --fresh",
+                "will start fresh, and not from a checkpoint: the program, arguments, variables or \
+                 folder differ, or it is from before --fresh",
             ),
         ];
         let note =

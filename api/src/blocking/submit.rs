@@ -187,9 +187,12 @@ impl Cluster {
     pub(super) fn second_size_note(&self, job: JobId, second: u64) -> Option<String> {
         let largest = (second > 0).then(|| self.client().largest_memory_bytes(job))?.ok()?;
         (1..second).contains(&largest).then(|| {
-let [largest, second] = [largest, second].map(format_bytes);
-format!("no worker has the second size of {second}: the largest has {largest}; tasks that exceed the first will wait for a larger one")
-})
+            let [largest, second] = [largest, second].map(format_bytes);
+            format!(
+                "no worker has the second size of {second}: the largest has {largest}; tasks that \
+                 exceed the first will wait for a larger one"
+            )
+        })
     }
 
     fn size_note(&self, job: JobId) -> Option<String> {
