@@ -36,7 +36,7 @@ _KEPT = re.compile(
 )
 
 # The variables that Python and the C library read when a process starts.
-_READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG")
+_READ_AT_START = re.compile("(PYTHON|LD_|LC_).*|LANG")
 
 
 class _Agent:
@@ -115,7 +115,7 @@ def _variables(connection: Connection, of_job: dict[str, str], notes: list[str])
     notes.extend(
         f"the job's {name} counts only at the start of a process: start Python with {name}={value}"
         for name, value in of_job.items()
-        if name.startswith(_READ_AT_START) and os.environ.get(name) != value
+        if _READ_AT_START.fullmatch(name) and os.environ.get(name) != value
     )
     own = {name: value for name, value in os.environ.items() if _KEPT.fullmatch(name)}
     return {**own, **(local_clusters.get(connection.address) or {}), **of_job}

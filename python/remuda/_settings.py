@@ -176,7 +176,7 @@ def _logging_lent() -> Iterator[None]:
         # A library sets its loggers up only once, at its import.
         imported = sys.modules.keys() - modules
         for it in loggers():
-            if it.name.partition(".")[0] not in imported:
+            if imported.isdisjoint([it.name, it.name.partition(".")[0]]):
                 it.handlers, level, it.propagate, it.disabled = before.get(it, ([], 0, True, False))
                 it.setLevel(level)
         logging.lastResort.setLevel(last_resort)

@@ -194,7 +194,7 @@ def test_a_debugged_call_and_its_caller_keep_their_settings_apart(scripts):
             return log.read_text().strip(), time.localtime(0).tm_hour, *map(os.environ.get, names)
         client = remuda.Client()
         client.set_secret("LENT", "stored-value")
-        env = {"TZ": "JST-9", "PYTHONHASHSEED": "7"}
+        env = {"TZ": "JST-9", "PYTHONHASHSEED": "7", "LANGCHAIN_KEY": "k"}
         job = client.options(env=env, secrets="LENT", fresh=True).map(look, [0])
         print(*job[0][:3])
         os.environ.update(SCALE="1000", LENT="own")
@@ -209,6 +209,21 @@ def test_a_debugged_call_and_its_caller_keep_their_settings_apart(scripts):
     """)
     assert printed.splitlines() == ["call 9 None", *["call 9 None own"] * 2, "True True mine"]
     assert "start Python with PYTHONHASHSEED=7" in scripts.stderr
+    assert "LANGCHAIN_KEY" not in scripts.stderr
+
+
+def test_a_module_that_a_debugged_call_imports_keeps_its_logger(scripts):
+    setup = "import logging; logging.getLogger(__name__).setLevel(5)"
+    scripts.write({"kit/__init__.py": "", "kit/part.py": setup})
+    printed = scripts.run("""
+        import logging, kit
+        from remuda._settings import _logging_lent
+        with _logging_lent():
+            import kit.part
+            logging.getLogger("kit").setLevel(7)
+        print(logging.getLogger("kit.part").level, logging.getLogger("kit").level)
+    """)
+    assert printed == "5 0"
 
 
 def test_a_debugged_call_has_what_a_local_cluster_has_inherited(monkeypatch):
