@@ -1,10 +1,12 @@
 //! Tests clients whose data is garbage collected, or nested deeply.
 
+use std::collections::BTreeSet;
+
 use client::logic::jobs::Write;
 use client::{Client, Draft, DraftProgram, ReferencedBlocks, Work};
 use cluster_tests::wait::until;
 use proto::description::NamedFile;
-use proto::ids::{FileId, JobId};
+use proto::ids::{FileId, JobId, TaskIndex};
 use proto::status::RootKind;
 use proto::tree::{Entry, Folder, Node};
 
@@ -32,25 +34,32 @@ fn readers_go_on_when_their_segments_are_merged_and_collected() {
     const TASKS: u64 = 13;
     let cluster = Cluster::small();
     cluster.allow_warning("they stay until the next round agrees");
-    let task = "echo $REMUDA_TASK; until test $REMUDA_TASK != 12 -o -e $0; do sleep 0.1; done";
-    let submit = format!("remuda submit --array 1-13 --at-most 1 -- sh -c '{task}' $PWD/go");
+    let task = "echo $REMUDA_TASK; until test -e $0-$REMUDA_TASK; do sleep 0.02; done";
+    let submit = format!("remuda submit --array 1-{TASKS} --at-most 1 -- sh -c '{task}' $PWD/go");
     let (client, job) = (connect(&cluster), cluster.shell(&submit).ok().trim().parse().unwrap());
-    until("all tasks but one", LONG, || {
-        (client.accounting(job).ok()?.listed_count() == TASKS - 1).then_some(())
-    });
-    let listed = client.segments(job, 0).unwrap().items;
+    let finish = |task: u64| {
+        std::fs::write(cluster.place().join(format!("go-{task}")), "").unwrap();
+        until("the segment of a task", LONG, || {
+            client.accounting(job).unwrap().segment_of(TaskIndex(task))
+        })
+    };
+    // Readers fetch a few segments ahead, so they need many. Tasks that end while a segment is
+    // being stored would share the next one.
+    let early: BTreeSet<FileId> = (0..TASKS - 1).map(finish).collect();
+    assert_eq!(early.len() as u64, TASKS - 1);
     let (mut accounting, mut logs) = (client.accounting(job).unwrap(), client.job_logs(job));
     let mut outputs = client.outputs(job, 0..TASKS);
     assert!(logs.next_log().unwrap().is_some() && outputs.next_task().unwrap().is_some());
 
     let merge = Write { key: b"setting/fold_segments".to_vec(), value: Some(b"2".to_vec()) };
     client.transact(Vec::new(), vec![merge]).unwrap().unwrap();
-    cluster.shell("touch go; remuda wait last").ok();
-    let gone = |file: FileId| client.file_length(file).is_err();
-    until("a segment that is merged and deleted", LONG, || {
-        cluster.run(&["ring", "sweep", "--wait"]).ok();
-        listed.iter().skip(6).any(|it| gone(it.segment)).then_some(())
+    finish(TASKS - 1);
+    until("segments of eight, four and one tasks", LONG, || {
+        let listed = client.segments(job, 0).unwrap().items;
+        (BTreeSet::from_iter(listed.iter().map(|it| it.segment)).len() == 3).then_some(())
     });
+    cluster.run(&["ring", "sweep", "--wait"]).ok();
+    assert!(early.iter().all(|&segment| client.file_length(segment).is_err()), "all are deleted");
     let count = |next: &mut dyn FnMut() -> bool| (0..).take_while(|_| next()).count() as u64;
     assert_eq!(count(&mut || accounting.next_entry().unwrap().is_some()), TASKS - 1);
     assert_eq!(count(&mut || logs.next_log().unwrap().is_some()), TASKS - 1);
