@@ -11,6 +11,7 @@ use proto::status::RootKind;
 use proto::tree::{Entry, Folder, Node};
 
 use crate::cluster::{Cluster, LONG};
+use crate::merging::segments;
 
 fn connect(cluster: &Cluster) -> Client {
     let addresses = cluster.tier("master").into_iter().map(|it| it.address).collect();
@@ -54,9 +55,9 @@ fn readers_go_on_when_their_segments_are_merged_and_collected() {
     let merge = Write { key: b"setting/fold_segments".to_vec(), value: Some(b"2".to_vec()) };
     client.transact(Vec::new(), vec![merge]).unwrap().unwrap();
     finish(TASKS - 1);
+    cluster.run(&["wait", "last"]).ok();
     until("segments of eight, four and one tasks", LONG, || {
-        let listed = client.segments(job, 0).unwrap().items;
-        (BTreeSet::from_iter(listed.iter().map(|it| it.segment)).len() == 3).then_some(())
+        (segments(&client, job).len() == 3).then_some(())
     });
     cluster.run(&["ring", "sweep", "--wait"]).ok();
     assert!(early.iter().all(|&segment| client.file_length(segment).is_err()), "all are deleted");

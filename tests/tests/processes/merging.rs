@@ -32,7 +32,8 @@ const NOOP: Noop = Noop {
     output_bytes: 10_000,
 };
 
-fn segments(client: &Client, job: JobId) -> Vec<FileId> {
+/// Returns the segments that the masters list for a job.
+pub(crate) fn segments(client: &Client, job: JobId) -> Vec<FileId> {
     let (mut segments, mut after) = (Vec::new(), Some(0));
     while let Some(from) = after {
         let page = client.segments(job, from).expect("a page of segments");

@@ -13,6 +13,7 @@ use proto::segment::{Output, OutputContent};
 use proto::status::{JobState, OutputKind};
 
 use crate::cluster::{Cluster, LONG, kill};
+use crate::merging::segments;
 
 const SHAPE: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
@@ -193,11 +194,6 @@ fn a_hundred_thousand_tasks_that_print_a_line_share_a_few_hundred_segments() {
     for (task, found) in all {
         assert_eq!(found, [printed(OutputKind::Stdout, noop.printed(TaskIndex(task)))]);
     }
-    let (mut segments, mut after) = (BTreeSet::new(), Some(0));
-    while let Some(from) = after {
-        let page = client.segments(job, from).unwrap();
-        segments.extend(page.items.into_iter().map(|item| item.segment));
-        after = page.next;
-    }
+    let segments = BTreeSet::from_iter(segments(&client, job));
     assert!(segments.len() < 1_000, "{} segments", segments.len());
 }
