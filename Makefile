@@ -95,7 +95,7 @@ test-workflows: ## check the workflows for GitHub; needs actionlint
 	timeout 120 actionlint
 
 test-semver: setup ## compare the crates client and remuda with the last release; needs cargo-semver-checks
-	@timeout 3600 scripts/test-semver 83e9502c9e10
+	@timeout 3600 scripts/test-semver 2f592e93ca2a
 
 test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

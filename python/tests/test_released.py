@@ -1,4 +1,4 @@
-"""Programs and data of releases 0.2.0 and 0.3.0 work with this version."""
+"""Programs and data of releases 0.2.0 to 0.4.0 work with this version."""
 
 import json
 import os
@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests" / "released"
 
 # The version that the package of each data format reports.
-VERSIONS = {2: "0.1.0", 3: "0.3.0"}
+VERSIONS = {2: "0.1.0", 3: "0.3.0", 4: "0.4.0"}
 
 
 @pytest.fixture(scope="session", params=VERSIONS)
@@ -113,7 +113,7 @@ def test_a_changed_signature_is_noticed():
 def test_a_closed_cluster_of_the_release_opens_without_loss(release, package, request):
     python = sys.executable if package == "new" else request.getfixturevalue("old_python")
     has_images = (
-        release < 3 or subprocess.run(["unshare", "-rm", "true"], timeout=10).returncode == 0
+        release != 3 or subprocess.run(["unshare", "-rm", "true"], timeout=10).returncode == 0
     )
     command = [RELEASED / f"open-data-{release}", find_program(), python, RELEASED / str(release)]
     said = run(command, env={**os.environ, "WITHOUT_IMAGE": "" if has_images else "yes"})

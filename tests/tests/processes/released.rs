@@ -21,8 +21,8 @@ use crate::lab::{Equipment, Lab};
 use crate::third_party::repository;
 use crate::work::{ended, until_it_goes_on};
 
-/// The data formats of the releases, 0.1.0 to 0.3.0.
-const RELEASED: [u32; 3] = [1, 2, 3];
+/// The data formats of the releases, 0.1.0 to 0.4.0.
+const RELEASED: [u32; 4] = [1, 2, 3, 4];
 
 /// Unpacks the C header, clients, configurations, help and JSON fields of the release that
 /// introduced a data format.
@@ -81,7 +81,7 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
 
 #[test]
 fn commands_flags_and_json_fields_of_every_release_are_still_there() {
-    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table", "--image"]) {
+    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table", "--image", "--checkpoint"]) {
         let released = flags_and_fields(interfaces(format).path());
         let flag = format!("$ remuda submit --help {newest_flag}");
         assert!(released.contains(&flag) && released.len() > 400, "{released:?}");
@@ -191,6 +191,11 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node_while_a_job_runs() {
 #[test]
 fn a_cluster_of_the_third_release_is_upgraded_node_by_node_while_a_job_runs() {
     upgrade_from(3);
+}
+
+#[test]
+fn a_cluster_of_the_fourth_release_is_upgraded_node_by_node_while_a_job_runs() {
+    upgrade_from(4);
 }
 
 #[test]

@@ -64,6 +64,11 @@ fn the_c_and_python_clients_of_the_third_release_still_work() {
 }
 
 #[test]
+fn the_c_and_python_clients_of_the_fourth_release_still_work() {
+    check_both(crate::released::interfaces(4).path());
+}
+
+#[test]
 fn a_python_script_uses_a_closed_cluster() {
     check_python(&Cluster::start(&["--closed", "--masters", "1"]), &repository(""));
 }
