@@ -30,6 +30,7 @@ use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
 use crate::logic::whole::Lineage;
 use crate::modes::Modes;
+use crate::protection::Protection;
 use crate::rehearsal::Rehearsal;
 use crate::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
@@ -68,6 +69,8 @@ pub struct Client {
     /// Set in a client that only acts as if it stored and submitted.
     pub(crate) rehearsal: Option<Rehearsal>,
     known_files: Option<KnownFiles>,
+    /// Set in a client that [protects](Client::protecting) all that it stores.
+    protection: Option<Arc<Protection>>,
 }
 
 impl Client {
@@ -139,6 +142,7 @@ impl Client {
             wholes: Arc::default(),
             rehearsal: None,
             known_files: None,
+            protection: None,
         })
     }
 
@@ -186,8 +190,30 @@ impl Client {
             wholes: Arc::clone(&self.wholes),
             rehearsal: self.rehearsal.clone(),
             known_files: self.known_files.clone(),
+            protection: self.protection.clone(),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self
+        }
+    }
+
+    /// Internal. Returns a client for one upload: garbage collection spares all that it stores or
+    /// [keeps](Client::keep), until it and the clients made from it are dropped. Its submissions and
+    /// names must refer to no other new data, because it raises their stamps.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn protecting(&self) -> Client {
+        let protection = self.protection.clone().unwrap_or_else(Protection::new);
+        Client { protection: Some(protection), ..self.with_replicas(self.terms.replica_count) }
+    }
+
+    /// Internal. Returns today's stamp of the data that this client has stored with `stamp`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn renewed(&self, stamp: u64) -> u64 {
+        match &self.protection {
+            // A stamp of 0 says that a request names no new data.
+            Some(protection) if stamp != 0 => stamp.max(protection.stamp()),
+            _ => stamp,
         }
     }
 
@@ -239,7 +265,8 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`]. Submitting the same job again is harmless.
-    pub fn submit(&self, submission: Submission) -> Result<LogIndex, ClientError> {
+    pub fn submit(&self, mut submission: Submission) -> Result<LogIndex, ClientError> {
+        submission.stored_round = self.renewed(submission.stored_round);
         let with_access = submission.has_access().then(|| submission.clone());
         let answer = match (self.request(Request::Submit(submission)), with_access) {
             (Err(error), Some(again)) if error.code() == Some(ErrorCode::NotFound) => {
@@ -405,6 +432,7 @@ impl Client {
         writes: Vec<KeyWrite>,
         stored_round: u64,
     ) -> Result<Option<LogIndex>, ClientError> {
+        let stored_round = self.renewed(stored_round);
         match self.request(Request::Transaction { compares, writes, stored_round })? {
             Answer::Transaction { is_applied, index } => Ok(is_applied.then_some(index)),
             _ => Err(ClientError::OtherAnswer),
@@ -449,9 +477,13 @@ impl Client {
         source: Box<dyn Source>,
     ) -> PendingResult<PutReport> {
         let (reply, pending) = completion();
+        // The first blocks of a large file must outlast the sending of the others.
+        let own = || (plan.blocks.len() > 1).then(Protection::new);
+        let protection = self.protection.clone().or_else(own);
+        let terms = self.terms;
         match self.rehearsal {
             Some(_) => reply.complete(Ok(PutReport::default())),
-            None => _ = self.service.tell(Command::Put { plan, source, terms: self.terms, reply }),
+            None => _ = self.service.tell(Command::Put { plan, source, terms, protection, reply }),
         }
         pending
     }
@@ -467,7 +499,8 @@ impl Client {
         let replica_count = Some(self.terms.replica_count).filter(|it| *it > 1).unwrap_or(0);
         let terms = PutTerms { replica_count, is_only_found: true };
         let source = Box::new(Memory(Arc::from([])));
-        let _ = self.service.tell(Command::Put { plan, source, terms, reply });
+        let protection = self.protection.clone();
+        let _ = self.service.tell(Command::Put { plan, source, terms, protection, reply });
         pending
     }
 

@@ -76,6 +76,7 @@ mod outputs;
 pub mod owner;
 mod owner_usage;
 mod partial;
+mod protection;
 mod referred;
 mod registers;
 mod rehearsal;

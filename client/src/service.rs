@@ -30,6 +30,7 @@ use crate::logic::files::{BlockSource, FilePlan};
 use crate::logic::registers::{OperationId, RegisterRequest, TaggedValue};
 use crate::logic::session::{CallId, Exchange};
 use crate::logic::transfer::{GetId, Output, PutId, PutReport, PutTerms, TransferError};
+use crate::protection::{Protection, Protector};
 use crate::source::Source;
 
 /// The capacity of the command queue. Senders block while it is full.
@@ -90,6 +91,7 @@ pub(crate) enum Command {
         plan: FilePlan,
         source: Box<dyn Source>,
         terms: PutTerms,
+        protection: Option<Arc<Protection>>,
         reply: Completer<Result<PutReport, ClientError>>,
     },
     GetBlock {
@@ -185,6 +187,7 @@ impl ServiceHandle {
             calls: BTreeMap::new(),
             waiting: VecDeque::new(),
             puts: BTreeMap::new(),
+            protector: Protector::default(),
             gets: BTreeMap::new(),
             registers: BTreeMap::new(),
             effects: Vec::new(),
@@ -226,6 +229,7 @@ impl Drop for ServiceHandle {
 
 /// A put whose source may still be read.
 struct PendingPut {
+    protection: Option<Arc<Protection>>,
     plan: FilePlan,
     source: Box<dyn Source>,
     reply: Completer<Result<PutReport, ClientError>>,
@@ -254,6 +258,7 @@ struct Service {
     /// Calls for which the window has no room.
     waiting: VecDeque<WaitingCall>,
     puts: BTreeMap<PutId, PendingPut>,
+    protector: Protector,
     gets: BTreeMap<GetId, Sink>,
     registers: BTreeMap<OperationId, Completer<Result<TaggedValue, ClientError>>>,
     effects: Vec<NetworkEffect>,
@@ -285,7 +290,12 @@ impl Service {
             let now = self.clock.now();
             let deadline = match taken {
                 DrainResult::Some => Some(now),
-                DrainResult::All | DrainResult::Stop => self.client.next_deadline(now),
+                DrainResult::All | DrainResult::Stop => self
+                    .client
+                    .next_deadline(now)
+                    .into_iter()
+                    .chain(self.protector.next_deadline())
+                    .min(),
             };
             let (client, effects, clock) = (&mut self.client, &mut self.effects, self.clock);
             self.network.poll(deadline, &mut |event| {
@@ -297,6 +307,7 @@ impl Service {
             if self.client.next_deadline(now).is_some_and(|deadline| deadline <= now) {
                 self.client.tick(now, &mut self.effects);
             }
+            self.protector.tick(now, &mut self.client, &mut self.effects);
             self.share_masters();
             self.settle();
         }
@@ -323,11 +334,14 @@ impl Service {
                 self.waiting.push_back(WaitingCall { exchange, timeout, since: now, reply });
                 self.send_waiting(now);
             }
-            Command::Put { plan, source, terms, reply } => {
+            Command::Put { plan, source, terms, protection, reply } => {
                 let blocks = plan.blocks.clone();
                 match self.client.transfer_mut().put(now, blocks, terms, &mut self.effects) {
                     Ok(put) => {
-                        self.puts.insert(put, PendingPut { plan, source, reply });
+                        if let Some(protection) = &protection {
+                            self.protector.add(now, put, protection, self.client.transfer_mut());
+                        }
+                        self.puts.insert(put, PendingPut { protection, plan, source, reply });
                     }
                     Err(error) => reply.complete(Err(error.into())),
                 }
@@ -406,7 +420,15 @@ impl Service {
             }
             let now = self.clock.now();
             while let Some(replied) = self.client.session_mut().next_replied() {
-                if let Some(Caller::Records(reply)) = self.calls.remove(&replied.call) {
+                if self.protector.awaits(replied.call) {
+                    let reply = replied.result.as_deref().ok();
+                    self.protector.replied(
+                        now,
+                        reply,
+                        self.client.transfer_mut(),
+                        &mut self.effects,
+                    );
+                } else if let Some(Caller::Records(reply)) = self.calls.remove(&replied.call) {
                     reply(replied.result.map_err(ClientError::from));
                 }
                 self.send_waiting(now);
@@ -463,8 +485,12 @@ impl Service {
                     transfer.file_read(now, &file, None, &mut self.effects);
                 }
             }
-            Output::Stored { put, result } => {
+            Output::Stored { put, mut result } => {
                 if let Some(storing) = self.puts.remove(&put) {
+                    if let (Ok(report), Some(protection)) = (&mut result, storing.protection) {
+                        protection.update(self.client.transfer());
+                        report.stamp = report.stamp.max(protection.stamp());
+                    }
                     storing.reply.complete(result.map_err(ClientError::from));
                 }
             }

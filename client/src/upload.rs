@@ -82,6 +82,15 @@ impl Client {
         job: JobId,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Submission, Vec<String>), ClientError> {
+        self.protecting().store_draft(draft, job, progress)
+    }
+
+    fn store_draft(
+        &self,
+        draft: CheckedDraft,
+        job: JobId,
+        progress: &mut dyn FnMut(TreeProgress),
+    ) -> Result<(Submission, Vec<String>), ClientError> {
         let task_count = draft.task_count();
         let CheckedDraft { draft, lines, extras, .. } = draft;
         // Read the round before storing anything. A job without files skips the request.
@@ -116,11 +125,13 @@ impl Client {
         let description = JobDescription { runtime, inputs, lines, array, ..settings };
         let submission =
             self.submission_with(job, task_count, (description, &extras.options), script)?;
-        Ok((submission.with_files_of(stored_round), so_far.1))
+        let mut submission = submission.with_files_of(stored_round);
+        submission.stored_round = self.renewed(submission.stored_round);
+        Ok((submission, so_far.1))
     }
 
-    /// Uploads and submits a job. If that took so long that garbage collection may have deleted
-    /// some of the data, starts over. Blocks that are still stored are not sent again.
+    /// Uploads and submits a job. If this process was away so long that garbage collection may have
+    /// deleted some of the data, starts over. Blocks that are still stored are not sent again.
     pub fn upload_and_submit(
         &self,
         draft: &CheckedDraft,

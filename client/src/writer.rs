@@ -22,6 +22,8 @@ pub struct FileWriter {
     block: Vec<u8>,
     begun: VecDeque<PendingResult<PutReport>>,
     report: PutReport,
+    /// Protects the blocks from the first one on.
+    protecting: Option<Client>,
 }
 
 impl FileWriter {
@@ -54,6 +56,7 @@ impl FileWriter {
         client: &Client,
     ) -> Result<(Pointer, PutReport), ClientError> {
         self.send_block(client)?;
+        let client = self.protecting.as_ref().unwrap_or(client);
         for begun in self.begun {
             self.report.add(begun.wait()??);
         }
@@ -66,11 +69,13 @@ impl FileWriter {
                 client.begin_put(FilePlan { blocks, ..plan }, Box::new(Memory(Arc::from([]))));
             self.report.add(begun.wait()??);
         }
+        self.report.stamp = client.renewed(self.report.stamp);
         Ok((pointer, self.report))
     }
 
     /// Stores the current block as if it were a single-block file.
     fn send_block(&mut self, client: &Client) -> Result<(), ClientError> {
+        let client = self.protecting.get_or_insert_with(|| client.protecting());
         self.begun.push_back(client.begin_put_bytes(self.block.as_slice())?.1);
         self.block.clear();
         if self.begun.len() > IN_FLIGHT

@@ -57,7 +57,7 @@ use crate::messages::session::{
 use crate::messages::summary::{
     FailureList, FailureQuery, JobSearch, JobsFound, TaskMap, TaskMapQuery,
 };
-use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked};
+use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked, UploadHeld, UploadHold};
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull,
     SegmentCopy, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
@@ -149,7 +149,7 @@ catalogue! {
     0x27 node_forgotten             NodeForgotten            master   -> client;
     0x28 ring_change                RingChange               admin    -> master: Once => RingChanged;
     0x29 ring_changed               RingChanged              master   -> client;
-    0x2a ring_status_query          RingStatusQuery          client   -> master: Read => RingStatus;
+    0x2a ring_status_query          RingStatusQuery          reader   -> master: Read => RingStatus;
     0x2b ring_status                RingStatus               master   -> client;
     0x2c root_query                 RootQuery                reader   -> master: Read => RootList;
     0x2d root_list                  RootList                 master   -> client;
@@ -308,6 +308,9 @@ catalogue! {
     0xeb loss_give_up               LossGiveUp               admin    -> master: Again => Done;
     0xec loss_query                 LossQuery                client   -> master: Read => LossState;
     0xed loss_state                 LossState                master   -> client;
+    // Uploads in progress.
+    0xee upload_hold                UploadHold               reader   -> master: Read => UploadHeld;
+    0xef upload_held                UploadHeld               master   -> client;
     // Whole jobs and their parts.
     0xf0 part_query                 PartQuery                reader   -> master: Read => PartList;
     0xf1 part_list                  PartList                 master   -> client;

@@ -45,8 +45,10 @@ impl Files {
         work: impl FnOnce(&Client) -> Result<Pointer, ClientError> + Send + 'static,
     ) -> PyResult<(PointerTuple, u64)> {
         self.0.run(py, |client| {
+            let client = client.protecting();
             let round = client.sweep_round()?;
-            Ok((plain(work(client)?), round))
+            let stored = work(&client)?;
+            Ok((plain(stored), client.renewed(round)))
         })
     }
 }
@@ -58,9 +60,8 @@ impl Files {
         Files(connection.link.clone())
     }
 
-    fn writer(&self, py: Python<'_>) -> PyResult<Writer> {
-        let round = self.0.run(py, Client::sweep_round)?;
-        Ok(Writer { link: self.0.clone(), file: Arc::default(), round })
+    fn writer(&self) -> Writer {
+        Writer { link: self.0.clone(), file: Arc::default() }
     }
 
     fn put_folder(
@@ -226,7 +227,6 @@ impl Files {
 pub(crate) struct Writer {
     link: Link,
     file: Arc<Mutex<FileWriter>>,
-    round: u64,
 }
 
 #[pymethods]
@@ -240,7 +240,8 @@ impl Writer {
 
     fn finish(&self, py: Python<'_>) -> PyResult<(PointerTuple, u64)> {
         let file = std::mem::take(&mut *self.file.lock().unwrap_or_else(PoisonError::into_inner));
-        Ok((plain(self.link.run(py, |client| file.finish(client))?), self.round))
+        let (stored, report) = self.link.run(py, |client| file.finish_with_report(client))?;
+        Ok((plain(stored), report.stamp))
     }
 }
 

@@ -61,12 +61,12 @@ impl Disk {
     }
 
     fn write_touches(&mut self, touches: &[Touch]) -> Result<(), PutError> {
-        self.make_space(Purpose::Put)?;
+        self.make_space(Purpose::Stamp)?;
         let mut batch = self.batch();
         for touch in touches {
             batch.touch(touch.block, touch.stamp, touch.replica_count);
         }
-        self.append(batch, Purpose::Put)
+        self.append(batch, Purpose::Stamp)
     }
 
     /// Durably deletes blocks and returns how many of them were present. Works on a full disk.

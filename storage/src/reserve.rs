@@ -83,6 +83,7 @@ impl Reserve {
     pub(crate) fn give_up(&mut self, purpose: Purpose) -> bool {
         let kept = match purpose {
             Purpose::Put => self.wanted,
+            Purpose::Stamp => self.wanted - self.wanted / 4,
             Purpose::Delete => self.wanted / 2,
             Purpose::Compact => 0,
         };
@@ -100,6 +101,8 @@ impl Reserve {
 pub(crate) enum Purpose {
     /// Takes space for a long time, and may not use the reserve.
     Put,
+    /// Keeps the sweep that empties a full disk from taking an upload, and may use a quarter.
+    Stamp,
     /// Frees space eventually, and may use half of the reserve.
     Delete,
     /// Immediately frees as much space as it takes, and may use all of the reserve.

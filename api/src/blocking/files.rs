@@ -67,7 +67,7 @@ impl Cluster {
         let name = upload.name.as_deref();
         name.map(check_name).transpose()?;
         let Some(import) = upload.import()? else { return Ok(None) };
-        let mut transfers = Transfers::new(self, upload.replica_count, watcher);
+        let mut transfers = Transfers::new(self, self.client(), upload.replica_count, watcher);
         Ok(Some(transfers.import(&import, name)?.file.to_uuid()))
     }
 
@@ -86,7 +86,11 @@ impl Cluster {
         overwrites: bool,
         watcher: &mut dyn Watcher,
     ) -> Result<()> {
-        Ok(Transfers::new(self, 0, watcher).export(source, &S3Location::parse(url)?, overwrites)?)
+        Ok(Transfers::new(self, self.client(), 0, watcher).export(
+            source,
+            &S3Location::parse(url)?,
+            overwrites,
+        )?)
     }
 
     /// Fetches a file or folder to a local path. Returns remarks for people.

@@ -27,7 +27,7 @@ impl Cluster {
         };
         let (job, client) = (
             self.job_to_use(job)?.whole_job()?.summary()?,
-            self.client().with_replicas(replica_count),
+            self.client().with_replicas(replica_count).protecting(),
         );
         let (lineage, mut cut) = (client.lineage(job.job)?, CutStreams::default());
         let (pointer, round) = client.put_results_with(&lineage, &outputs.path, &mut cut)?;

@@ -65,6 +65,7 @@ impl Cluster {
         let differs = |error: &ClientError| error.code() == Some(ErrorCode::JobDiffers);
         let mut of_reuse = Vec::new();
         loop {
+            let client = client.protecting();
             let mut report = |so_far| progress(Transferred::of_folder(so_far));
             let (submission, remarks) =
                 client.upload_with_notes(draft.clone(), job, &mut report)?;
@@ -99,7 +100,7 @@ impl Cluster {
                 Err(error) if error.code() == Some(ErrorCode::UnknownType) => {
                     return Err(Error::from(error).with_hint("upgrade all masters to 0.4.0"));
                 }
-                // The upload took so long that some of it may have been deleted.
+                // This process was away so long that some of the upload may have been deleted.
                 Err(error) if error.is_lapsed() => {}
                 // Earlier releases left the replicas out of the description.
                 Err(error) if differs(&error) && draft.remove_replicas() => of_reuse.push(
@@ -240,7 +241,8 @@ impl Job {
     fn submit_retry(&self, retry: &Retry) -> Result<Option<Job>> {
         let job = retry.id.map_or_else(client::new_job_id, |it| Ok(JobId(it.as_u128())))?;
         // A repeated request must choose the same tasks.
-        let (client, whole) = (self.client(), self.whole()?.before(job));
+        let client = self.client().protecting();
+        let whole = self.whole()?.before(job);
         let mut draft = client.draft_retry(&whole, &|run| retry.selects(run), job)?;
         if draft.is_none() && self.name.is_none() && !retry.spares_done_tasks && whole.has_retries()
         {

@@ -54,11 +54,12 @@ impl CheckedCommand {
     ) -> Result<()> {
         let (replicas, priority) =
             (self.draft.settings().replica_count, self.draft.settings().priority);
+        let client = cluster.client().protecting();
         for (stand_in, import) in std::mem::take(&mut self.imports.wholes) {
             let file = match done.iter().find(|it| it.0 == import && it.1 == replicas) {
                 Some(known) => known.2,
                 None => {
-                    let mut transfers = Transfers::new(cluster, replicas, watcher);
+                    let mut transfers = Transfers::new(cluster, &client, replicas, watcher);
                     transfers.priority = priority;
                     let imported = transfers.import(&import, None);
                     imported.map_err(|it| Error::from(it).spelled(self.front_end))?.file
@@ -67,6 +68,8 @@ impl CheckedCommand {
             done.push((import, replicas, file));
             self.draft.rename_files(|it| Some(if it == stand_in { file } else { it }));
         }
-        self.store_rows(cluster, cluster.client(), watcher)
+        self.store_rows(cluster, &client, watcher)?;
+        self.imports.protecting.get_or_insert(client.into());
+        Ok(())
     }
 }

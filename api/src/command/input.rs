@@ -201,6 +201,8 @@ pub(crate) enum Cell {
 pub(crate) struct Imports {
     pub(super) wholes: Vec<(FileId, Import)>,
     pub(crate) of_rows: Vec<RowInput>,
+    /// Keeps the finished imports on storage while the rest of the flow is uploaded.
+    pub(super) protecting: Option<std::sync::Arc<client::Client>>,
 }
 
 impl Imports {

@@ -132,7 +132,8 @@ impl RowInput {
             _ => None,
         });
         let (indexes, urls): (Vec<u64>, Vec<&Location>) = urls.unzip();
-        let mut transfers = Transfers::new(cluster, draft.settings().replica_count, watcher);
+        let mut transfers =
+            Transfers::new(cluster, client, draft.settings().replica_count, watcher);
         transfers.priority = draft.settings().priority;
         let row_of = |at: usize| format!("the input {:?} of row {}", self.name, indexes[at] + 1);
         let mut imported = transfers.import_each(&urls, &row_of)?.into_iter();

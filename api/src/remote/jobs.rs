@@ -151,10 +151,11 @@ impl Started<'_> {
 impl<'a> Transfers<'a> {
     pub(crate) fn new(
         cluster: &'a Cluster,
+        client: &Client,
         replica_count: u8,
         watcher: &'a mut dyn Watcher,
     ) -> Self {
-        let client = cluster.client().with_replicas(replica_count);
+        let client = client.with_replicas(replica_count).protecting();
         Transfers {
             cluster,
             client,

@@ -15,6 +15,8 @@ mod gets;
 mod ids;
 mod nodes;
 mod pace;
+mod protection_state;
+mod protections;
 mod put_state;
 mod puts;
 mod referrals;
@@ -40,9 +42,11 @@ use self::error::TRANSFERS;
 pub use self::error::TransferError;
 use self::get_state::Gets;
 use self::get_state::Sharing;
+pub(crate) use self::ids::ProtectionId;
 use self::ids::{BlockKey, FetchKey};
 pub use self::ids::{GetId, PutId};
 use self::nodes::{NodeRequest, Nodes};
+use self::protection_state::Protections;
 use self::put_state::Puts;
 pub use self::put_state::{PutReport, PutTerms, SourceBlock};
 use super::registers::Registers;
@@ -128,6 +132,7 @@ pub struct Transfer {
     view: RingView,
     nodes: Nodes,
     puts: Puts,
+    protections: Protections,
     gets: Gets,
     registers: Registers,
     outputs: VecDeque<Output>,
@@ -162,6 +167,7 @@ impl Transfer {
             view: RingView::new(),
             nodes: Nodes::new(links),
             puts: Puts::default(),
+            protections: Protections::default(),
             gets: Gets::default(),
             registers: Registers::default(),
             outputs: VecDeque::new(),
@@ -502,6 +508,7 @@ impl Transfer {
 
     /// Starts all work that can start, and appends the resulting effects.
     fn advance<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
+        self.start_renewals();
         self.start_puts(now);
         self.start_gets(now);
         self.send_registers(now);

@@ -67,7 +67,7 @@ struct InFlightFile {
 }
 
 pub(super) struct TreeUpload<'a> {
-    client: &'a Client,
+    client: Client,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
     report: PutReport,
@@ -109,11 +109,11 @@ impl Visitor for TreeUpload<'_> {
 
 impl<'a> TreeUpload<'a> {
     pub(super) fn new(
-        client: &'a Client,
+        client: &Client,
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> TreeUpload<'a> {
         let (so_far, report) = (TreeProgress::default(), PutReport::default());
-        TreeUpload { client, progress, so_far, report, window: Window::new() }
+        TreeUpload { client: client.protecting(), progress, so_far, report, window: Window::new() }
     }
 
     /// Stores the root folder, and waits for all files. `path` is for error messages.
@@ -121,6 +121,7 @@ impl<'a> TreeUpload<'a> {
         let encoded = root.encode().map_err(|it| ClientError::from(it).at(path))?;
         let (file, length) = self.tree_files(path, encoded)?;
         self.wait(true)?;
+        self.report.stamp = self.client.renewed(self.report.stamp);
         Ok(Stored { pointer: Pointer { is_tree: true, file, length }, report: self.report })
     }
 

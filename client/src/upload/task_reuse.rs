@@ -120,7 +120,8 @@ impl Client {
         runs: &[ReusedRun],
         oldest_us: u64,
     ) -> Result<(), ClientError> {
-        let submit = Request::Submit(submission);
+        let stored_round = self.renewed(submission.stored_round);
+        let submit = Request::Submit(Submission { stored_round, ..submission });
         let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
         let accepted = self.ask(&ReuseSubmit { oldest_us, ..ReuseSubmit::default() }, &parts);
         if accepted.as_ref().is_err_and(ClientError::is_lapsed) {

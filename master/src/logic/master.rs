@@ -23,6 +23,7 @@ use super::memory::reply_target::ReplyTarget;
 use super::memory::segment_copies::SegmentCopies;
 use super::memory::storage_watch::StorageWatch;
 use super::memory::unresponsive::UnresponsiveWorkers;
+use super::memory::upload_holds::UploadHolds;
 use super::memory::windows::Windows;
 use super::replicated::cluster::{Cluster, FORMAT};
 use super::replicated::commands::Command;
@@ -68,6 +69,7 @@ pub struct Master {
     pub(super) retention_due: Instant,
     /// True while a garbage collection entry is in flight.
     pub(super) is_collecting: bool,
+    pub(super) upload_holds: UploadHolds,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
     pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
     /// The roots that are being served.
@@ -151,6 +153,7 @@ impl Master {
             is_retaining: false,
             retention_due: Instant(0),
             is_collecting: false,
+            upload_holds: UploadHolds::default(),
             keeper_lists: BTreeMap::new(),
             roots: None,
             running: Running::default(),

@@ -1,5 +1,5 @@
 //! Garbage collection messages, between the masters and the worker that computes a round's live
-//! set.
+//! set, or a writer whose upload must outlast the rounds.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
@@ -81,6 +81,27 @@ message! {
     /// Answers `sweep_mark`.
     SweepMarked {
         /// Log index of the entry.
+        index: u64,
+    }
+}
+
+message! {
+    /// Tells the leader that an upload is in progress. The leader delays the round that would delete
+    /// its blocks until the writer has stamped them again. Answered by `upload_held`.
+    UploadHold {
+        /// The lowest stamp of the sender's blocks that nothing refers to yet; 0 ends the hold.
+        stored_round: u64,
+    }
+}
+
+message! {
+    /// Answers `upload_hold`.
+    UploadHeld {
+        /// The current garbage collection round.
+        sweep_round: u64,
+        /// The time after which the writer must send its next `upload_hold`, in microseconds.
+        interval_us: u64,
+        /// The master's applied index.
         index: u64,
     }
 }

@@ -81,7 +81,9 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
 
 #[test]
 fn commands_flags_and_json_fields_of_every_release_are_still_there() {
-    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table", "--image", "--checkpoint"]) {
+    for (format, newest_flag) in
+        RELEASED.into_iter().zip(["--array", "--table", "--image", "--checkpoint"])
+    {
         let released = flags_and_fields(interfaces(format).path());
         let flag = format!("$ remuda submit --help {newest_flag}");
         assert!(released.contains(&flag) && released.len() > 400, "{released:?}");

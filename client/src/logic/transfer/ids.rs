@@ -8,6 +8,10 @@ pub struct PutId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GetId(pub u64);
 
+/// The ID of a set of blocks that garbage collection must spare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ProtectionId(pub(crate) u64);
+
 /// A block of a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct BlockKey {

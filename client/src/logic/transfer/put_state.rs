@@ -6,7 +6,7 @@ use proto::ids::{BlockId, NodeId, RequestId};
 use proto::status::BlockKind;
 use proto::time::Instant;
 
-use super::ids::{BlockKey, PutId};
+use super::ids::{BlockKey, ProtectionId, PutId};
 
 /// A block to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,8 @@ impl PutReport {
     }
 }
 
-/// The maximum number of blocks that are being queried or sent, over all puts.
+/// The maximum number of blocks that are being queried or sent, over all puts. Renewals may add
+/// as many again.
 pub(super) const ACTIVE_BLOCKS: usize = 16_384;
 
 /// The state of a block at one node that should hold it.
@@ -145,6 +146,7 @@ pub(super) struct Put {
     pub(super) doubles: BTreeSet<usize>,
     pub(super) unfinished: usize,
     pub(super) report: PutReport,
+    pub(super) protection: Option<ProtectionId>,
 }
 
 /// The puts in progress.
@@ -187,6 +189,6 @@ impl Puts {
         for put in self.puts.values() {
             assert!(put.unfinished > 0, "a finished put is kept");
         }
-        assert!(self.active.len() <= ACTIVE_BLOCKS, "too many blocks at a time");
+        assert!(self.active.len() <= 2 * ACTIVE_BLOCKS, "too many blocks at a time");
     }
 }

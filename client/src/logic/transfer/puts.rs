@@ -15,6 +15,7 @@ use proto::wire::{WireUuid, bytes_of};
 
 use super::ids::{BlockKey, PutId};
 use super::nodes::NodeRequest;
+use super::protection_state::Group;
 use super::put_state::{
     ACTIVE_BLOCKS, ActiveBlock, Put, PutReport, PutTerms, ReplicaState, ReplicaTarget, SourceBlock,
 };
@@ -50,13 +51,17 @@ impl Transfer {
             return;
         }
         let unfinished = blocks.len() - doubles.len();
-        self.puts.puts.insert(put, Put { blocks, terms, next: 0, doubles, unfinished, report });
+        self.puts.puts.insert(
+            put,
+            Put { blocks, terms, next: 0, doubles, unfinished, report, protection: None },
+        );
         self.puts.unstarted.push_back(put);
     }
 
     pub(super) fn start_puts(&mut self, now: Instant) {
-        while self.puts.active.len() < ACTIVE_BLOCKS
-            && let Some(&id) = self.puts.unstarted.front()
+        while let Some(&id) = self.puts.unstarted.front()
+            && (self.puts.active.len() < ACTIVE_BLOCKS
+                || self.protections.renewals.contains_key(&id))
         {
             let Some(put) = self.puts.puts.get_mut(&id) else {
                 self.puts.unstarted.pop_front();
@@ -104,6 +109,7 @@ impl Transfer {
             return;
         };
         (block.replicas, block.is_short, block.disk_full) = (replicas, false, false);
+        block.stamp = None;
         block.spare = placement.candidates;
         if block.terms.is_only_found
             && let Some(places) = self.view.places(block.source.block)
@@ -176,7 +182,7 @@ impl Transfer {
                 return;
             };
             if block.count(|state| state == ReplicaState::Durable) >= block.replicas {
-                self.finish_block(key);
+                self.finish_block(now, key);
                 return;
             }
             if block.count(|state| state != ReplicaState::Failed) >= block.replicas {
@@ -247,7 +253,7 @@ impl Transfer {
             && block.count(|state| state == ReplicaState::Asked) == 0
         {
             if block.count(|state| state == ReplicaState::Durable) > 0 {
-                self.finish_block(key);
+                return self.finish_block(now, key);
             } else if let Some(spare) = block.spare.pop() {
                 self.add_place(now, key, spare, NodeId::default());
             } else {
@@ -305,7 +311,13 @@ impl Transfer {
         }
     }
 
-    fn finish_block(&mut self, key: BlockKey) {
+    fn finish_block(&mut self, now: Instant, key: BlockKey) {
+        let protection = self.puts.puts.get(&key.put).and_then(|put| put.protection);
+        let stamp = self.puts.active.get(&key).and_then(|block| block.stamp).unwrap_or(0);
+        if protection.is_some() && stamp < self.sweep_round {
+            // One replica may have waited for hours for the other, and no renewal has covered it.
+            return self.place_block(now, key);
+        }
         self.clear_places(key);
         let Some(block) = self.puts.active.remove(&key) else {
             return;
@@ -317,19 +329,30 @@ impl Transfer {
             put.report.present_count += 1;
             put.report.present_bytes += block.source.length;
         }
-        put.report.note_replicas(block.replicas, block.stamp.unwrap_or(0));
+        if let Some(protection) = protection {
+            let group = Group { stamp, replica_count: block.terms.replica_count };
+            self.protections.add(protection, group, block.source.block);
+        }
+        put.report.note_replicas(block.replicas, stamp);
         put.unfinished -= 1;
         if put.unfinished == 0 {
             let result = Ok(put.report);
             self.puts.puts.remove(&key.put);
-            self.outputs.push_back(Output::Stored { put: key.put, result });
+            self.report_put(key.put, result);
         }
     }
 
     fn fail_put(&mut self, put: PutId, error: TransferError) {
         if self.puts.puts.contains_key(&put) {
             self.forget_put(put);
-            self.outputs.push_back(Output::Stored { put, result: Err(error) });
+            self.report_put(put, Err(error));
+        }
+    }
+
+    fn report_put(&mut self, put: PutId, result: Result<PutReport, TransferError>) {
+        match self.protections.renewals.remove(&put) {
+            Some(renewal) => self.end_renewal(renewal, &result.map(|report| report.stamp)),
+            None => self.outputs.push_back(Output::Stored { put, result }),
         }
     }
 

@@ -17,4 +17,5 @@ pub(crate) mod reply_target;
 pub(crate) mod segment_copies;
 pub(crate) mod storage_watch;
 pub(crate) mod unresponsive;
+pub(crate) mod upload_holds;
 pub(crate) mod windows;

@@ -1,8 +1,11 @@
 //! Lets the leader begin the rounds of garbage collection, and the checks between them.
 
+use node::logic::network::Sender;
+use proto::messages::sweep::{UploadHeld, UploadHold};
+use proto::record::{Message, Record, RecordError, encode};
 use proto::time::{Duration, Instant};
 
-use crate::logic::effects::Effect;
+use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::ReplyTarget;
 use crate::logic::replicated::cluster::Cluster;
@@ -21,7 +24,7 @@ impl Master {
         let round = self.next_round().filter(|(_, due_us)| *due_us <= log_time_us);
         let command = if self.storage.take_new_damage() {
             Command::Damaged
-        } else if let Some((round, _)) = round.filter(|(round, _)| self.may_begin(*round)) {
+        } else if let Some((round, _)) = round.filter(|(round, _)| self.may_begin(now, *round)) {
             Command::Collection { round }
         } else if self.next_check_us().is_some_and(|due_us| due_us <= log_time_us) {
             Command::Check
@@ -38,7 +41,31 @@ impl Master {
         self.may_propose_upkeep().then_some(())?;
         let times = self.next_round().map(|it| it.1).into_iter().chain(self.next_check_us());
         let waits = times.map(|due_us| due_us.saturating_sub(self.log_time_us()));
-        waits.filter(|wait| *wait > 0).min().map(|wait| self.now + Duration::from_micros(wait))
+        let wait = waits.filter(|wait| *wait > 0).min();
+        let due = wait.map(|wait| self.now + Duration::from_micros(wait));
+        due.into_iter().chain(self.upload_holds.next_deadline(self.now)).min()
+    }
+
+    pub(crate) fn on_upload_hold(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let hold = record.read::<UploadHold>()?;
+        if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), UploadHold::TYPE, effects);
+            return Ok(());
+        }
+        let interval = self.upload_holds.hold(self.now, sender.node, hold.stored_round);
+        let held = UploadHeld {
+            sweep_round: self.cluster().collections.round(),
+            interval_us: interval.as_micros(),
+            index: self.cluster().applied.0,
+            ..UploadHeld::default()
+        };
+        send(sender.peer, record.request_id(), encode(&held, &[]), effects);
+        Ok(())
     }
 
     /// Before format 4, the masters cannot record that a live set is proven.
@@ -65,7 +92,7 @@ impl Master {
         } else if cluster.has_unproven_live_set() {
             0
         } else if let Some(count) = self.storage.unreadable_streak(collections.round()) {
-            // Rounds in quick succession would let every long upload lapse.
+            // Rounds in quick succession would let the long uploads of older clients lapse.
             (FIRST_BACKOFF_US << count.min(16)).min(period_us)
         } else if cluster.access.people.values().any(|it| it.byte_limit > 0) {
             // Only garbage collection counts the bytes of owners.
@@ -76,13 +103,16 @@ impl Master {
         Some((round, due_us.min(collections.begun_us.saturating_add(pause_us))))
     }
 
-    /// Returns true if no storage node still works on the previous round.
-    fn may_begin(&self, round: u64) -> bool {
+    /// Returns true if no storage node and no writer still works on the previous round.
+    fn may_begin(&mut self, now: Instant, round: u64) -> bool {
         let cluster = self.cluster();
         let last = cluster.collections.round();
-        round == last
-            || last == 1
+        if round == last {
+            return true;
+        }
+        let is_collected = last == 1
             || cluster.has_unproven_live_set()
-            || self.storage.is_collected(&cluster.rings, last)
+            || self.storage.is_collected(&cluster.rings, last);
+        is_collected && self.upload_holds.allow(now, round)
     }
 }
