@@ -32,6 +32,7 @@ mod report;
 mod ring;
 mod rows;
 mod secrets;
+mod shared_machines;
 mod status;
 mod storage;
 mod survey;

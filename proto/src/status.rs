@@ -510,6 +510,8 @@ wire_enum! {
         Scrub = 4 "scrub",
         /// Delete unused blocks now.
         Sweep = 5 "sweep",
+        /// Make each machine a zone.
+        Spread = 6 "spread",
     }
 }
 

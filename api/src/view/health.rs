@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::storage::free_on_disks;
 use super::survey::Survey;
 use super::words::{HealthState, Tier};
-use super::{losses, ring};
+use super::{losses, ring, shared_machines};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -370,6 +370,10 @@ fn storage(survey: &Survey) -> TierHealth {
         storage.say(&format!("blocks move to ring version {}", report.version));
     }
     ring::missed(report).iter().for_each(|missed| storage.degrade(missed));
+    let machines = survey.roster.nodes.iter().map(|node| (node.node, node.machine)).collect();
+    if let Some(exposure) = shared_machines::exposure(report, &machines) {
+        storage.degrade(exposure);
+    }
     let lacking = report.lacking_count();
     if lacking > 0 {
         storage.degrade(&format!("{lacking} blocks have fewer replicas than they should"));

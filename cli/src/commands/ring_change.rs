@@ -38,6 +38,7 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
             change_node(remove, &it.node, &it.waiting)
         }
         Ring::Rebalance(it) => change_all(order(RingAction::Rebalance), &it.waiting),
+        Ring::Spread(it) => change_all(order(RingAction::Spread), &it.waiting),
         Ring::Scrub(it) => change_all(order(RingAction::Scrub), &it.waiting),
         Ring::Sweep(it) => change_all(order(RingAction::Sweep), &it.waiting),
     }
@@ -69,7 +70,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
     note_missing(client)?;
     let moved = format_bytes(moved(&after).saturating_sub(moved(before)));
     output::print(&match action {
-        RingAction::Add | RingAction::Drain | RingAction::Remove => {
+        RingAction::Add | RingAction::Drain | RingAction::Remove | RingAction::Spread => {
             format!(
                 "all blocks and registers are in place for ring version {version}; \
                 {moved} moved\n"
@@ -97,6 +98,9 @@ fn effect(action: RingAction, node: &str, before: RingVersion, version: RingVers
     match action {
         RingAction::Rebalance => {
             "every storage node is checking the placement of its blocks".to_owned()
+        }
+        RingAction::Spread => {
+            "each machine is a zone, so the replicas of a block go to different machines".to_owned()
         }
         RingAction::Scrub => "every storage node checks the digests of its blocks".to_owned(),
         RingAction::Sweep => "finding and deleting unused data".to_owned(),

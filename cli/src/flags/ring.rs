@@ -33,6 +33,8 @@ pub(crate) enum Ring {
     Remove(RemoveNode),
     /// Make every storage node check now whether its blocks are on the right nodes
     Rebalance(Round),
+    /// Move replicas that share a machine apart, by making each machine a zone
+    Spread(Round),
     /// Make every storage node verify the digests of its blocks now
     Scrub(Round),
     /// Delete data now that no job and no name refers to

@@ -72,7 +72,7 @@ impl RingReport {
     pub fn is_done(&self, action: RingAction, version: RingVersion, asked: &RingReport) -> bool {
         let mut members = self.members().map(|it| &it.progress);
         match action {
-            RingAction::Add | RingAction::Drain | RingAction::Remove => {
+            RingAction::Add | RingAction::Drain | RingAction::Remove | RingAction::Spread => {
                 self.oldest >= version && self.register_parts == 0
             }
             RingAction::Rebalance => members.all(|it| it.pass_round >= asked.pass_round),

@@ -72,7 +72,7 @@ fn losses(
             is_hit(Role::Storage) && owners.iter().any(|nodes| nodes.iter().all(is_gone)),
             (
                 "all replicas of some files",
-                "run storage nodes on two machines, and give those of one machine the same `zone`",
+                "run storage nodes on two machines, and then `remuda ring spread`",
             ),
         ),
     ];

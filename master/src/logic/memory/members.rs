@@ -255,9 +255,9 @@ impl Members {
         effects.extend(self.link_to(to).map(|link| send(link, self.raft_message(to, content))));
     }
 
-    /// Sends a record to every master that reads this version's messages.
+    /// Sends a record to every master that reads the messages of format 4.
     pub(crate) fn broadcast(&self, record: &[u8], effects: &mut Vec<Effect>) {
-        let readers = self.addresses.keys().filter(|id| self.format_of(**id) >= FORMAT);
+        let readers = self.addresses.keys().filter(|id| self.format_of(**id) >= 4);
         let links = readers.filter_map(|id| self.link_to(*id));
         effects.extend(links.map(|link| send(link, record.to_vec())));
     }

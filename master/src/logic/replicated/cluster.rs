@@ -63,9 +63,9 @@ use super::submissions::{Submission, digest};
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
 
-/// The newest data format that this version reads. Formats 1 to 3 are released, in 0.1.0 to 0.3.0,
-/// and never change. Format 4 is open until the next release.
-pub const FORMAT: u32 = 4;
+/// The newest data format that this version reads. Formats 1 to 4 are released, in 0.1.0 to 0.4.0,
+/// and never change. Format 5 is open until the next release.
+pub const FORMAT: u32 = 5;
 
 /// The replicated state of the masters.
 ///

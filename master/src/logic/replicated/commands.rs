@@ -3,6 +3,7 @@
 //! A command contains all inputs of `apply`, which never reads a clock or the configuration.
 //! Commands are encoded as one version byte followed by postcard.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use node::logic::network::Introduction;
@@ -136,6 +137,8 @@ pub enum RingChange {
     Scrub,
     /// Starts garbage collection now.
     Collection,
+    /// Gives nodes other zones, all in one version of the ring. Since format 5.
+    Zones(BTreeMap<NodeId, String>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -157,6 +157,7 @@ impl Cluster {
                     RingChange::Remove { node } => (*node, "remove"),
                     RingChange::Rebalance => (NodeId(0), "rebalance"),
                     RingChange::Scrub => (NodeId(0), "scrub"),
+                    RingChange::Zones(_) => (NodeId(0), "spread"),
                     RingChange::Collection => (NodeId(0), "collect garbage"),
                 };
                 let order = format!("{order}{}", if *is_forced { " by force" } else { "" });

@@ -118,3 +118,10 @@ impl From<RecordError> for Output {
         Output::refused(ErrorCode::Malformed, error.to_string())
     }
 }
+
+/// Refuses a request that needs a newer data format. Uses `Busy`, because the upgrade entry may be
+/// in flight.
+pub(crate) fn needs_format(name: &str, format: u32) -> Output {
+    let text = format!("{name} needs data format {format}: upgrade and start every master");
+    Output::refused(ErrorCode::Busy, text)
+}

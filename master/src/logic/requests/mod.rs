@@ -21,3 +21,4 @@ mod roster_upkeep;
 mod routing;
 mod secret_requests;
 mod vetting;
+mod zones;

@@ -33,6 +33,7 @@ use super::explain;
 use super::query_context::{
     ANSWER_BYTES, ANSWER_RECORDS, Answer, QueryContext, job, limit, list_end, ranges_of,
 };
+use super::zones;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::job_status::job_status;
 use crate::logic::replicated::jobs::Job;
@@ -317,7 +318,13 @@ fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
         };
         // A user may have changed a storage node's zone since it registered.
         let zone = cluster.rings.standing(*id).map_or(&known.zone, |it| &it.place.zone);
-        let parts = [&known.address, &known.telemetry_address, zone, name, drain.unwrap_or("")];
+        let parts = [
+            &known.address,
+            &known.telemetry_address,
+            zones::shown(zone),
+            name,
+            drain.unwrap_or(""),
+        ];
         records.push(encode(&entry, &parts.map(str::as_bytes)));
     }
     listing(cluster, records)

@@ -18,12 +18,14 @@ use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
 use super::vetting::Hindrance;
+use super::zones;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingStorageReport, ReplyTarget};
 use crate::logic::replicated::commands;
 use crate::logic::replicated::commands::{ClientChange, Command};
 use crate::logic::replicated::output::Output;
+use crate::logic::replicated::output::needs_format;
 use crate::logic::replicated::ring::ShardMove;
 
 impl Master {
@@ -159,6 +161,19 @@ impl Master {
             RingAction::Rebalance => commands::RingChange::Rebalance,
             RingAction::Scrub => commands::RingChange::Scrub,
             RingAction::Sweep => commands::RingChange::Collection,
+            RingAction::Spread => {
+                let zones = match self.cluster().format {
+                    ..5 => Err(needs_format("ring spread", 5)),
+                    _ => zones::spread(self.cluster()),
+                };
+                match zones {
+                    Ok(zones) => commands::RingChange::Zones(zones),
+                    Err(refusal) => {
+                        self.refuse(sender, record, &refusal, effects);
+                        return Ok(());
+                    }
+                }
+            }
         };
         let is_forced = asked.is_forced == 1;
         if action == RingAction::Remove

@@ -28,6 +28,7 @@ use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
 use proto::wire::{WireUuid, items_of};
 
+use super::zones;
 use crate::logic::effects::Effect;
 use crate::logic::master::Master;
 use crate::logic::memory::frames;
@@ -41,6 +42,7 @@ use crate::logic::replicated::commands::{
 };
 use crate::logic::replicated::nodes::{Group, Node};
 use crate::logic::replicated::output::Output;
+use crate::logic::replicated::output::needs_format;
 use crate::logic::replicated::registration::Registration;
 use crate::logic::replicated::submissions::{Submission, canonical};
 use crate::logic::replicated::{commands, handlers};
@@ -340,6 +342,9 @@ impl Master {
             weight: register.weight,
             member: 0,
         };
+        if role == Role::Storage && registration.zone.is_empty() {
+            registration.zone = zones::default_zone(self.cluster(), &registration);
+        }
         if let Some(introduction) = &introduction
             && let Err(refusal) =
                 self.vet(&mut registration, introduction, register.write_count, effects)
@@ -572,13 +577,6 @@ pub(super) fn client_command(
         RequestKey { client: sender.node, request: record.request_id(), session_index },
         change,
     )
-}
-
-/// Refuses a request that needs a newer data format. Uses `Busy`, because the upgrade entry may be
-/// in flight.
-fn needs_format(name: &str, format: u32) -> Output {
-    let text = format!("{name} needs data format {format}: upgrade and start every master");
-    Output::refused(ErrorCode::Busy, text)
 }
 
 fn too_large(record: &Record<'_>, limit: usize) -> Output {

@@ -20,7 +20,7 @@ impl Rings {
     /// # Errors
     /// Returns the refusal to send to the user, and leaves the ring unchanged.
     pub(crate) fn change(&mut self, change: &RingChange, is_forced: bool) -> Result<(), Refusal> {
-        let standing = match change {
+        let mut standings = match change {
             RingChange::Rebalance => {
                 self.request_replica_check();
                 return Ok(());
@@ -32,17 +32,27 @@ impl Rings {
             // The caller handles garbage collection, which does not affect the ring.
             RingChange::Collection => return Ok(()),
             RingChange::Add { node, weight, zone } => {
-                self.added(*node, *weight, zone.as_deref())?
+                vec![self.added(*node, *weight, zone.as_deref())?]
             }
-            RingChange::Drain { node } => self.drained(*node)?,
-            RingChange::Remove { node } => self.removed(*node)?,
+            RingChange::Drain { node } => vec![self.drained(*node)?],
+            RingChange::Remove { node } => vec![self.removed(*node)?],
+            RingChange::Zones(zones) => {
+                let moved = zones.iter().filter_map(|(node, zone)| {
+                    let mut standing = self.standing(*node)?.clone();
+                    standing.place.zone.clone_from(zone);
+                    Some(standing)
+                });
+                moved.collect()
+            }
         };
-        let node = standing.place.node;
-        if self.standing(node) == Some(&standing) {
+        standings.retain(|standing| self.standing(standing.place.node) != Some(standing));
+        if standings.is_empty() {
             return Ok(());
         }
         self.check_space(is_forced)?;
-        self.standings.insert(node, standing);
+        for standing in standings {
+            self.standings.insert(standing.place.node, standing);
+        }
         self.announce(CHANGE_VERSIONS);
         self.settle();
         Ok(())
