@@ -15,6 +15,7 @@
 //! # }
 //! ```
 
+mod attempts;
 mod cluster;
 mod content;
 mod control;

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 /// The address of a file or folder in the cluster.
 ///
 /// Its text is that of the command line: `name:NAME[/PATH]`, `file:UUID[/PATH]`, or
-/// `job:JOB[/TASK[/PATH]]` for outputs.
+/// `job:JOB[/TASK[/PATH]]` for outputs. `TASK@N` selects one attempt, for reading and fetching.
 ///
 /// ```
 /// let source = remuda::Source::name("genome").join("chr1.fa");
@@ -122,6 +122,17 @@ impl Source {
         }
     }
 
+    /// Refuses the address of an attempt, for a use that takes only the results of done tasks.
+    pub(crate) fn refuse_attempt(&self) -> Result<()> {
+        match (&self.root, task_and_path(&self.path)) {
+            (Root::Job(_), Ok(Some(TaskPath { attempt: Some(_), .. }))) => {
+                Err(Error::invalid(format!("{self} is an attempt, and not a result"))
+                    .with_hint(format!("fetch it, and use the copy: remuda get {self}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the path as the client's messages and job descriptions have it.
     pub(crate) fn rooted_path(&self) -> Vec<u8> {
         if self.path.is_empty() { Vec::new() } else { [b"/", &self.path[..]].concat() }
@@ -147,13 +158,25 @@ impl fmt::Display for Source {
     }
 }
 
-/// Splits the path of a job's outputs into the task, if it names one, and the path within that task.
-pub(crate) fn task_and_path(path: &[u8]) -> Result<Option<(TaskIndex, &[u8])>> {
+/// The part of an address behind `job:JOB/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TaskPath<'a> {
+    pub(crate) task: TaskIndex,
+    /// The text behind `@`. It is empty in the address that lists the attempts.
+    pub(crate) attempt: Option<&'a [u8]>,
+    pub(crate) path: &'a [u8],
+}
+
+/// Splits the path of a job's outputs, if it names a task.
+pub(crate) fn task_and_path(path: &[u8]) -> Result<Option<TaskPath<'_>>> {
     let (task, path) = split_at(path, b'/');
+    let (task, attempt) = split_at(task, b'@');
     let task = String::from_utf8_lossy(task);
     match task.parse() {
-        _ if task.is_empty() => Ok(None),
-        Ok(task) => Ok(Some((TaskIndex(task), path.unwrap_or_default()))),
+        _ if task.is_empty() && attempt.is_none() => Ok(None),
+        Ok(task) => {
+            Ok(Some(TaskPath { task: TaskIndex(task), attempt, path: path.unwrap_or_default() }))
+        }
         Err(_) => Err(Error::invalid(format!("{task:?} is not a task index"))
             .with_hint("write job:JOB/TASK[/PATH] with the task's index, from 0 on")),
     }
@@ -184,7 +207,10 @@ mod tests {
         }
         let raw = Source::parse(OsStr::from_bytes(b"name:data/\xff")).unwrap();
         assert_eq!(raw.file_name(), OsStr::from_bytes(b"\xff"));
-        assert_eq!(task_and_path(b"3/a/b"), Ok(Some((TaskIndex(3), &b"a/b"[..]))));
+        assert_eq!(
+            task_and_path(b"3/a/b"),
+            Ok(Some(TaskPath { task: TaskIndex(3), attempt: None, path: b"a/b" }))
+        );
     }
 
     #[test]

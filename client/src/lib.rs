@@ -141,6 +141,8 @@ pub use crate::upload::{
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 #[doc(hidden)]
+pub use crate::whole::attempts::StoredAttempt;
+#[doc(hidden)]
 pub use crate::whole::old_workers::Doubt;
 pub use crate::whole::{checkpoint_version, program_in_place};
 pub use crate::writer::FileWriter;

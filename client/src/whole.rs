@@ -1,5 +1,6 @@
 //! Fetches whole jobs from the masters, and changes them. See `logic/whole.rs` for what they mean.
 
+pub(crate) mod attempts;
 mod details;
 mod notices;
 pub(crate) mod old_workers;

@@ -50,9 +50,9 @@ pub struct Keeper {
 /// The tasks whose outputs a job needs from a segment. The runs are sorted and disjoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SegmentUse {
-    /// All outputs of these tasks, which are done or have failed for good.
+    /// All outputs of these tasks.
     Outcomes(Vec<Range<u64>>),
-    /// The standard output and error of earlier attempts of these tasks.
+    /// The standard output and error of these tasks, for earlier attempts from before format 5.
     Streams(Range<u64>),
 }
 

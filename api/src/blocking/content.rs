@@ -23,6 +23,8 @@ pub struct Content {
     /// A length of `u64::MAX` is unknown.
     stored: OutputContent,
     cut: Option<String>,
+    /// Says which attempt this is, if the address leaves that open.
+    notes: Vec<String>,
 }
 
 /// # Streams
@@ -38,7 +40,7 @@ impl Cluster {
         // The exit codes of `remuda cat` are released.
         let content = self.content(source, ErrorKind::Other)?;
         content.read_into(0..u64::MAX, target)?;
-        Ok(content.cut.into_iter().collect())
+        Ok(content.cut.into_iter().chain(content.notes).collect())
     }
 
     /// Stores all that `from` gives as a file, and points a name at it. After an error, the name is
@@ -74,10 +76,11 @@ impl Cluster {
 
     /// `kind` is that of the error for a folder or a link.
     fn content(&self, source: &Source, kind: ErrorKind) -> Result<Content> {
+        let mut notes = Vec::new();
         let (stored, cut) = if let Root::Job(job) = &source.root {
-            let job = self.job(job)?.whole()?;
-            let found = task_and_path(&source.path)?
-                .map(|(task, path)| self.client().output_in(&job, task, path));
+            let job = self.job(job)?;
+
+            let found = task_and_path(&source.path)?.map(|place| job.output_at(place, &mut notes));
             let Some(OutputAt::One(output)) = found.transpose()? else {
                 return Err(Error::invalid("the outputs of a task are a folder")
                     .with_hint("print a file of it: remuda cat job:JOB/TASK/stdout"));
@@ -101,7 +104,7 @@ impl Cluster {
                 Resolved::Link(target) => return Err(is_link(kind, &target)),
             }
         };
-        Ok(Content { cluster: self.clone(), stored, cut })
+        Ok(Content { cluster: self.clone(), stored, cut, notes })
     }
 }
 

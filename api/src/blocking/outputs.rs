@@ -22,6 +22,7 @@ impl Cluster {
     /// Stores the outputs of a job's done tasks under a name, so that they outlive the job.
     pub fn keep(&self, outputs: &Source, name: &str, replica_count: u8) -> Result<Stored> {
         check_name(name)?;
+        outputs.refuse_attempt()?;
         let Root::Job(job) = &outputs.root else {
             return Err(Error::invalid(format!("{outputs} is not the output of a job")));
         };
@@ -56,6 +57,7 @@ impl Cluster {
         gather: impl FnOnce(JobId, &[u8]) -> std::result::Result<(Pointer, Option<String>), E>,
     ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
+        source.refuse_attempt()?;
         let job = self.job_to_use(job)?.whole_job()?.summary()?;
         let (pointer, cut) = gather(job.job, &source.path)?;
         Ok((self.client().resolve(pointer, b"").map_err(Error::from)?, incomplete(&job, cut)))
@@ -75,8 +77,9 @@ impl Job {
         to: &Path,
         progress: &mut dyn FnMut(Transferred),
     ) -> Result<Notes> {
-        let (client, whole) = (self.cluster.with_umask(), self.whole()?);
-        let Some((task, path)) = task_and_path(path)? else {
+        let client = self.cluster.with_umask();
+        let Some(place) = task_and_path(path)? else {
+            let whole = self.whole()?;
             let job = whole.summary();
             refuse_used(to)?;
             let mut report = |it| progress(Transferred::of_folder(it));
@@ -94,13 +97,14 @@ impl Job {
                 empty,
             ));
         };
-        let output = match client.output_in(&whole, task, path)? {
+        let mut notes = Vec::from_iter(self.part_note()?);
+        let output = match self.output_at(place, &mut notes)? {
             OutputAt::One(output) => output,
             OutputAt::Folder(outputs) => {
                 refuse_used(to)?;
                 client.get_outputs(&outputs, to, &mut |it| progress(Transferred::of_folder(it)))?;
-                let empty = path.is_empty().then(|| no_files(to, 0)).flatten();
-                return Ok(remarks(outputs.iter().filter_map(cut).chain(self.part_note()?), empty));
+                let empty = place.path.is_empty().then(|| no_files(to, 0)).flatten();
+                return Ok(remarks(outputs.iter().filter_map(cut).chain(notes), empty));
             }
         };
         match &output.content {
@@ -116,14 +120,21 @@ impl Job {
             }
             _ => client.get_output(&output, to, &mut |it| progress(Transferred::of_file(it)))?,
         }
-        Ok(remarks(cut(&output).into_iter().chain(self.part_note()?), None))
+        Ok(remarks(cut(&output).into_iter().chain(notes), None))
     }
 
     pub(super) fn list(&self, path: &[u8]) -> Result<Vec<Entry>> {
-        let Some((task, path)) = task_and_path(path)? else {
+        let Some(place) = task_and_path(path)? else {
             return Ok(self.output_sizes()?.iter().map(|it| Entry::of_task(it.task)).collect());
         };
-        let mut outputs = match self.client().output_in(&self.whole()?, task, path)? {
+        if place.attempt == Some(b"") && place.path.is_empty() {
+            let attempts = self.client().stored_attempts(&self.whole()?, place.task)?;
+            return Ok(attempts
+                .iter()
+                .map(|attempt| Entry::of_attempt(place.task.0, &attempt.label))
+                .collect());
+        }
+        let mut outputs = match self.output_at(place, &mut Vec::new())? {
             OutputAt::Folder(outputs) => outputs,
             OutputAt::One(output) => vec![output],
         };

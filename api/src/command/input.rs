@@ -165,6 +165,7 @@ impl Input {
                     Root::Name(name) => (InputFrom::Name { name: name.clone(), path }, entry),
                     Root::File(file) => (InputFrom::File { file: *file, path }, entry),
                     Root::Job(job) => {
+                        source.refuse_attempt()?;
                         return results(name.clone(), job, text(source.path.clone())?);
                     }
                 }

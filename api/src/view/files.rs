@@ -82,6 +82,10 @@ impl Entry {
         Entry::new(task.to_string().as_bytes(), EntryKind::Folder)
     }
 
+    pub(crate) fn of_attempt(task: u64, label: &str) -> Entry {
+        Entry::new(format!("{task}@{label}").as_bytes(), EntryKind::Folder)
+    }
+
     pub(crate) fn of_resolved(name: &OsStr, found: &Resolved) -> Vec<Entry> {
         let of = |kind| Entry::new(name.as_encoded_bytes(), kind);
         match found {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
+use client::StoredAttempt;
 use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
@@ -124,6 +125,14 @@ fn show_attempts(
     let (job, position) = whole.locate(task.0);
     if job != whole.id() {
         note(&format!("these are the attempts in the retry {job}"));
+    }
+    let stored = client.stored_attempts(whole, task).or_fail()?;
+    let hidden = stored.iter().filter(|stored| stored.part != job);
+    for StoredAttempt { label, .. } in hidden {
+        note(&format!(
+            "another run has left its files and logs: remuda ls job:{}/{task}@{label}",
+            whole.id()
+        ));
     }
     let run = client.outcomes(job, position.0, 1).or_fail()?.items.pop();
     let attempts = client.other_attempts(job, position.0..position.0 + 1).or_fail()?;

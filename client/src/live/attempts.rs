@@ -72,14 +72,19 @@ impl Client {
 
     /// Returns the standard output and standard error of an attempt.
     pub fn attempt_streams(&self, attempt: &Attempt) -> Result<Vec<Output>, ClientError> {
+        let mut outputs = self.attempt_outputs(attempt)?;
+        outputs.retain(|output| matches!(output.kind, OutputKind::Stdout | OutputKind::Stderr));
+        Ok(outputs)
+    }
+
+    /// Returns all outputs of an attempt, as its segment lists them.
+    pub(crate) fn attempt_outputs(&self, attempt: &Attempt) -> Result<Vec<Output>, ClientError> {
         let bytes = self.get_bytes(attempt.segment)?;
         let segment = Segment::open(&bytes)?;
         let sections = segment.sections().iter().filter(|it| it.job == attempt.job);
         let outputs = sections
             .flat_map(|it| it.outputs_of(attempt.task))
             .filter(|it| it.attempt == attempt.attempt);
-        let streams =
-            outputs.filter(|it| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr));
-        Ok(streams.map(|it| owned_output(&it)).collect())
+        Ok(outputs.map(|it| owned_output(&it)).collect())
     }
 }

@@ -90,6 +90,11 @@ impl Part {
         self.numbering.number(task).unwrap_or(task)
     }
 
+    /// Returns its own task with this number in the whole, if it has one.
+    pub(crate) fn position(&self, number: u64) -> Option<u64> {
+        self.numbering.position(number)
+    }
+
     /// Returns its outcomes of one rank.
     fn ranked(&self, rank: Rank) -> Vec<OutcomeRun> {
         let pieces = |run: &OutcomeRun| {

@@ -20,4 +20,19 @@ pub(crate) struct Log {
     pub(crate) exit_code: i32,
     pub(crate) cause: Cause,
     pub(crate) segment: FileId,
+    /// False for a log from before format 5. Sweeps have kept only its streams.
+    #[serde(skip)]
+    pub(crate) keeps_files: bool,
+}
+
+/// Names one log in a snapshot.
+pub(crate) type LogKey = (JobId, (u64, u64));
+
+/// Returns the logs that keep their files.
+pub(crate) fn with_files(all: &AttemptLogs) -> Vec<LogKey> {
+    let mut keys = Vec::new();
+    for (job, logs) in all {
+        keys.extend(logs.iter().filter(|(_, log)| log.keeps_files).map(|(key, _)| (*job, *key)));
+    }
+    keys
 }

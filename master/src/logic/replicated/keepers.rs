@@ -44,8 +44,15 @@ impl Cluster {
         let outcomes =
             job.segments.iter().map(|it| (it.file, SegmentUse::Outcomes(it.tasks.clone())));
         let logs = self.attempt_logs.get(&id).into_iter().flatten();
-        let logs =
-            logs.map(|((first, _), log)| (log.segment, SegmentUse::Streams(*first..log.end)));
+        let logs = logs.map(|((first, _), log)| {
+            let tasks = *first..log.end;
+            let used = if log.keeps_files {
+                SegmentUse::Outcomes(vec![tasks])
+            } else {
+                SegmentUse::Streams(tasks)
+            };
+            (log.segment, used)
+        });
         let [checkpoints, mut replaced] = self.checkpoint_trees(id, job);
         replaced.extend(self.backups.replaced.get(&id).into_iter().flatten());
         Keeper {

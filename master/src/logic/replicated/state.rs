@@ -18,7 +18,7 @@ use proto::status::ErrorCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::attempt_logs::Log;
+use super::attempt_logs::{Log, LogKey, with_files};
 use super::cluster::{Cluster, FORMAT};
 use super::commands::{ClientChange, Command};
 use super::jobs::Added;
@@ -93,6 +93,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.reuses, &mut bytes, &mut end);
         write_piece(&snapshot.cancellations, &mut bytes, &mut end);
         write_piece(&snapshot.checkpoints, &mut bytes, &mut end);
+        write_piece(&with_files(&snapshot.attempt_logs), &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -124,6 +125,13 @@ impl StateMachine for Cluster {
         cluster.cancellations =
             read_piece::<Vec<(LogIndex, (JobId, Range<u64>))>>(&mut bytes)?.into_iter().collect();
         cluster.checkpoints = read_piece(&mut bytes)?;
+        for (job, key) in read_piece::<Vec<LogKey>>(&mut bytes)? {
+            if let Some(log) =
+                cluster.attempt_logs.get_mut(&job).and_then(|logs| logs.get_mut(&key))
+            {
+                log.keeps_files = true;
+            }
+        }
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

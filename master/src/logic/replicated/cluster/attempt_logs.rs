@@ -29,7 +29,11 @@ impl Cluster {
         let logs = self.attempt_logs.entry(run.job).or_default();
         let ReportedRun { state, exit_code, cause, segment, .. } = *run;
         let key = (tasks.start, run.attempt);
-        logs.insert(key, Log { end: tasks.end, number, state, exit_code, cause, segment });
+        let keeps_files = self.format >= 5;
+        logs.insert(
+            key,
+            Log { end: tasks.end, number, state, exit_code, cause, segment, keeps_files },
+        );
         let of_task = logs.range((tasks.start, 0)..=(tasks.start, u64::MAX)).rev();
         let surplus = of_task.map(|(key, _)| *key).nth(PER_TASK);
         if let Some(key) = surplus.or((logs.len() > PER_JOB).then_some(key)) {
