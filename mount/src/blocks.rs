@@ -14,15 +14,18 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use node::clock::Clock;
 use proto::digest::verify;
+use proto::ids::BlockId;
+use proto::time::Instant;
 
 use crate::cache::Cache;
 use crate::counters::MountCounters;
 use crate::logic::disk::{BlockFile, BlockName, CacheLocation, DiskIndex, SHARED_BYTES};
 use crate::logic::lru::Lru;
 use crate::refusal::Refusal;
-use crate::remote_store::{RemoteError, RemoteStore};
-use crate::thread_pool::{ThreadPool, Timeliness};
+use crate::remote_store::{Lengths, RemoteError, RemoteStore};
+use crate::thread_pool::{LONGEST_WAIT, ThreadPool, Timeliness};
 
 /// The size of the memory cache, which holds blocks being read and blocks that the disk could not
 /// take. 16 full blocks is an estimate.
@@ -48,6 +51,25 @@ const ADOPTED_PART: u64 = 8;
 
 type Callback = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
+/// A block to fetch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WantedBlock {
+    name: BlockName,
+    length: Option<u64>,
+}
+
+impl WantedBlock {
+    pub(crate) fn content(block: BlockId, length: u64) -> WantedBlock {
+        WantedBlock { name: BlockName::content(block), length: Some(length) }
+    }
+}
+
+impl From<BlockName> for WantedBlock {
+    fn from(name: BlockName) -> WantedBlock {
+        WantedBlock { name, length: None }
+    }
+}
+
 /// The progress of a block's fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FetchState {
@@ -65,11 +87,14 @@ struct PendingFetch {
     /// The callbacks of the waiting readers; empty for read-ahead.
     then: Vec<Callback>,
     stage: FetchState,
+    length: Option<u64>,
 }
 
 struct State {
     wanted: BTreeMap<BlockName, PendingFetch>,
     waiting_count: usize,
+    /// The time at which storage last delivered a block.
+    last_arrival: Instant,
     recent: Lru<BlockName, Bytes>,
     on_disk: DiskIndex,
     /// The blocks that were not written to disk, because they are at hand.
@@ -103,6 +128,7 @@ pub(crate) struct Blocks {
     origin: Arc<dyn RemoteStore>,
     workers: ThreadPool,
     counters: Counters,
+    clock: Clock,
 }
 
 impl Blocks {
@@ -122,13 +148,14 @@ impl Blocks {
         let state = State {
             wanted: BTreeMap::new(),
             waiting_count: 0,
+            last_arrival: Instant(0),
             recent: Lru::new(RECENT_BYTES),
             on_disk,
             passed: Lru::new(PASSED_BLOCKS),
             adopted: Lru::new(limit / ADOPTED_PART),
         };
         let counters = Counters::default();
-        Blocks { state: Mutex::new(state), cache, origin, workers, counters }
+        Blocks { state: Mutex::new(state), cache, origin, workers, counters, clock: Clock::start() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -208,9 +235,10 @@ impl Blocks {
     /// thread.
     pub(crate) fn fetch(
         self: &Arc<Blocks>,
-        name: BlockName,
+        block: impl Into<WantedBlock>,
         then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
     ) {
+        let WantedBlock { name, length } = block.into();
         let mut state = self.state();
         if let Some(content) = state.recent.get(&name).map(|content| content.clone()) {
             drop(state);
@@ -223,6 +251,7 @@ impl Blocks {
         }
         state.waiting_count += 1;
         let wanted = state.wanted.entry(name).or_default();
+        wanted.length = wanted.length.or(length);
         wanted.then.push(Box::new(then));
         if wanted.stage == FetchState::Ahead {
             wanted.stage = FetchState::Queued;
@@ -250,14 +279,18 @@ impl Blocks {
     }
 
     /// Starts fetching blocks that the caller is about to read, in as few requests as possible.
-    pub(crate) fn fetch_together(self: &Arc<Blocks>, names: impl IntoIterator<Item = BlockName>) {
+    pub(crate) fn fetch_together(
+        self: &Arc<Blocks>,
+        blocks: impl IntoIterator<Item: Into<WantedBlock>>,
+    ) {
         let mut state = self.state();
         let mut lacking: Vec<BlockName> = Vec::new();
-        for name in names {
+        for WantedBlock { name, length } in blocks.into_iter().map(Into::into) {
             if state.is_ready(name) {
                 continue;
             }
             let wanted = state.wanted.entry(name).or_default();
+            wanted.length = wanted.length.or(length);
             if wanted.stage == FetchState::Ahead {
                 wanted.stage = FetchState::Queued;
                 lacking.push(name);
@@ -278,9 +311,12 @@ impl Blocks {
     }
 
     /// Fetches a whole block and waits for it. Do not call this on a fetch thread.
-    pub(crate) fn fetch_and_wait(self: &Arc<Blocks>, name: BlockName) -> Result<Bytes, Refusal> {
+    pub(crate) fn fetch_and_wait(
+        self: &Arc<Blocks>,
+        block: impl Into<WantedBlock>,
+    ) -> Result<Bytes, Refusal> {
         let (sender, content) = channel();
-        self.fetch(name, move |fetched| {
+        self.fetch(block, move |fetched| {
             // The receiver is gone only if the process is exiting.
             let _ = sender.send(fetched);
         });
@@ -288,13 +324,16 @@ impl Blocks {
     }
 
     /// Fetches or verifies, at low priority, blocks that will probably be read.
-    pub(crate) fn fetch_ahead(self: &Arc<Blocks>, names: impl IntoIterator<Item = BlockName>) {
+    pub(crate) fn fetch_ahead(
+        self: &Arc<Blocks>,
+        blocks: impl IntoIterator<Item: Into<WantedBlock>>,
+    ) {
         let mut state = self.state();
         let mut lacking: Vec<BlockName> = Vec::new();
-        for name in names {
+        for WantedBlock { name, length } in blocks.into_iter().map(Into::into) {
             if !state.is_ready(name) && !state.wanted.contains_key(&name) {
                 // Readers that arrive meanwhile wait for this fetch.
-                state.wanted.insert(name, PendingFetch::default());
+                state.wanted.insert(name, PendingFetch { length, ..PendingFetch::default() });
                 lacking.push(name);
             }
         }
@@ -332,17 +371,21 @@ impl Blocks {
     /// Fetches blocks and answers their waiting readers, even if the fetch panics.
     fn bring(&self, mut names: Vec<BlockName>, begun: Timeliness) {
         let mut state = self.state();
+        let mut lengths = Lengths::new();
         names.retain(|name| match state.wanted.get_mut(name) {
             Some(wanted) if wanted.stage != FetchState::Begun => {
                 wanted.stage = FetchState::Begun;
+                lengths.extend(wanted.length.map(|length| (*name, length)));
                 true
             }
             // Another thread is fetching the block or already has.
             _ => false,
         });
+        // While blocks arrive, storage is only slow.
+        let is_stalled = self.clock.now().since(state.last_arrival) > LONGEST_WAIT;
         drop(state);
         let refuse = |name: &BlockName| self.answer(*name, &Err(Refusal::Unavailable));
-        if begun == Timeliness::Late {
+        if begun == Timeliness::Late && is_stalled {
             for name in &names {
                 tracing::warn!(block = %name.block, "a block cannot be read: others took too long");
                 refuse(name);
@@ -352,7 +395,7 @@ impl Blocks {
         let mut left: BTreeSet<BlockName> = names.iter().copied().collect();
         let mut new = Vec::new();
         let brought = catch_unwind(AssertUnwindSafe(|| {
-            self.obtain(&names, &mut |name, content, is_new| {
+            self.obtain(&names, &lengths, &mut |name, content, is_new| {
                 left.remove(&name);
                 self.answer(name, &content);
                 new.extend(content.ok().filter(|_| is_new).map(|content| (name, content)));
@@ -384,6 +427,7 @@ impl Blocks {
     fn obtain(
         &self,
         names: &[BlockName],
+        lengths: &Lengths,
         give: &mut dyn FnMut(BlockName, Result<Bytes, Refusal>, bool),
     ) {
         let mut lacking = Vec::new();
@@ -394,8 +438,9 @@ impl Blocks {
                 None => lacking.push(name),
             }
         }
-        self.origin.blocks(&lacking, &mut |name, fetched| match fetched {
+        self.origin.blocks(&lacking, lengths, &mut |name, fetched| match fetched {
             Ok(content) => {
+                self.state().last_arrival = self.clock.now();
                 self.counters.fetched.fetch_add(1, Ordering::Relaxed);
                 self.counters.fetched_bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
                 give(name, Ok(content), true);

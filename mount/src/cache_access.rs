@@ -8,6 +8,7 @@ use proto::ids::{BlockId, FileId};
 use proto::limits::BLOCK_BYTES;
 use proto::status::BlockKind;
 
+use crate::blocks::WantedBlock;
 use crate::files::Files;
 use crate::images::READ_AHEAD_KIB;
 use crate::logic::disk::{BlockName, SHARED_BYTES};
@@ -81,7 +82,9 @@ impl CacheAccess {
     /// Begins to fetch the files of one block each, all together.
     pub fn fetch_small(&self, files: &[File]) {
         let small = files.iter().filter(|it| (1..=BLOCK_BYTES as u64).contains(&it.1));
-        self.0.blocks().fetch_ahead(small.map(|it| BlockName::content(BlockId(it.0.0))));
+        self.0.blocks().fetch_ahead(
+            small.map(|(file, length)| WantedBlock::content(BlockId(file.0), *length)),
+        );
     }
 
     /// Fetches the first `bytes` of a file of several blocks. It takes one block at a time, so that it
@@ -93,7 +96,8 @@ impl CacheAccess {
             let name = BlockName::content(block);
             let is_near =
                 blocks.is_cached_or_pending(name) || self.0.origin().is_at_hand(name, length);
-            if !is_wanted() || !is_near && blocks.fetch_and_wait(name).is_err() {
+            let wanted = WantedBlock::content(block, length as u64);
+            if !is_wanted() || !is_near && blocks.fetch_and_wait(wanted).is_err() {
                 return;
             }
         }

@@ -15,6 +15,7 @@ use proto::manifest::Manifest;
 use proto::status::BlockKind;
 use proto::tree::{Folder, MAGIC};
 
+use crate::blocks::WantedBlock;
 use crate::blocks::{Blocks, part_of};
 use crate::logic::disk::BlockName;
 use crate::logic::lru::Lru;
@@ -170,11 +171,11 @@ impl Files {
         }
         let pieces = self.known_pieces(file, length, &(0..length)).ok_or(Refusal::Failed)?;
         for piece in pieces.iter().skip(1).take(AHEAD_BLOCKS as usize) {
-            self.blocks.fetch_ahead([piece.name]);
+            self.blocks.fetch_ahead([piece.wanted()]);
         }
         let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
         for piece in pieces {
-            let content = self.blocks.fetch_and_wait(piece.name)?;
+            let content = self.blocks.fetch_and_wait(piece.wanted())?;
             check_length(&piece, content.len())?;
             bytes.extend_from_slice(&content);
         }
@@ -340,7 +341,7 @@ impl Files {
                 continue;
             }
             let files = Arc::clone(self);
-            return self.blocks.fetch(piece.name, move |fetched| {
+            return self.blocks.fetch(piece.wanted(), move |fetched| {
                 let part = fetched.and_then(|content| {
                     check_length(&piece, content.len())?;
                     part_of(&content, &piece.part).ok_or(Refusal::Failed)
@@ -368,9 +369,15 @@ impl Files {
         };
         let ahead = lock(&self.ahead).read(&file, last, count);
         // These blocks are large, so fetch each on its own thread.
-        for (block, _) in ahead.filter_map(|index| manifest.block(index as usize)) {
-            self.blocks.fetch_ahead([BlockName::content(block)]);
+        for (block, length) in ahead.filter_map(|index| manifest.block(index as usize)) {
+            self.blocks.fetch_ahead([WantedBlock::content(block, length as u64)]);
         }
+    }
+}
+
+impl Piece {
+    fn wanted(&self) -> WantedBlock {
+        WantedBlock::content(self.name.block, self.length as u64)
     }
 }
 

@@ -22,6 +22,7 @@ use proto::limits::NAME_BYTES;
 use crate::cache_times::UNCHANGING;
 use crate::logic::inodes::Inode;
 use crate::refusal::Refusal;
+use crate::requester::Requester;
 use crate::view::{Entry, LookupResult, Sink, View};
 
 /// The maximum number of outstanding read-ahead requests from the kernel.
@@ -128,14 +129,16 @@ impl Filesystem for Connection {
         Ok(())
     }
 
-    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.view.lookup(inode(parent), name.as_bytes(), move |found| match found {
-            Ok(LookupResult::Entry(entry)) => {
-                let holds = attribute_ttl(&entry);
-                reply.entry_with_ttls(&holds, &entry.lives, &entry.attributes, GENERATION);
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.view.lookup(Requester::of(request), inode(parent), name.as_bytes(), move |found| {
+            match found {
+                Ok(LookupResult::Entry(entry)) => {
+                    let holds = attribute_ttl(&entry);
+                    reply.entry_with_ttls(&holds, &entry.lives, &entry.attributes, GENERATION);
+                }
+                Ok(LookupResult::Nothing) => reply.entry(&UNCHANGING, &nothing(), GENERATION),
+                Err(refusal) => reply.error(refusal.errno()),
             }
-            Ok(LookupResult::Nothing) => reply.entry(&UNCHANGING, &nothing(), GENERATION),
-            Err(refusal) => reply.error(refusal.errno()),
         });
     }
 
@@ -143,15 +146,15 @@ impl Filesystem for Connection {
         self.view.forget(inode(number), times);
     }
 
-    fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        self.view.getattr(inode(number), move |known| match known {
+    fn getattr(&self, request: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        self.view.getattr(Requester::of(request), inode(number), move |known| match known {
             Ok((attributes, lives)) => reply.attr(&lives, &attributes),
             Err(refusal) => reply.error(refusal.errno()),
         });
     }
 
-    fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
-        self.view.readlink(inode(number), move |target| match target {
+    fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
+        self.view.readlink(Requester::of(request), inode(number), move |target| match target {
             Ok(target) => reply.data(target),
             Err(refusal) => reply.error(refusal.errno()),
         });
@@ -171,7 +174,7 @@ impl Filesystem for Connection {
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         number: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -180,25 +183,38 @@ impl Filesystem for Connection {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.view.read(inode(number), offset, size, move |bytes| match bytes {
-            Ok(bytes) => reply.data(&bytes),
-            Err(refusal) => reply.error(refusal.errno()),
-        });
+        self.view.read(
+            Requester::of(request),
+            inode(number),
+            offset,
+            size,
+            move |bytes| match bytes {
+                Ok(bytes) => reply.data(&bytes),
+                Err(refusal) => reply.error(refusal.errno()),
+            },
+        );
     }
 
-    fn readdir(&self, _: &Request, n: INodeNo, _: FileHandle, offset: u64, reply: ReplyDirectory) {
-        self.view.list(inode(n), offset, List(reply));
+    fn readdir(
+        &self,
+        request: &Request,
+        n: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        reply: ReplyDirectory,
+    ) {
+        self.view.list(Requester::of(request), inode(n), offset, List(reply));
     }
 
     fn readdirplus(
         &self,
-        _: &Request,
+        request: &Request,
         number: INodeNo,
         _: FileHandle,
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.view.list(inode(number), offset, ListPlus(reply));
+        self.view.list(Requester::of(request), inode(number), offset, ListPlus(reply));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
@@ -216,20 +232,29 @@ impl Filesystem for Connection {
         }
     }
 
-    fn getxattr(&self, _: &Request, number: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+    fn getxattr(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        name: &OsStr,
+        size: u32,
+        reply: ReplyXattr,
+    ) {
         if !name.as_bytes().starts_with(b"user.") {
             // This error stops programs such as `ls` from querying further files.
             return reply.error(Errno::EOPNOTSUPP);
         }
-        self.view.label(inode(number), name.as_bytes(), move |value| match value {
-            Ok(value) if size == 0 => reply.size(value.len() as u32),
-            Ok(value) if value.len() > size as usize => reply.error(Errno::ERANGE),
-            Ok(value) => reply.data(value.as_bytes()),
-            Err(refusal) => reply.error(refusal.errno()),
+        self.view.label(Requester::of(request), inode(number), name.as_bytes(), move |value| {
+            match value {
+                Ok(value) if size == 0 => reply.size(value.len() as u32),
+                Ok(value) if value.len() > size as usize => reply.error(Errno::ERANGE),
+                Ok(value) => reply.data(value.as_bytes()),
+                Err(refusal) => reply.error(refusal.errno()),
+            }
         });
     }
 
-    fn access(&self, _: &Request, number: INodeNo, asked: AccessFlags, reply: ReplyEmpty) {
+    fn access(&self, request: &Request, number: INodeNo, asked: AccessFlags, reply: ReplyEmpty) {
         // Only access(2) and chdir(2) send this. All users may read. As on other file systems, even
         // root cannot execute a file without an execute bit.
         if asked.contains(AccessFlags::W_OK) {
@@ -238,7 +263,7 @@ impl Filesystem for Connection {
         if !asked.contains(AccessFlags::X_OK) {
             return reply.ok();
         }
-        self.view.getattr(inode(number), move |known| match known {
+        self.view.getattr(Requester::of(request), inode(number), move |known| match known {
             Ok((it, _)) if it.kind == FileType::RegularFile && it.perm & 0o111 == 0 => {
                 reply.error(Errno::EACCES);
             }

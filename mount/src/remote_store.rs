@@ -4,7 +4,7 @@
 //! Every call blocks for a bounded time. A transfer gives up half a minute after its first failure,
 //! and a request to the masters after the client's timeout.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter::once_with;
 use std::sync::Arc;
 
@@ -42,6 +42,9 @@ pub(crate) enum RemoteError {
     Failed(String),
 }
 
+/// The lengths of some blocks. Without its length, a large block on a slow link looks like a dead node.
+pub(crate) type Lengths = BTreeMap<BlockName, u64>;
+
 /// A callback that receives blocks one by one.
 pub(crate) type BlockCallback<'a> = &'a mut dyn FnMut(BlockName, Result<Bytes, RemoteError>);
 
@@ -49,7 +52,7 @@ pub(crate) type BlockCallback<'a> = &'a mut dyn FnMut(BlockName, Result<Bytes, R
 pub(crate) trait RemoteStore: Send + Sync {
     /// Fetches whole, verified blocks concurrently. Passes each to `give` soon after it arrives,
     /// without waiting for the others.
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>);
+    fn blocks(&self, names: &[BlockName], lengths: &Lengths, give: BlockCallback<'_>);
 
     /// Returns true if fetching a block of this length again costs about as much as caching it.
     fn is_at_hand(&self, _name: BlockName, _length: usize) -> bool {
@@ -75,9 +78,11 @@ pub(crate) struct Cluster {
 }
 
 impl RemoteStore for Cluster {
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+    fn blocks(&self, names: &[BlockName], lengths: &Lengths, give: BlockCallback<'_>) {
         let (mut begun, mut of_results) = (VecDeque::new(), Vec::new());
-        let begin = |name: BlockName| self.client.begin_read_block(name.block, name.kind());
+        let begin = |name: BlockName| {
+            self.client.begin_block(name.block, Some(name.kind()), lengths.get(&name).copied())
+        };
         for &name in names {
             match self.results.with(name.block) {
                 trees if trees.is_empty() => begun.push_back((name, begin(name))),

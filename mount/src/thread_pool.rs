@@ -18,7 +18,7 @@ type Work = Box<dyn FnOnce(Timeliness) + Send>;
 
 /// The longest time that work may wait for a thread. If storage is unresponsive, each item blocks a
 /// thread for half a minute, and queued work should not wait for all of those in turn.
-const LONGEST_WAIT: Duration = Duration::from_secs(45);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(45);
 
 /// An indication of whether work waited too long in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

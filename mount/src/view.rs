@@ -33,6 +33,7 @@ use crate::logic::read_ahead::ReadAhead;
 use crate::logic::tree::{EntryKind, FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree};
 use crate::refusal::Refusal;
 use crate::remote_store::RemoteError;
+use crate::requester::Requester;
 use crate::thread_pool::ThreadPool;
 
 /// The reported size of a folder, as on most file systems.
@@ -150,15 +151,16 @@ impl View {
         lock(&self.failures).get(&job).copied().unwrap_or_default()
     }
 
-    /// Counts a failure against the job that `part` belongs to, if any.
-    fn count<T>(&self, part: PartId, answer: &Result<T, Refusal>) {
+    /// Counts a failure against the requester's task, or else the job that `part` belongs to.
+    fn count<T>(&self, requester: Requester, part: PartId, answer: &Result<T, Refusal>) {
         let failed = match answer {
-            Err(Refusal::Unavailable) => FailedReads { retryable: 1, lasting: 0 },
-            Err(Refusal::Failed) => FailedReads { retryable: 0, lasting: 1 },
+            Err(Refusal::Unavailable) => FailedReads::RETRYABLE,
+            Err(Refusal::Failed) => FailedReads::LASTING,
             _ => return,
         };
         let job = lock(&self.inodes).job_of(part);
-        if let Some(job) = job
+        if !requester.take_blame(failed, job)
+            && let Some(job) = job
             && let Some(failures) = lock(&self.failures).get_mut(&job)
         {
             *failures = *failures + failed;
@@ -168,6 +170,7 @@ impl View {
     /// Looks up a name in a folder. A found inode counts as held by the kernel.
     pub(crate) fn lookup(
         self: &Arc<View>,
+        requester: Requester,
         folder: Inode,
         name: &[u8],
         then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
@@ -177,7 +180,7 @@ impl View {
         }
         if let Some((part, number)) = folder.place() {
             let (view, name) = (Arc::clone(self), name.to_owned());
-            return self.with_tree(part, move |tree| {
+            return self.with_tree(requester, part, move |tree| {
                 then(tree.and_then(|tree| view.child(part, &tree, number, &name)));
             });
         }
@@ -447,6 +450,7 @@ impl View {
     /// Passes a part's tree to `then`, at once if it is cached.
     fn with_tree(
         self: &Arc<View>,
+        requester: Requester,
         part: PartId,
         then: impl FnOnce(Result<Arc<Tree>, Refusal>) + Send + 'static,
     ) {
@@ -456,8 +460,10 @@ impl View {
             Some(Source::Given(tree)) => then(Ok(tree)),
             Some(Source::Stored { tree, length }) => {
                 let view = Arc::clone(self);
-                self.files.with_tree(tree, length, move |tree| {
-                    view.count(part, &tree);
+                let files = Arc::clone(&self.files);
+                let load = move |then| files.with_tree(tree, length, then);
+                requester.patiently(load, move |tree| {
+                    view.count(requester, part, &tree);
                     then(tree);
                 });
             }
@@ -472,6 +478,7 @@ impl View {
     /// Gets an inode's attributes and the time for which they may be cached.
     pub(crate) fn getattr(
         self: &Arc<View>,
+        requester: Requester,
         inode: Inode,
         then: impl FnOnce(Result<(FileAttr, Duration), Refusal>) + Send + 'static,
     ) {
@@ -489,7 +496,7 @@ impl View {
             return then(known.map(|it| (it, UNCHANGING)).ok_or(Refusal::Unknown));
         }
         let view = Arc::clone(self);
-        self.with_tree(part, move |tree| {
+        self.with_tree(requester, part, move |tree| {
             then(tree.and_then(|tree| {
                 let item = tree.item(number).ok_or(Refusal::Unknown)?;
                 Ok((view.item(inode, item), UNCHANGING))
@@ -500,13 +507,14 @@ impl View {
     /// Gets the target of a link.
     pub(crate) fn readlink(
         self: &Arc<View>,
+        requester: Requester,
         inode: Inode,
         then: impl FnOnce(Result<&[u8], Refusal>) + Send + 'static,
     ) {
         let Some((part, number)) = inode.place() else {
             return then(Err(Refusal::NotALink));
         };
-        self.with_tree(part, move |tree| match tree {
+        self.with_tree(requester, part, move |tree| match tree {
             Ok(tree) => then(match tree.item(number).map(|item| &item.what) {
                 Some(EntryKind::Link { target }) => Ok(target),
                 Some(_) => Err(Refusal::NotALink),

@@ -12,6 +12,7 @@ use proto::status::BlockKind;
 use super::*;
 use crate::logic::inputs::ResolvedInput;
 use crate::remote_store::BlockCallback;
+use crate::remote_store::Lengths;
 
 /// A fake origin that serves blocks from a map and counts requests.
 struct FakeStore {
@@ -48,7 +49,7 @@ impl FakeStore {
 }
 
 impl RemoteStore for FakeStore {
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+    fn blocks(&self, names: &[BlockName], _: &Lengths, give: BlockCallback<'_>) {
         for name in names {
             self.asked.fetch_add(1, Ordering::SeqCst);
             if let Some(gate) = &self.gate {

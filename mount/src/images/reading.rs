@@ -10,8 +10,8 @@ use bytes::Bytes;
 use proto::ids::BlockId;
 use proto::limits;
 
+use crate::blocks::WantedBlock;
 use crate::files::Files;
-use crate::logic::disk::BlockName;
 use crate::logic::image::{Device, Image, Piece};
 use crate::refusal::Refusal;
 
@@ -54,7 +54,9 @@ pub(super) fn read(
     // A one-block file has its block's ID. Larger files need their manifest, which `Files::read`
     // handles.
     let small = pieces.iter().filter(|piece| piece.length <= limits::BLOCK_BYTES as u64);
-    files.blocks().fetch_together(small.map(|piece| BlockName::content(BlockId(piece.file.0))));
+    files.blocks().fetch_together(
+        small.map(|piece| WantedBlock::content(BlockId(piece.file.0), piece.length)),
+    );
     let parts = Parts { buffer, left: pieces.len(), refused: None, then: Some(then) };
     let parts = Arc::new(Mutex::new(parts));
     for piece in pieces {

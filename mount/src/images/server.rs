@@ -19,13 +19,14 @@ use fuser::{
 use proto::ids::BlockId;
 
 use super::reading;
+use crate::blocks::WantedBlock;
 use crate::cache_times::UNCHANGING;
 use crate::files::Files;
-use crate::logic::disk::BlockName;
 use crate::logic::failed_reads::FailedReads;
 use crate::logic::image::{BLOCK_BYTES, Device, Failures, Image};
 use crate::logic::read_ahead::ReadAhead;
 use crate::refusal::Refusal;
+use crate::requester::Requester;
 
 /// The memory limit for all images in bytes, including unmounted ones that are still in use. It
 /// holds an estimated four million files.
@@ -181,6 +182,7 @@ impl Table {
 
     pub(super) fn read(
         &self,
+        requester: Requester,
         inode: u64,
         offset: u64,
         size: u32,
@@ -191,14 +193,18 @@ impl Table {
         };
         let size = u64::from(size);
         let reader = Arc::clone(&served);
-        reading::read(&self.files, &served.image, device, (offset, size), move |bytes| {
-            let failures = match bytes {
-                Err(Refusal::Unavailable) => &reader.retryable,
-                Err(Refusal::Failed) => &reader.lasting,
+        let files = Arc::clone(&self.files);
+        let source = Arc::clone(&served);
+        let read = move |then| reading::read(&files, &source.image, device, (offset, size), then);
+        requester.patiently(read, move |bytes| {
+            let (failures, failed) = match bytes {
+                Err(Refusal::Unavailable) => (&reader.retryable, FailedReads::RETRYABLE),
+                Err(Refusal::Failed) => (&reader.lasting, FailedReads::LASTING),
                 _ => return then(bytes),
             };
             let range = offset..offset.saturating_add(size);
-            lock(failures).note(device, range, rustix::param::page_size() as u64);
+            let page_bytes = rustix::param::page_size() as u64;
+            lock(failures).note(device, range, page_bytes, || requester.take_blame(failed, None));
             then(bytes);
         });
         if device == Device::Primary {
@@ -219,7 +225,7 @@ impl Table {
         let range = at(ahead.start)..at(ahead.end);
         let pieces = served.image.pieces(Device::Primary, range);
         let begun = pieces.filter(|piece| piece.within.start == 0);
-        let names = begun.map(|piece| BlockName::content(BlockId(piece.file.0)));
+        let names = begun.map(|piece| WantedBlock::content(BlockId(piece.file.0), piece.length));
         self.files.blocks().fetch_ahead(names);
     }
 }
@@ -362,7 +368,7 @@ impl Filesystem for Server {
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         number: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -371,7 +377,7 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.table.read(number.0, offset, size, move |bytes| match bytes {
+        self.table.read(Requester::of(request), number.0, offset, size, move |bytes| match bytes {
             Ok(bytes) => reply.data(&bytes),
             Err(refusal) => reply.error(refusal.errno()),
         });

@@ -21,7 +21,9 @@ use crate::files::Files;
 use crate::logic::disk::BlockName;
 use crate::logic::image::{BLOCK_BYTES, Image, build};
 use crate::refusal::Refusal;
+use crate::remote_store::Lengths;
 use crate::remote_store::{BlockCallback, RemoteError, RemoteStore};
+use crate::requester::Requester;
 use crate::thread_pool::ThreadPool;
 
 /// A fake origin that serves blocks from a map.
@@ -81,7 +83,7 @@ fn files(origin: Arc<dyn RemoteStore>, folder: &Path) -> Arc<Files> {
 }
 
 impl RemoteStore for FakeStore {
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+    fn blocks(&self, names: &[BlockName], _: &Lengths, give: BlockCallback<'_>) {
         let gone = || RemoteError::Failed("no answer".to_owned());
         names.iter().for_each(|name| give(*name, self.0.get(name).cloned().ok_or_else(gone)));
     }
@@ -203,7 +205,9 @@ fn a_failure_counts_only_if_it_reaches_a_reader() {
     let inode = table.look_up(OsStr::new(&server::name(number, Device::Primary))).unwrap();
     let read = |at: u64, size: u32| {
         let (sender, bytes) = channel();
-        table.read(inode, at, size, move |read| sender.send(read.is_ok()).unwrap());
+        table.read(Requester::default(), inode, at, size, move |read| {
+            sender.send(read.is_ok()).unwrap()
+        });
         (bytes.recv().unwrap(), served.failed_reads().retryable)
     };
     let first = places[&here].min(places[&gone]);
@@ -241,7 +245,7 @@ struct Slow {
 }
 
 impl RemoteStore for Slow {
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+    fn blocks(&self, names: &[BlockName], _: &Lengths, give: BlockCallback<'_>) {
         let mut asked = self.asked.lock().unwrap();
         asked.0 += names.len();
         asked.1 = asked.1.max(asked.0);
@@ -251,7 +255,7 @@ impl RemoteStore for Slow {
             self.changed.wait_timeout_while(asked, wait, |asked| asked.1 < FETCHERS).unwrap();
         asked.0 -= names.len();
         drop(asked);
-        self.shelf.blocks(names, give);
+        self.shelf.blocks(names, &Lengths::new(), give);
     }
 
     fn length(&self, file: FileId) -> Result<u64, RemoteError> {
@@ -288,7 +292,9 @@ fn small_files_are_fetched_many_at_a_time() {
     let inode = table.look_up(OsStr::new(&server::name(number, Device::Primary))).unwrap();
     for at in places {
         let (sender, bytes) = channel();
-        table.read(inode, at, 4_096, move |read| sender.send(read.is_ok()).unwrap());
+        table.read(Requester::default(), inode, at, 4_096, move |read| {
+            sender.send(read.is_ok()).unwrap()
+        });
         assert!(bytes.recv().unwrap());
     }
     assert!(slow.asked.lock().unwrap().1 >= FETCHERS);

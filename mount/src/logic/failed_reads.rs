@@ -13,6 +13,9 @@ pub struct FailedReads {
 }
 
 impl FailedReads {
+    pub const RETRYABLE: FailedReads = FailedReads { retryable: 1, lasting: 0 };
+    pub const LASTING: FailedReads = FailedReads { retryable: 0, lasting: 1 };
+
     /// Returns true if an attempt that ran during these reads must not count. A success may have
     /// ignored the error. After a failure, another attempt helps only if the data can be had.
     #[must_use]

@@ -15,4 +15,5 @@ pub mod listing;
 pub mod lru;
 pub mod mounts;
 pub mod read_ahead;
+pub mod read_retries;
 pub mod tree;

@@ -11,6 +11,7 @@ use super::View;
 use crate::logic::inodes::{Inode, Source};
 use crate::logic::tree::EntryKind;
 use crate::refusal::Refusal;
+use crate::requester::Requester;
 
 /// The attribute with the UUID of a file or tree.
 const UUID: &[u8] = b"user.remuda.uuid";
@@ -23,6 +24,7 @@ impl View {
     /// another folder's tree file has none.
     pub(crate) fn label(
         self: &Arc<View>,
+        requester: Requester,
         inode: Inode,
         name: &[u8],
         then: impl FnOnce(Result<String, Refusal>) + Send + 'static,
@@ -33,7 +35,7 @@ impl View {
             _ => return then(Err(Refusal::NoAttribute)),
         };
         let view = Arc::clone(self);
-        self.stored(inode, move |stored| match stored {
+        self.stored(requester, inode, move |stored| match stored {
             Ok((file, _)) if !is_digest => then(Ok(file.to_string())),
             Ok((file, length)) => {
                 let files = Arc::clone(&view.files);
@@ -48,6 +50,7 @@ impl View {
     /// Gets the stored file that an inode represents, and its length if known.
     fn stored(
         self: &Arc<View>,
+        requester: Requester,
         inode: Inode,
         then: impl FnOnce(Result<(FileId, Option<u64>), Refusal>) + Send + 'static,
     ) {
@@ -58,7 +61,7 @@ impl View {
         if let (0, Some(Source::Stored { tree, length })) = (number, source) {
             return then(Ok((tree, length)));
         }
-        self.with_tree(part, move |tree| {
+        self.with_tree(requester, part, move |tree| {
             then(tree.and_then(|tree| match tree.item(number).map(|item| &item.what) {
                 Some(EntryKind::File { file, length }) => Ok((*file, Some(*length))),
                 Some(EntryKind::Tree { tree, length }) => Ok((*tree, Some(*length))),

@@ -11,6 +11,7 @@ use crate::cache_times::{CHANGING, UNCHANGING};
 use crate::logic::inodes::{Inode, PartId, PartKey};
 use crate::logic::tree::{FOLDER_MODE, Tree};
 use crate::refusal::Refusal;
+use crate::requester::Requester;
 
 /// The maximum number of names listed. Further names can still be looked up.
 const NAMES: usize = 100_000;
@@ -20,12 +21,18 @@ const DOTS: u64 = 2;
 
 impl View {
     /// Lists a folder from `offset`, which is 0 or the point where the previous listing ended.
-    pub(crate) fn list<S: Sink>(self: &Arc<View>, inode: Inode, offset: u64, sink: S) {
+    pub(crate) fn list<S: Sink>(
+        self: &Arc<View>,
+        requester: Requester,
+        inode: Inode,
+        offset: u64,
+        sink: S,
+    ) {
         let Some((part, number)) = inode.place() else {
             return self.list_own(inode, offset, sink);
         };
         let view = Arc::clone(self);
-        self.with_tree(part, move |tree| match tree {
+        self.with_tree(requester, part, move |tree| match tree {
             Ok(tree) => view.list_tree(part, &tree, number, offset, sink),
             Err(refusal) => sink.end(Err(refusal)),
         });

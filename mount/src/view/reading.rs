@@ -10,6 +10,7 @@ use crate::logic::disk::BlockName;
 use crate::logic::inodes::{Inode, PartId};
 use crate::logic::tree::{EntryKind, Tree};
 use crate::refusal::Refusal;
+use crate::requester::Requester;
 
 /// The largest file that is read ahead with its siblings. Below this estimated size, the round trip
 /// costs more than the bytes.
@@ -19,6 +20,7 @@ impl View {
     /// Reads a part of a file.
     pub(crate) fn read(
         self: &Arc<View>,
+        requester: Requester,
         inode: Inode,
         offset: u64,
         size: u32,
@@ -28,20 +30,22 @@ impl View {
             return then(Err(Refusal::IsAFolder));
         };
         let view = Arc::clone(self);
-        self.with_tree(part, move |tree| {
+        self.with_tree(requester, part, move |tree| {
             let tree = match tree {
                 Ok(tree) => tree,
                 Err(refusal) => return then(Err(refusal)),
             };
             match tree.item(number).map(|item| &item.what) {
-                Some(EntryKind::File { file, length }) => {
+                Some(&EntryKind::File { file, length }) => {
                     let range = offset..offset.saturating_add(u64::from(size));
                     let reader = Arc::clone(&view);
-                    view.files.read(*file, *length, range, move |bytes| {
-                        reader.count(part, &bytes);
+                    let files = Arc::clone(&view.files);
+                    let read = move |then| files.read(file, length, range.clone(), then);
+                    requester.patiently(read, move |bytes| {
+                        reader.count(requester, part, &bytes);
                         then(bytes);
                     });
-                    if *length <= SMALL_BYTES && offset == 0 {
+                    if length <= SMALL_BYTES && offset == 0 {
                         view.read_siblings(part, &tree, number);
                     }
                 }

@@ -13,6 +13,8 @@ use crate::cache::Cache;
 use crate::logic::disk::BlockName;
 use crate::logic::inputs::INPUTS;
 use crate::remote_store::BlockCallback;
+use crate::remote_store::Lengths;
+use crate::requester::Requester;
 use crate::thread_pool::ThreadPool;
 
 /// A fake origin that serves one block, fails for a second and reports all others as absent.
@@ -32,7 +34,7 @@ impl FakeStore {
 }
 
 impl crate::remote_store::RemoteStore for FakeStore {
-    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+    fn blocks(&self, names: &[BlockName], _: &Lengths, give: BlockCallback<'_>) {
         names.iter().for_each(|name| give(*name, self.block(*name)));
     }
 
@@ -77,7 +79,7 @@ fn view_with_space(folder: &std::path::Path, space: usize) -> (Arc<View>, FileId
 
 fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {
     let (sender, found) = channel();
-    view.lookup(folder, name.as_bytes(), move |it| sender.send(it).unwrap());
+    view.lookup(Requester::default(), folder, name.as_bytes(), move |it| sender.send(it).unwrap());
     match found.recv().unwrap()? {
         LookupResult::Entry(entry) => Ok(Inode(entry.attributes.ino.0)),
         LookupResult::Nothing => Err(Refusal::NoEntry),
@@ -94,7 +96,7 @@ fn input(view: &Arc<View>, job: u128, input: ResolvedInput) -> Inode {
 
 fn read(view: &Arc<View>, inode: Inode) -> Result<Bytes, Refusal> {
     let (sender, bytes) = channel();
-    view.read(inode, 0, 100, move |it| sender.send(it).unwrap());
+    view.read(Requester::default(), inode, 0, 100, move |it| sender.send(it).unwrap());
     bytes.recv().unwrap()
 }
 

@@ -27,13 +27,20 @@ impl Failures {
         self.count
     }
 
-    /// Records a failed read of a non-empty range. `page_bytes` is the page size.
-    pub fn note(&mut self, device: Device, range: Range<u64>, page_bytes: u64) {
+    /// Records a failed read of a non-empty range. `page_bytes` is the page size. If the failure reaches a
+    /// reader, `blame_reader` may count it for that one alone, and then returns true.
+    pub fn note(
+        &mut self,
+        device: Device,
+        range: Range<u64>,
+        page_bytes: u64,
+        blame_reader: impl FnOnce() -> bool,
+    ) {
         let overlaps = |before: &Range<u64>| before.start < range.end && range.start < before.end;
         let is_again = self.ahead.iter().any(|(on, before)| *on == device && overlaps(before));
         let is_page = range.end.saturating_sub(range.start) <= page_bytes;
         if is_again || is_page {
-            self.count += 1;
+            self.count += u64::from(!blame_reader());
             return;
         }
         if self.ahead.len() >= RANGES {
@@ -55,13 +62,13 @@ mod tests {
     #[test]
     fn failed_read_ahead_counts_once_it_is_retried() {
         let mut failures = Failures::default();
-        failures.note(Device::Primary, 0..32 * PAGE, PAGE);
+        failures.note(Device::Primary, 0..32 * PAGE, PAGE, || false);
         assert_eq!(failures.count(), 0, "nobody may want any of it");
-        failures.note(Device::Primary, 40 * PAGE..41 * PAGE, PAGE);
+        failures.note(Device::Primary, 40 * PAGE..41 * PAGE, PAGE, || false);
         assert_eq!(failures.count(), 1, "a page is read for somebody");
-        failures.note(Device::Primary, 8 * PAGE..16 * PAGE, PAGE);
+        failures.note(Device::Primary, 8 * PAGE..16 * PAGE, PAGE, || false);
         assert_eq!(failures.count(), 2, "a large page, asked for again");
-        failures.note(Device::Big, 8 * PAGE..16 * PAGE, PAGE);
+        failures.note(Device::Big, 8 * PAGE..16 * PAGE, PAGE, || false);
         assert_eq!(failures.count(), 2, "another file");
     }
 
@@ -70,7 +77,7 @@ mod tests {
         let mut failures = Failures::default();
         for number in 0..=RANGES as u64 {
             let at = number * 32 * PAGE;
-            failures.note(Device::Primary, at..at + 32 * PAGE, PAGE);
+            failures.note(Device::Primary, at..at + 32 * PAGE, PAGE, || false);
         }
         assert_eq!((failures.count(), failures.ahead.len()), (1, 1));
     }
