@@ -1,5 +1,7 @@
 //! The balancer's state machine: its event handler, its timers and its requests to the masters.
 
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 use node::logic::masters::Masters;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
@@ -102,6 +104,8 @@ pub struct Balancer {
     /// When tasks stop waiting for the locations of their inputs.
     pub(super) locality_due: Option<Instant>,
     pub(super) older: OlderAttempts,
+    /// The unresponsive workers that keep their tasks in place, and until when.
+    pub(super) awaited: BTreeMap<NodeId, Instant>,
     pub(super) counters: Counters,
 }
 
@@ -165,6 +169,7 @@ impl Balancer {
             recall_from: Instant(0),
             locality_due: None,
             older: OlderAttempts::default(),
+            awaited: BTreeMap::new(),
             counters: Counters::default(),
         }
     }
@@ -386,9 +391,10 @@ impl Balancer {
         for worker in self.workers.expire_unresponsive(now) {
             self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
             self.older.silent(now, worker, &self.tasks);
-            self.give_up(worker);
+            self.on_unresponsive(now, worker);
             self.queue.update(worker, None);
         }
+        self.give_up_tasks_in_place(now);
         let feed = &self.feed;
         let is_known = |role: &GroupRole| feed.reaches(role.known_from().max(role.held_back()));
         let known = self.workers.recently_seen(now);

@@ -259,6 +259,8 @@ impl Balancer {
         let size = dispatch.size;
         let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
         let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
+        // The mark of a possible overlap holds for a whole run.
+        let longest_run = if job.may_overlap.is_empty() { u64::MAX } else { 1 };
         let shunned = Some(dispatch.worker).filter(|worker| {
             job.trials.failed_on.contains_key(worker)
                 && self.has_other_taker(now, job, *worker, &self.avoided(now, job, size))
@@ -279,7 +281,8 @@ impl Balancer {
                 stage: DispatchState::Busy,
                 locality,
             };
-            let Some((tasks, dispatched)) = self.tasks.dispatch(dispatch.job, left, meant, entry)
+            let Some((tasks, dispatched)) =
+                self.tasks.dispatch(dispatch.job, left.min(longest_run), meant, entry)
             else {
                 break;
             };
@@ -303,6 +306,7 @@ impl Balancer {
                 assignment: worker.assignment,
                 group: role.group,
                 may_hand_back: may_hand_back.into(),
+                may_overlap: job.may_overlap.first_within(&tasks).is_some().into(),
                 ..WorkerRequest::default()
             };
             if let Some(record) = request_of(&job.record, request) {

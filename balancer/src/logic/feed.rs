@@ -4,6 +4,7 @@
 //! balancer ignores batches that it did not request and items that it already knows.
 
 use proto::access::OwnerId;
+use proto::description::Start;
 use proto::description::{
     DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, QUESTION_CPU_MILLI, Runtime,
 };
@@ -208,6 +209,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
         duplicate_after: options.duplicate_after,
+        is_in_place: matches!(options.start, Start::InPlace(_)),
         format: if is_at_risk { format.max(4) } else { format },
         waits_for_format: format > 3,
     };

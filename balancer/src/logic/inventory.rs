@@ -145,7 +145,11 @@ impl Balancer {
         self.counters.heartbeats += 1;
         let worker = sender.node;
         let owner = sender.permit.map(|permit| permit.owner).unwrap_or_default();
-        match self.workers.take_heartbeat(now, worker, peer, owner, heartbeat) {
+        let origin = self.workers.take_heartbeat(now, worker, peer, owner, heartbeat);
+        if !matches!(origin, HeartbeatOrigin::Refused) {
+            self.awaited.remove(&worker);
+        }
+        match origin {
             HeartbeatOrigin::Refused => return,
             HeartbeatOrigin::Known => {}
             // No message from the previous connection can arrive after this heartbeat.
@@ -276,7 +280,11 @@ impl Balancer {
     /// their outcomes.
     pub(super) fn give_up(&mut self, worker: NodeId) {
         self.tasks.limits.listed(worker, |_| 0);
+        let is_awaited = self.awaited.contains_key(&worker);
         for (job, tasks, dispatched) in self.tasks.held_by(worker) {
+            if is_awaited && self.is_in_place(job) {
+                continue;
+            }
             if !matches!(dispatched.stage, DispatchState::Asked(_)) {
                 self.counters.asked += tasks.end - tasks.start;
             }

@@ -48,6 +48,8 @@ pub struct GrantedJob<'a> {
     pub at_most: &'a [(String, u64)],
     /// The factor of `--duplicate-after`, or 0.
     pub duplicate_after: u32,
+    /// True if all attempts of a task write into the same folder.
+    pub is_in_place: bool,
     /// The data format that a worker should read.
     pub format: u32,
     /// True if the tasks wait while no worker reads it. Otherwise they run or fail as they did before.
@@ -102,6 +104,9 @@ pub struct JobTasks {
     pub(super) refused_by: BTreeSet<NodeId>,
     /// How each worker fares with the job.
     pub(super) trials: Trials,
+    pub(super) is_in_place: bool,
+    /// The tasks in place that were taken from a silent worker.
+    pub(super) may_overlap: Ranges,
     /// Set for a job with `--duplicate-after`.
     pub(super) stragglers: Option<Stragglers>,
     /// See [`GrantedJob`] for these two.
@@ -147,6 +152,8 @@ impl JobTasks {
             mean_us: None,
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
+            is_in_place: job.is_in_place,
+            may_overlap: Ranges::default(),
             format: job.format,
             waits_for_format: job.waits_for_format,
             trials: Trials::default(),

@@ -17,6 +17,7 @@ pub mod explain;
 mod feed;
 mod fitness;
 mod group_role;
+mod in_place;
 mod inventory;
 pub mod job_tasks;
 mod limits;

@@ -3,6 +3,10 @@
 
 use proto::time::Duration;
 
+/// How long the tasks of `--in-place` stay with a worker that has become unresponsive. They may still
+/// write into their folder. It outlasts a pause or a network fault of a minute.
+pub const IN_PLACE_WAIT: Duration = Duration::from_secs(90);
+
 /// The interval between the heartbeats of a worker, in a group of up to 250.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 

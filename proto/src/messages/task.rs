@@ -59,6 +59,8 @@ message! {
         later {
             /// 1 if another worker may take the tasks that this one cannot start. With 0 they fail.
             may_hand_back: u8,
+            /// 1 if the tasks run in place, and an earlier attempt on a silent worker may still be alive.
+            may_overlap: u8,
         }
     }
     parts {
