@@ -32,6 +32,17 @@ const VERIFICATIONS: usize = 4;
 /// The nodes that have a block, each with the number of replicas that it knows for the block.
 type Places = Vec<(NodeId, u8)>;
 
+impl Client {
+    /// Internal. Returns the number of replicas that each block has. It stamps none.
+    #[doc(hidden)]
+    pub fn count_replicas(&self, blocks: &[BlockId]) -> Result<Vec<u8>, ClientError> {
+        let mut census = Census::begin(self, &Vec::from_iter(self.ring()?.addresses))?;
+        let counted =
+            blocks.chunks(proto::limits::BLOCKS_PER_QUERY).flat_map(|blocks| census.count(blocks));
+        Ok(counted.map(|replicas| replicas.found).collect())
+    }
+}
+
 pub(crate) struct Census {
     direct: DirectConnections,
     ring: RingAnswer,

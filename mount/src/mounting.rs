@@ -107,6 +107,12 @@ pub(crate) fn list_of_kind(kind: &str) -> Vec<PathBuf> {
     mounts.filter(|mounted| mounted.kind == kind).map(|mounted| mounted.at).collect()
 }
 
+/// Returns the mount points below a canonical path, the newest first.
+pub(crate) fn list_below(folder: &Path) -> Vec<PathBuf> {
+    let points = list().unwrap_or_default().into_iter().rev().map(|mounted| mounted.at);
+    points.filter(|at| at.starts_with(folder) && at != folder).collect()
+}
+
 /// Returns the mount at a canonical path.
 pub(crate) fn mounted_at(at: &Path) -> Option<Mounted> {
     mounts::at(&list().ok()?, at).cloned()

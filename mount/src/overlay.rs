@@ -1,16 +1,18 @@
-//! Makes a folder writable with an overlayfs layer, in which only changes take space.
+//! Makes a folder writable with an overlayfs layer, in which only changes take space. Also shows a
+//! folder at a second place.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fd::AsFd;
 use rustix::fs::CWD;
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, fsconfig_create,
-    fsconfig_set_string, fsmount, fsopen, move_mount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
+    fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
 };
 
 use crate::mounting;
@@ -42,10 +44,25 @@ impl Overlay {
             fsconfig_set_string(context.as_fd(), option, path)?;
             open.push(folder);
         }
+        // The changes die with their task, so they need no sync. A kernel that refuses this is only slower.
+        let _ = fsconfig_set_flag(context.as_fd(), "volatile");
         fsconfig_create(context.as_fd())?;
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
         let tree = fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
-        let device = rustix::fs::fstat(&tree)?.st_dev;
+        Overlay::attach(&tree, at)
+    }
+
+    /// Shows `folder` at `at` too, without a layer of its own.
+    ///
+    /// # Errors
+    /// Fails if the kernel refuses. It requires `CAP_SYS_ADMIN`.
+    pub fn bind(folder: &Path, at: &Path) -> io::Result<Overlay> {
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        Overlay::attach(&open_tree(CWD, folder, flags)?, at)
+    }
+
+    fn attach(tree: &OwnedFd, at: &Path) -> io::Result<Overlay> {
+        let device = rustix::fs::fstat(tree)?.st_dev;
         let device = (rustix::fs::major(device), rustix::fs::minor(device));
         move_mount(tree.as_fd(), "", CWD, at, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
         Ok(Overlay { at: at.to_owned(), device })
@@ -63,9 +80,9 @@ fn open_folder(folder: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(flags).open(folder)
 }
 
-/// Unmounts the overlays that a dead process left anywhere below `folder`, which must be canonical.
+/// Unmounts all that a dead process left anywhere below `folder`, which must be canonical.
 pub fn clean_overlays(folder: &Path) {
-    for at in mounting::list_of_kind(KIND).into_iter().filter(|at| at.starts_with(folder)) {
+    for at in mounting::list_below(folder) {
         if let Err(error) = mounting::unmount(&at) {
             let error = node::log::chain(&error);
             tracing::warn!(error, "a layer over inputs stays mounted");

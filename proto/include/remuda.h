@@ -424,6 +424,7 @@ struct worker_request_extended {
     uint8_t program_kind;
     uint64_t description_length;
     uint8_t may_hand_back;
+    uint8_t may_overlap;
 };
 
 /* As given. Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*.
@@ -958,6 +959,8 @@ struct node_registered {
     uint64_t balancers_length;
     uint8_t is_drained;
     uint64_t worker_count;
+    uint8_t copy_job_inputs;
+    uint8_t stream_files;
 };
 
 /* Lists the roster. Answered by `node_entry` records under the same request id, then `list_end`. */
@@ -2399,6 +2402,23 @@ struct loss_state {
     uint64_t examples_length;
 };
 
+/* Tells the leader that an upload is in progress. The leader delays the round that would delete
+ * its blocks until the writer has stamped them again. Answered by `upload_held`. */
+struct upload_hold {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t stored_round;
+};
+
+/* Answers `upload_hold`. */
+struct upload_held {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t sweep_round;
+    uint64_t interval_us;
+    uint64_t index;
+};
+
 /* Requests jobs together with their retries. Answered by `part_list`. */
 struct part_query {
     struct generic_message header;
@@ -2723,6 +2743,8 @@ enum remuda_message_type {
     REMUDA_LOSS_GIVE_UP = 0xeb,
     REMUDA_LOSS_QUERY = 0xec,
     REMUDA_LOSS_STATE = 0xed,
+    REMUDA_UPLOAD_HOLD = 0xee,
+    REMUDA_UPLOAD_HELD = 0xef,
     REMUDA_PART_QUERY = 0xf0,
     REMUDA_PART_LIST = 0xf1,
     REMUDA_DETAIL_QUERY = 0xf2,
@@ -3087,6 +3109,8 @@ enum remuda_reason {
     REMUDA_REASON_NO_FOLDER = 24,
     /* The worker gets none of the job's tasks; the text says why. */
     REMUDA_REASON_AVOIDED = 25,
+    /* The tasks have finished, and their outputs wait for storage that is away or full. */
+    REMUDA_REASON_STORAGE = 26,
 };
 
 enum remuda_block_kind {
@@ -3109,6 +3133,8 @@ enum remuda_ring_action {
     REMUDA_RING_ACTION_SCRUB = 4,
     /* Delete unused blocks now. */
     REMUDA_RING_ACTION_SWEEP = 5,
+    /* Make each machine a zone. */
+    REMUDA_RING_ACTION_SPREAD = 6,
 };
 
 enum remuda_root_kind {
@@ -3215,7 +3241,7 @@ static_assert(sizeof(struct task_range) == 16, "packed");
 static_assert(sizeof(struct task_run) == 41, "packed");
 static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
-static_assert(sizeof(struct worker_request_extended) == 171, "packed");
+static_assert(sizeof(struct worker_request_extended) == 172, "packed");
 static_assert(sizeof(struct worker_status) == 42, "packed");
 static_assert(sizeof(struct worker_status_extended) == 155, "packed");
 static_assert(sizeof(struct file_request) == 41, "packed");
@@ -3260,7 +3286,7 @@ static_assert(sizeof(struct root_list) == 81, "packed");
 static_assert(sizeof(struct sweep_mark) == 106, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
 static_assert(sizeof(struct node_register) == 154, "packed");
-static_assert(sizeof(struct node_registered) == 107, "packed");
+static_assert(sizeof(struct node_registered) == 109, "packed");
 static_assert(sizeof(struct node_list) == 65, "packed");
 static_assert(sizeof(struct node_entry) == 161, "packed");
 static_assert(sizeof(struct ring_query) == 65, "packed");
@@ -3395,6 +3421,8 @@ static_assert(sizeof(struct loss_report) == 114, "packed");
 static_assert(sizeof(struct loss_give_up) == 89, "packed");
 static_assert(sizeof(struct loss_query) == 65, "packed");
 static_assert(sizeof(struct loss_state) == 136, "packed");
+static_assert(sizeof(struct upload_hold) == 65, "packed");
+static_assert(sizeof(struct upload_held) == 81, "packed");
 static_assert(sizeof(struct part_query) == 73, "packed");
 static_assert(sizeof(struct part_list) == 81, "packed");
 static_assert(sizeof(struct detail_query) == 89, "packed");

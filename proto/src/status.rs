@@ -482,6 +482,8 @@ wire_enum! {
         NoFolder = 24 "no_folder",
         /// The worker gets none of the job's tasks; the text says why.
         Avoided = 25 "avoided",
+        /// The tasks have finished, and their outputs wait for storage that is away or full.
+        Storage = 26 "storage",
     }
 }
 

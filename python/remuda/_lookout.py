@@ -6,6 +6,7 @@ import contextlib
 import json
 import time
 from collections.abc import Mapping
+from typing import Any
 
 from . import _task
 from ._connection import Connection
@@ -29,12 +30,16 @@ _ANSWER = 3
 _OBSTACLES = ("no_worker", "too_large", "no_time", "no_folder", "no_balancer", "held")
 
 
+def _explanation(connection: Connection, job: str) -> Any:
+    try:
+        return json.loads(connection.library.explain(job, _ANSWER)[0])
+    except (RemudaError, OSError, ValueError):
+        return {"reasons": []}
+
+
 def obstacles(connection: Connection, job: str) -> str:
     """Says why no task of a job can start. Returns "" if tasks run, or wait only for their turn."""
-    try:
-        said = json.loads(connection.library.explain(job, _ANSWER)[0])
-    except (RemudaError, OSError, ValueError):
-        return ""
+    said = _explanation(connection, job)
     reasons = said["reasons"]
     if any(it["reason"] == "running" for it in reasons):
         return ""
@@ -55,6 +60,7 @@ class Lookout:
         # For each job: when it was first seen, and when to ask about it next.
         self._questions: dict[str, tuple[float, float]] = {}
         self._said: set[str] = set()
+        self._waiting_for_storage: set[str] = set()
 
     def is_due(self) -> bool:
         # Many calls may wait at a time, and their script looks out for them.
@@ -97,3 +103,8 @@ class Lookout:
             if waits and (why := obstacles(self._connection, job)) and why not in self._said:
                 self._said.add(why)
                 say(f"the job {summary.name or job} cannot start: {why}")
+            if summary.is_active and job not in self._waiting_for_storage:
+                reasons = _explanation(self._connection, job)["reasons"]
+                if waiting := [told["words"] for told in reasons if told["reason"] == "storage"]:
+                    self._waiting_for_storage.add(job)
+                    say(f"the job {summary.name or job} has finished calls whose {waiting[0]}")

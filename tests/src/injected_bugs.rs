@@ -90,6 +90,8 @@ mistakes! {
     FinalFirstSize = "final-first-size" Pipeline "final only at the second size",
     /// A worker takes the uploads that go on behind its slots for finished.
     EarlyUpload = "early-upload" Pipeline "before its large outputs are stored",
+    /// A worker takes an outage of storage for its own, and gives finished outputs up.
+    ImpatientUpload = "impatient-upload" Pipeline "because storage was away or full",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

@@ -91,6 +91,7 @@ fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
         },
         options: Options::default(),
         may_hand_back: false,
+        may_overlap: false,
     };
     let started = context.clock.now();
     let task = Task {
@@ -98,6 +99,7 @@ fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
         index: TaskIndex(0),
         attempt: 1,
         memory_bytes: spec.description.memory_bytes,
+        may_overlap: false,
         devices: &[],
         started,
     };

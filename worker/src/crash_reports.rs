@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use node::files::{RealFiles, read_all, replace};
 
-use crate::logic::CrashedTask;
+use crate::logic::AttemptId;
 use crate::runtime::{name_of, task_of};
 
 /// The name of the file in the data folder.
@@ -24,7 +24,7 @@ const TASKS: usize = 16_384;
 #[derive(Debug)]
 pub(crate) struct CrashReports {
     path: PathBuf,
-    tasks: Vec<CrashedTask>,
+    tasks: Vec<AttemptId>,
 }
 
 impl CrashReports {
@@ -33,7 +33,7 @@ impl CrashReports {
     ///
     /// # Errors
     /// Fails if the file cannot be read or written.
-    pub(crate) fn keep(data: &Path, left: Vec<CrashedTask>) -> io::Result<CrashReports> {
+    pub(crate) fn keep(data: &Path, left: Vec<AttemptId>) -> io::Result<CrashReports> {
         let path = data.join(FILE);
         let known = match read_all(&RealFiles, &path) {
             Ok(known) => known,
@@ -41,7 +41,7 @@ impl CrashReports {
             Err(error) => return Err(error),
         };
         let known = String::from_utf8_lossy(&known);
-        let mut tasks: Vec<CrashedTask> =
+        let mut tasks: Vec<AttemptId> =
             known.lines().filter_map(|line| task_of(line.as_ref())).collect();
         if left.iter().all(|task| tasks.contains(task)) {
             return Ok(CrashReports { path, tasks });
@@ -59,7 +59,7 @@ impl CrashReports {
     }
 
     /// Returns the tasks, oldest first.
-    pub(crate) fn tasks(&self) -> &[CrashedTask] {
+    pub(crate) fn tasks(&self) -> &[AttemptId] {
         &self.tasks
     }
 
@@ -82,14 +82,14 @@ mod tests {
 
     use super::*;
 
-    fn task(task: u64, attempt: u64) -> CrashedTask {
-        CrashedTask { job: JobId(7), task: TaskIndex(task), attempt }
+    fn task(task: u64, attempt: u64) -> AttemptId {
+        AttemptId { job: JobId(7), task: TaskIndex(task), attempt }
     }
 
     #[test]
     fn evidence_is_kept_until_it_is_forgotten() {
         let data = tempfile::tempdir().unwrap();
-        let keep = |left: &[CrashedTask]| CrashReports::keep(data.path(), left.to_vec()).unwrap();
+        let keep = |left: &[AttemptId]| CrashReports::keep(data.path(), left.to_vec()).unwrap();
         assert!(keep(&[]).tasks().is_empty());
         assert!(!data.path().join(FILE).exists(), "nothing is written for nothing");
         assert_eq!(keep(&[task(1, 9), task(2, 9)]).tasks(), [task(1, 9), task(2, 9)]);
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn evidence_is_bounded_and_keeps_the_latest_tasks() {
         let data = tempfile::tempdir().unwrap();
-        let many: Vec<CrashedTask> = (0..TASKS as u64).map(|index| task(index, 1)).collect();
+        let many: Vec<AttemptId> = (0..TASKS as u64).map(|index| task(index, 1)).collect();
         CrashReports::keep(data.path(), many).unwrap();
         let kept = CrashReports::keep(data.path(), vec![task(0, 2)]).unwrap();
         assert_eq!(kept.tasks().len(), TASKS);

@@ -12,6 +12,8 @@ use mount::CacheAccess;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
 
+use crate::logic::verdict::Disk;
+
 /// The minimum free space to start a task: room for two streams that are cut.
 const FEW_BYTES: u64 = 2 * STREAM_BYTES;
 
@@ -93,8 +95,8 @@ pub(crate) fn cause_of(error: &io::Error) -> Cause {
 
 /// The cache of inputs as a task found it at its start.
 pub(crate) struct FoundCache {
-    pub(crate) access: CacheAccess,
-    pub(crate) bytes: u64,
+    access: CacheAccess,
+    bytes: u64,
     shrunk_count: u64,
 }
 
@@ -104,14 +106,54 @@ impl FoundCache {
     }
 
     /// Returns true if the cache has since given up blocks that the task found there.
-    pub(crate) fn has_shrunk(&self) -> bool {
+    fn has_shrunk(&self) -> bool {
         self.bytes > 0 && self.access.shrunk_count() != self.shrunk_count
+    }
+}
+
+/// The traces of a failed task on the disk.
+pub(crate) struct DiskUse<'a> {
+    /// Its folder and its temporary folder.
+    pub(crate) own: [&'a Path; 2],
+    /// The folder with those of all tasks.
+    pub(crate) all: &'a Path,
+    pub(crate) cache: Option<&'a FoundCache>,
+    /// True if the disk was found full while the task ran.
+    pub(crate) was_full: bool,
+    /// True if the task runs in place, where its files are not counted.
+    pub(crate) writes_elsewhere: bool,
+}
+
+impl DiskUse<'_> {
+    /// Finds out who has filled the disk. If others have, empties the cache for the next attempt.
+    pub(crate) fn examine(&self) -> Disk {
+        let was_full = self.was_full || is_full(self.all);
+        // If the cache has shrunk, the disk may have been full between two looks.
+        if !was_full && !self.cache.is_some_and(FoundCache::has_shrunk) {
+            return Disk::HadRoom;
+        }
+        let cached_bytes = self.cache.map_or(0, |cache| cache.bytes);
+        if took_most(self.own, self.all, cached_bytes) && !self.is_too_small() {
+            return if was_full { Disk::FilledByTask } else { Disk::HadRoom };
+        }
+        if let Some(cache) = self.cache {
+            cache.access.shrink_to(0);
+        }
+        Disk::FilledByOthers
+    }
+
+    /// Returns true if the disk is still full, although the task has far less than was free at its start.
+    fn is_too_small(&self) -> bool {
+        let lacks_bytes =
+            FreeSpace::on_disk_of(self.all).is_some_and(|left| left.bytes < NOTHING_BYTES);
+        let own_bytes = || self.own.into_iter().map(blocks_in).sum::<u64>() * 512;
+        lacks_bytes && !self.writes_elsewhere && own_bytes() < FEW_BYTES / 2
     }
 }
 
 /// Returns true if a task's `own` folders take at least as much as the other task folders in `all`, and
 /// far more than the `cached_bytes` that it could have had too.
-pub(crate) fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
+fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
     let others = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
     let others = others.filter(|path| !own.contains(&&**path)).map(|path| blocks_in(&path));
     let others = others.fold(0, u64::saturating_add).max(cached_bytes / 512 * CACHE_FACTOR);

@@ -33,6 +33,7 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration as StdDuration;
 
@@ -122,6 +123,8 @@ struct Shared {
     limit: u64,
     state: Mutex<State>,
     changed: Condvar,
+    /// The cluster's setting `copy_job_inputs`.
+    copies_results: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -210,7 +213,16 @@ impl Inputs {
             InputsWay::Auto | InputsWay::Mount => Some(mount()?),
         };
         let (state, changed) = (Mutex::default(), Condvar::new());
-        let shared = Shared { clock, client, mounted, folder, limit, state, changed };
+        let shared = Shared {
+            clock,
+            client,
+            mounted,
+            folder,
+            limit,
+            state,
+            changed,
+            copies_results: AtomicBool::new(false),
+        };
         let shared = Arc::new(shared);
         let sweeper = std::thread::Builder::new().name("inputs".to_owned());
         let swept = shared.clone();
@@ -224,6 +236,10 @@ impl Inputs {
             return Ok(Prepared { used: None, view: None });
         }
         self.owner.0.prepare(spec, cancel)
+    }
+
+    pub(crate) fn set_copies_results(&self, copies: bool) {
+        self.owner.0.copies_results.store(copies, Ordering::Relaxed);
     }
 
     /// Makes one stored file or tree available and returns its path. All jobs that request it share
@@ -245,6 +261,7 @@ impl Inputs {
             JobDescription { inputs, ..JobDescription::new(Runtime::Noop(Default::default())) };
         let spec = JobSpec {
             may_hand_back: false,
+            may_overlap: false,
             job,
             task_count: 1,
             program: Vec::new(),
@@ -599,6 +616,7 @@ impl FetchGuard {
             folder,
             reserve: &reserve,
             is_wanted: &is_wanted,
+            copies_results: shared.copies_results.load(Ordering::Relaxed),
             show: show.as_ref().map(|show| show as _),
         };
         self.result = fetch.whole(spec);

@@ -6,6 +6,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use client::logic::jobs::Request;
 use client::{Client, ClientError};
@@ -157,7 +158,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let prefetcher = Prefetcher::start(&inputs).map_err(system("start a thread for inputs"))?;
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
-    context.uploads = Some(Uploads::new(setting.slot_count, waker.clone()));
+    context.uploads = Uploads::new(setting.slot_count, Arc::new(WakeLoop(waker.clone())).into());
     context.leaves_at = leaves_at;
     context.program_copy = program_copy::provide(folder.path(), user).unwrap_or_else(|error| {
         tracing::warn!(%error, "tasks cannot run `remuda`; install it where their user can reach it");
@@ -276,6 +277,14 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
     })
 }
 
+struct WakeLoop(node::waker::Waker);
+
+impl std::task::Wake for WakeLoop {
+    fn wake(self: Arc<Self>) {
+        self.0.wake();
+    }
+}
+
 struct Service {
     daemon: Daemon,
     logic: Worker,
@@ -390,20 +399,17 @@ impl Service {
 
     /// Returns the end of an upload that the logic waits for.
     fn next_upload(&self) -> Option<Event<'static>> {
-        let uploads = self.context.uploads.as_ref()?;
-        let (upload, ended) =
-            self.logic.awaited_uploads().find_map(|it| Some((it, uploads.poll(it)?)))?;
-        let stamp = ended.map_err(|(job, why)| {
-            tracing::warn!(%job, why, "cannot keep a task's outputs; the attempt is lost");
-            self.context.tell_trouble(job, &why);
-        });
-        Some(Event::Uploaded { upload, stamp: stamp.ok() })
+        let tell = |job, why: &str| self.context.tell_of_lost_outputs(job, why);
+        self.logic.awaited_uploads().find_map(|upload| self.context.uploads.poll(upload, tell))
     }
 
     /// Returns true if the worker's time is up or its idle timeout has expired.
     fn is_due_to_leave(&mut self) -> bool {
         let (now, ended_count) = (self.daemon.clock.now(), self.logic.ended_count());
-        if self.logic.is_busy() || ended_count != self.last_busy.1 {
+        if self.logic.is_busy()
+            || self.logic.storage_trouble().is_some()
+            || ended_count != self.last_busy.1
+        {
             self.last_busy = (now, ended_count);
         }
         let idle_until = self.idle_timeout.map(|timeout| match self.logic.held().run_count() {
@@ -418,10 +424,19 @@ impl Service {
             match effect {
                 Effect::Network(effect) => self.daemon.network.perform(effect),
                 Effect::Start { slot, spec, tasks, attempt, devices } => {
+                    // A silence that has just ended does not concern these tasks.
+                    self.record_contact();
                     self.slots.grow(slot + 1).map_err(system("start a thread for a lent slot"))?;
                     self.slots.execute(slot, spec, tasks, attempt, devices);
                 }
                 Effect::Cancel { slot } => self.slots.cancel(slot),
+                Effect::ReleaseOutputs => self.context.uploads.retain(|id| {
+                    self.logic.held().holds(id.job, &(id.task.0..id.task.0 + 1), id.attempt)
+                }),
+                Effect::Configure { copy_job_inputs, stream_files } => {
+                    self.inputs.set_copies_results(copy_job_inputs);
+                    self.context.stream_files.store(stream_files, Ordering::Relaxed);
+                }
                 Effect::Join { cluster } => self.daemon.join(cluster)?,
                 Effect::StartAgain => stop.dismiss(Dismissal::Restored),
                 Effect::Warn(text) => {
@@ -450,15 +465,27 @@ impl Service {
         self.context.interpreters.end_idle(now);
         self.context.learn_masters(self.logic.master_addresses());
         let full = "the disk of the data folder is full: no tasks are begun until there is room";
-        let status = self.publish(is_full.then(|| full.to_owned()).into_iter().collect());
+        let mut faults = Vec::from_iter(is_full.then(|| full.to_owned()));
+        let waits = self.context.storage.waits().clone();
+        let stamps = self.context.uploads.stamps();
+        self.logic.handle(now, Event::Deliveries { waits, stamps }, effects);
+        if let Some(why) = self.logic.storage_trouble() {
+            faults.push(format!("outputs of finished tasks wait for storage: {why}"));
+        }
+        let status = self.publish(faults);
         self.logic.handle(now, Event::Published(status), effects);
+    }
+
+    fn record_contact(&mut self) {
+        if self.logic.has_balancer() {
+            self.had_balancer_at = self.daemon.clock.now();
+            self.context.contact.record(self.had_balancer_at);
+        }
     }
 
     fn publish(&mut self, faults: Vec<String>) -> String {
         let (inputs, now) = (self.inputs.status(), self.daemon.clock.now());
-        if self.logic.has_balancer() {
-            self.had_balancer_at = now;
-        }
+        self.record_contact();
         let status = WorkerStatus {
             slots: self.slot_count.into(),
             free_slots: self.logic.usable_slot_count().into(),

@@ -351,6 +351,7 @@ impl<W: Fn()> Executor<W> {
                     index: TaskIndex(index),
                     attempt,
                     memory_bytes: spec.description.memory_bytes,
+                    may_overlap: spec.may_overlap,
                     devices: &piece.devices,
                     started: Instant(0),
                 };
@@ -412,6 +413,7 @@ mod tests {
     fn spec(runtime: Runtime) -> Arc<JobSpec> {
         Arc::new(JobSpec {
             may_hand_back: false,
+            may_overlap: false,
             options: Default::default(),
             job: JobId(1),
             task_count: 1_000_000,

@@ -64,7 +64,7 @@ use wire::{Incoming, Request, encode, send_with};
 pub const ENTRY: &str = "--spawn-helper";
 
 /// The name of the folder that holds all task folders, in a worker's data folder.
-const TASKS: &str = "tasks";
+pub(crate) const TASKS: &str = "tasks";
 
 /// The file in the data folder that names the copy of the folder in which the last tasks ran.
 const COPY: &str = "copy";

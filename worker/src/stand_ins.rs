@@ -187,6 +187,7 @@ impl StandIns {
     fn perform(&mut self, now: Instant, at: usize, effect: Effect) {
         let StandIn { network, timers, .. } = &mut self.all[at];
         match effect {
+            Effect::ReleaseOutputs | Effect::Configure { .. } => {}
             Effect::Network(effect) => network.perform(effect),
             Effect::Start { slot, spec, tasks, attempt, .. } => match spec.description.runtime {
                 RuntimeKind::Noop(noop) => timers.start(now, slot, (&spec, noop), tasks),
@@ -227,6 +228,7 @@ impl StandIns {
                     index,
                     attempt,
                     memory_bytes: spec.description.memory_bytes,
+                    may_overlap: false,
                     devices: &[],
                     started: clock.now(),
                 };

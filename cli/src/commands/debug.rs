@@ -49,6 +49,7 @@ pub(super) fn run(flags: &DebugTask) -> Result<(), Failure> {
         description,
         options,
         may_hand_back: false,
+        may_overlap: false,
     };
     let rebuilding = Rebuilding {
         spec,

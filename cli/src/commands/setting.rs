@@ -3,6 +3,8 @@
 use client::logic::jobs::Write;
 use master::logic::replicated::collections::{PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::merges::{MERGE_AT, MERGE_AT_KEY};
+use master::logic::replicated::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
+use proto::status::Role;
 use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::Failure;
@@ -15,10 +17,16 @@ pub(super) fn run(
     new: Option<u64>,
     cluster: &ClusterArgs,
 ) -> Result<(), Failure> {
-    let (key, default, most) = match setting {
-        Setting::SweepPeriodS => (PERIOD_KEY, PERIOD_S, u64::MAX),
-        Setting::FoldSegments => (MERGE_AT_KEY, MERGE_AT, MERGE_AT),
+    let (key, default, allowed) = match setting {
+        Setting::SweepPeriodS => (PERIOD_KEY, PERIOD_S, 2..=u64::MAX),
+        Setting::FoldSegments => (MERGE_AT_KEY, MERGE_AT, 2..=MERGE_AT),
+        Setting::CopyJobInputs => (COPY_JOB_INPUTS_KEY, 0, 0..=1),
+        Setting::StreamFiles => (STREAM_FILES_KEY, 0, 0..=1),
     };
+    let (least, most) = allowed.into_inner();
+    if new.is_some_and(|new| new < least) {
+        return Err(Failure::usage(format!("this setting is at least {least}")));
+    }
     if new.is_some_and(|it| it > most) {
         return Err(Failure::usage(format!("this setting is at most {most}")));
     }
@@ -26,6 +34,12 @@ pub(super) fn run(
     if let Some(new) = new {
         let write = Write { key: key.to_vec(), value: Some(new.to_string().into()) };
         client.transact(Vec::new(), vec![write]).or_fail()?;
+        if matches!(setting, Setting::CopyJobInputs | Setting::StreamFiles) {
+            // The notice makes a worker register again now, and not within the next seconds.
+            let mut workers = client.nodes().or_fail()?;
+            workers.retain(|node| node.role == Role::Worker);
+            client.notify_of_drain(&workers).or_fail()?;
+        }
     }
     let stored = client.keys(key, b"", 1).or_fail()?.items.pop().filter(|it| it.key == key);
     let value = stored.and_then(|it| String::from_utf8_lossy(&it.value).trim().parse().ok());

@@ -5,7 +5,9 @@ use client::logic::jobs::JobSelector;
 use client::{Client, Interest, JobUpdate, Lineage};
 use node::clock::Clock;
 use node::stop::Stop;
+use proto::status::Reason;
 use proto::time::Duration;
+use proto::time::Instant;
 use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
 use terminal::connect::OrFail;
@@ -24,6 +26,9 @@ const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between questions whether workers lose attempts.
 const TROUBLE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The time before the first such question.
+const FIRST_LOOK: Duration = Duration::from_secs(5);
 
 /// Waits for each job in turn, with a progress bar on a terminal. Fails if one does not succeed or
 /// depends on a failed job.
@@ -88,7 +93,7 @@ fn await_end(
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
     let mut watch = client.watch(&[shown.job], interest).or_fail()?;
     let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
-    let mut trouble_due = Some(clock.now() + TROUBLE_INTERVAL);
+    let mut lookout = Lookout::new(clock.now());
     while !shown.state.is_final() {
         let count = shown.done_count + shown.failed_count;
         progress.show_tasks(count, shown.failed_count, shown.running_count);
@@ -109,14 +114,7 @@ fn await_end(
                 Err(_) => {}
             }
         }
-        if trouble_due.is_some_and(|due| due <= clock.now()) {
-            // An outage of the masters must not delay Ctrl-C for long.
-            let mut hasty = client.with_replicas(0);
-            hasty.set_timeout(AWAITED_INTERVAL);
-            let trouble = hasty.trouble(shown.job).unwrap_or_default();
-            trouble_due = trouble.is_none().then(|| clock.now() + TROUBLE_INTERVAL);
-            output::notes(trouble.map(|it| format!("an attempt was lost: {it}")));
-        }
+        lookout.look(clock.now(), client, &shown);
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;
             if !update.is_last && shown.done_count + shown.failed_count > count {
@@ -130,4 +128,40 @@ fn await_end(
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
 pub(super) fn summary(client: &Client, news: &JobUpdate) -> Result<JobSummary, Failure> {
     news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).or_fail(), Ok)
+}
+
+/// Says once why a job has lost an attempt, and once what its outputs wait for.
+struct Lookout {
+    due: Instant,
+    has_told_loss: bool,
+    has_told_wait: bool,
+}
+
+impl Lookout {
+    fn new(now: Instant) -> Lookout {
+        Lookout { due: now + FIRST_LOOK, has_told_loss: false, has_told_wait: false }
+    }
+
+    fn look(&mut self, now: Instant, client: &Client, job: &JobSummary) {
+        if now < self.due {
+            return;
+        }
+        self.due = now + TROUBLE_INTERVAL;
+        // An outage of the masters must not delay Ctrl-C for long.
+        let mut hasty = client.with_replicas(0);
+        hasty.set_timeout(AWAITED_INTERVAL);
+        if !self.has_told_loss
+            && let Ok(Some(trouble)) = hasty.trouble(job.job)
+        {
+            self.has_told_loss = true;
+            output::note(&format!("an attempt was lost: {trouble}"));
+        }
+        if !self.has_told_wait
+            && let Ok(explained) = hasty.explain(JobSelector::Id(job.job), None)
+            && let Some(wait) = explained.told.iter().find(|told| told.reason == Reason::Storage)
+        {
+            self.has_told_wait = true;
+            output::note(&format!("outputs of finished tasks wait for storage: {}", wait.text));
+        }
+    }
 }

@@ -100,7 +100,7 @@ pub(crate) enum Cluster {
     Setting {
         setting: Setting,
         /// The new value
-        #[arg(value_parser = number(2..=u64::from(u32::MAX), ""))]
+        #[arg(value_parser = number(0..=u64::from(u32::MAX), ""))]
         value: Option<u64>,
         #[command(flatten)]
         cluster_args: ClusterArgs,
@@ -120,10 +120,14 @@ pub(crate) struct BackupPlace {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub(crate) enum Setting {
-    /// Seconds between rounds of garbage collection; an upload must fit into one
+    /// Seconds between rounds of garbage collection
     SweepPeriodS,
     /// Segments of a job that are merged into one, at most 1024
     FoldSegments,
+    /// 1 to copy job: inputs to each worker, so that tasks can make hard links to them
+    CopyJobInputs,
+    /// 1 to give commands files as their streams, for fsync and seek; >/dev/stdout then empties one
+    StreamFiles,
 }
 
 /// `remuda check`.

@@ -24,7 +24,7 @@ use proto::segment::{AccountingEntry, Segment, TaskOutputs};
 use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::{Duration, Instant};
 use worker::logic::merger::SegmentMerger;
-use worker::logic::{CrashedTask, TaskEnd};
+use worker::logic::{AttemptId, TaskEnd};
 
 use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
@@ -66,7 +66,7 @@ enum Step {
 /// A merge that occupies a slot.
 struct Merge {
     slot: u32,
-    task: CrashedTask,
+    task: AttemptId,
     began: Instant,
     is_cancelled: bool,
     job: JobId,
@@ -126,7 +126,7 @@ impl SimulatedMerger {
     }
 
     /// Queues a merge for a slot.
-    pub(super) fn begin(&mut self, slot: u32, task: CrashedTask, (job, number): (JobId, u64)) {
+    pub(super) fn begin(&mut self, slot: u32, task: AttemptId, (job, number): (JobId, u64)) {
         self.merges.push_back(Merge {
             slot,
             task,
@@ -144,7 +144,7 @@ impl SimulatedMerger {
         });
     }
 
-    pub(super) fn begin_walk(&mut self, slot: u32, task: CrashedTask) {
+    pub(super) fn begin_walk(&mut self, slot: u32, task: AttemptId) {
         self.begin(slot, task, (task.job, 0));
         self.merges.back_mut().expect("it is queued").step =
             Step::Walk(Script::default(), self.planted);
@@ -156,7 +156,7 @@ impl SimulatedMerger {
     }
 
     /// Returns the merges to report as crashed tasks if the worker dies.
-    pub(super) fn marks(&self) -> impl Iterator<Item = CrashedTask> {
+    pub(super) fn marks(&self) -> impl Iterator<Item = AttemptId> {
         self.merges.iter().map(|merge| merge.task)
     }
 

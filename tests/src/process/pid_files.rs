@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ::worker::logic::CrashedTask;
+use ::worker::logic::AttemptId;
 use fake_disk::FakeDisk;
 use node::files::{File, Files, Open, read_all};
 use proto::ids::{JobId, TaskIndex};
@@ -20,14 +20,14 @@ pub(super) struct PidFiles {
     written: Vec<u8>,
 }
 
-fn encode(task: &CrashedTask) -> Vec<u8> {
+fn encode(task: &AttemptId) -> Vec<u8> {
     let numbers = [task.task.0, task.attempt].into_iter().flat_map(u64::to_le_bytes);
     task.job.0.to_le_bytes().into_iter().chain(numbers).collect()
 }
 
-fn decode(mark: &[u8; LENGTH]) -> CrashedTask {
+fn decode(mark: &[u8; LENGTH]) -> AttemptId {
     let number = |at: usize| mark[at..at + 8].iter().rev().fold(0, |n, &b| n << 8 | u64::from(b));
-    CrashedTask {
+    AttemptId {
         job: JobId(u128::from(number(8)) << 64 | u128::from(number(0))),
         task: TaskIndex(number(16)),
         attempt: number(24),
@@ -36,7 +36,7 @@ fn decode(mark: &[u8; LENGTH]) -> CrashedTask {
 
 impl PidFiles {
     /// Opens the file. Also returns the tasks that ran when the last process ended.
-    pub(super) fn open(files: &FakeDisk) -> (PidFiles, Vec<CrashedTask>) {
+    pub(super) fn open(files: &FakeDisk) -> (PidFiles, Vec<AttemptId>) {
         let path = Path::new(FOLDER).join("marks");
         let trouble = "a worker's disk is always well";
         files.create_dir_all(Path::new(FOLDER)).expect(trouble);
@@ -49,7 +49,7 @@ impl PidFiles {
     }
 
     /// Marks exactly the tasks that run.
-    pub(super) fn set(&mut self, running: impl Iterator<Item = CrashedTask>) {
+    pub(super) fn set(&mut self, running: impl Iterator<Item = AttemptId>) {
         let marks: Vec<u8> = running.flat_map(|task| encode(&task)).collect();
         if marks == self.written {
             return;

@@ -19,7 +19,7 @@ use worker::logic::job::JobSpec;
 use worker::logic::packing::OUTPUT_BYTES;
 use worker::logic::results::RESULT_BYTES;
 use worker::logic::{
-    CrashedTask, Effect, Event as LogicEvent, STALL, TaskEnd, Tenure, Worker, WorkerParams,
+    AttemptId, Effect, Event as LogicEvent, STALL, TaskEnd, Tenure, Worker, WorkerParams,
 };
 
 use super::devices::Devices;
@@ -86,9 +86,9 @@ impl Piece {
     }
 
     /// Returns the running task as it is reported if the worker dies.
-    fn mark(&self) -> CrashedTask {
+    fn mark(&self) -> AttemptId {
         let task = TaskIndex(self.tasks.start);
-        CrashedTask { job: self.spec.job, task, attempt: self.attempt }
+        AttemptId { job: self.spec.job, task, attempt: self.attempt }
     }
 
     /// Returns the outputs of the running task.
@@ -254,6 +254,7 @@ impl WorkerProcess {
                     }
                     self.edge.perform(now, effect, requests);
                 }
+                Effect::ReleaseOutputs | Effect::Configure { .. } => {}
                 Effect::Start { slot, spec, tasks, attempt, devices } => {
                     if let Err(broken) =
                         self.devices.begin(slot, devices, |it| self.slots.contains_key(&it))
@@ -277,7 +278,7 @@ impl WorkerProcess {
                     let begins =
                         Observation::Begins { job: spec.job, tasks: tasks.clone(), attempt };
                     requests.push(Request::Note(begins));
-                    let task = CrashedTask { job: spec.job, task: TaskIndex(0), attempt };
+                    let task = AttemptId { job: spec.job, task: TaskIndex(0), attempt };
                     if let Runtime::Fold { job, fold: merge } = spec.description.runtime {
                         self.folder.begin(slot, task, (job, merge));
                         continue;
@@ -344,9 +345,8 @@ impl Tier for WorkerProcess {
             self.logic.handle(now, event, &mut effects);
         }
         for upload in Vec::from_iter(self.logic.awaited_uploads()) {
-            if self.uploads.end(upload, self.planted) <= now {
-                let stamp = Some(u64::MAX);
-                self.logic.handle(now, LogicEvent::Uploaded { upload, stamp }, &mut effects);
+            if let Some(ended) = self.uploads.poll(now, upload, self.planted) {
+                self.logic.handle(now, ended, &mut effects);
             }
         }
         if self.lent.is_none() {
@@ -398,8 +398,7 @@ impl Tier for WorkerProcess {
     fn next_deadline(&self) -> Option<Instant> {
         let slots = self.slots.values();
         let ends = slots.map(|it| if it.is_cancelled { self.now } else { it.running().1 });
-        let uploads =
-            self.logic.awaited_uploads().map(|it| self.uploads.end(it, self.planted).max(self.now));
+        let uploads = self.logic.awaited_uploads().map(|it| self.uploads.due(it).max(self.now));
         let own = [self.logic.next_deadline(self.now), self.edge.next_deadline(), self.signals.due];
         own.into_iter()
             .chain([self.folder.next_deadline()])

@@ -55,6 +55,8 @@ pub(super) struct Fetch<'a> {
     pub(super) is_wanted: &'a dyn Fn() -> bool,
     /// Mounts inputs and returns their path. `None` if inputs are materialised.
     pub(super) show: Option<Show<'a>>,
+    /// True if results must be plain files on the disk of the tasks, for hard links.
+    pub(super) copies_results: bool,
 }
 
 impl Fetch<'_> {
@@ -429,6 +431,7 @@ mod tests {
         description.memory_bytes = 7;
         JobSpec {
             may_hand_back: false,
+            may_overlap: false,
             options: Default::default(),
             job: JobId(1),
             task_count: 1,

@@ -20,6 +20,7 @@ use proto::ids::{BlockId, JobId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::config::MountWay;
+use crate::spawn::TASKS;
 
 /// The inputs of a job, each with its name.
 pub(super) type NamedInputs = Vec<(String, ResolvedInput)>;
@@ -53,7 +54,7 @@ pub fn clean(data: &Path) -> Vec<MountingError> {
     // The order matters: the overlays of tasks use the trees, and the trees use the FUSE
     // connections.
     if let Ok(data) = data.canonicalize() {
-        mount::clean_overlays(&data);
+        mount::clean_overlays(&data.join(TASKS));
     }
     super::read_only::unbind(&data.join("inputs"), 2);
     mount::clean_trees(&data.join(TREES));

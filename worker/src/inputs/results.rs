@@ -66,6 +66,7 @@ impl JobOutputsInput {
                 tree: None,
                 gap,
                 is_exposed: false,
+                may_mount: fetch.show.is_some() && !fetch.copies_results,
                 shared: None,
                 chosen,
             };
@@ -74,7 +75,7 @@ impl JobOutputsInput {
                 make_folders(&parts).map_err(trouble)?;
                 let name = format!("{}/{}", read_only::RESULTS, all.len());
                 let is_mounted =
-                    fetch.show.is_some() && (done <= MOUNTED_TASKS || !input.path.is_empty());
+                    results.may_mount && (done <= MOUNTED_TASKS || !input.path.is_empty());
                 let tasks = match is_mounted.then(|| results.list(&name, dates.now())) {
                     None | Some(Err(ClientError::Tree(TreeError::TooLarge { .. }))) => {
                         results.copy(&whole, &fetch.folder.join(name), fetch)?
@@ -93,7 +94,10 @@ impl JobOutputsInput {
     /// Makes the copies of [`JobOutputsInput::prepare`] read-only, if this worker can.
     pub(super) fn protect(all: &mut [JobOutputsInput], fetch: &Fetch<'_>) {
         let folder = fetch.folder.join(read_only::RESULTS);
-        if all.iter().any(|it| it.shared.is_some()) && read_only::bind(&folder) {
+        if !fetch.copies_results
+            && all.iter().any(|it| it.shared.is_some())
+            && read_only::bind(&folder)
+        {
             all.iter_mut().for_each(|it| it.is_exposed = false);
         }
     }
@@ -198,7 +202,7 @@ impl JobOutputsInput {
         provider: &Inputs,
     ) -> Result<Option<Shown>, InputError> {
         let failed = |error| refused(&self.input, &error);
-        if provider.is_mounted() && selection.stored_files().next().is_some() {
+        if self.may_mount && selection.stored_files().next().is_some() {
             return provider.show_alone(selection, modified);
         }
         let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));

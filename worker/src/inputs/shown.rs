@@ -20,7 +20,7 @@ pub(crate) struct Shown {
     pub(crate) path: PathBuf,
     shared: Arc<Shared>,
     /// The made-up job that has this input.
-    job: JobId,
+    pub(crate) job: JobId,
     _tree: Arc<ResultTree>,
 }
 

@@ -10,6 +10,7 @@ use super::*;
 fn spec(job: u128, runtime: Runtime) -> JobSpec {
     JobSpec {
         may_hand_back: false,
+        may_overlap: false,
         options: Default::default(),
         job: JobId(job),
         task_count: 10,

@@ -73,6 +73,8 @@ pub(crate) struct JobOutputsInput {
     pub(crate) gap: Option<String>,
     /// True if it is shared, and only its modes protect it.
     pub(crate) is_exposed: bool,
+    /// False if the worker cannot mount it, or the cluster wants copies.
+    pub(super) may_mount: bool,
     /// The local path and the note on cut streams, if all tasks share the input.
     pub(super) shared: Option<(PathBuf, Option<String>)>,
     /// The task indices selected for the reading job, or for its original if it is a retry.

@@ -159,13 +159,19 @@ impl Worker {
         self.interruptions
             .order_wait(now, orders.iter().filter(|it| it.state == Order::Wait.to_wire()));
         let kills = orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill));
+        let is_killed = |outcome: &Outcome| {
+            kills.clone().any(|run| {
+                (run.job_uuid, run.attempt) == (outcome.job.to_wire(), outcome.attempt)
+                    && tasks_of(run).contains(&outcome.tasks.start)
+            })
+        };
+        let is_stuck = |outcome: &Outcome| self.waits.contains_key(&outcome.first_attempt());
+        for outcome in self.packing.drop_uploads(|outcome| is_stuck(outcome) && is_killed(outcome))
+        {
+            self.results.add(outcome);
+        }
         if self.storing.trouble().is_some() && !orders.is_empty() {
-            let dropped = self.packing.drop_outputs(|it| {
-                kills.clone().any(|run| {
-                    (run.job_uuid, run.attempt) == (it.job.to_wire(), it.attempt)
-                        && tasks_of(run).contains(&it.tasks.start)
-                })
-            });
+            let dropped = self.packing.drop_outputs(is_killed);
             dropped.into_iter().for_each(|outcome| self.results.add(outcome));
             if !self.packing.is_storing() {
                 self.storing.abandon(SegmentKind::Outputs);

@@ -16,8 +16,8 @@ use proto::wire::bytes_of;
 use super::inventory::{Started, WaitingRun, task_run};
 use super::job::JobSpec;
 use super::packing::Written;
-use super::results::Outcome;
-use super::worker::{CrashedTask, Effect, Freed, MEANS, TaskAverages, TaskEnd, Worker};
+use super::results::{AttemptId, Outcome};
+use super::worker::{Effect, Freed, MEANS, TaskAverages, TaskEnd, Worker};
 
 /// The target duration of a piece, the batch of short tasks that a slot gets at once. It is long
 /// enough to make the hand-over cheap, and short enough for a recall to still find unstarted tasks.
@@ -136,7 +136,7 @@ impl Worker {
 
     /// Queues an outcome for the masters, behind the storing of its outputs if it has any.
     pub(super) fn report(&mut self, written: Written) {
-        if written.outputs.is_empty() {
+        if written.outputs.is_empty() && written.upload.is_none() {
             self.results.add(written.outcome);
         } else {
             self.packing.add(written);
@@ -145,7 +145,7 @@ impl Worker {
 
     /// Reports a crash. The masters count it against the task exactly once, even if they already
     /// know that the attempt was lost.
-    pub(super) fn on_crash(&mut self, CrashedTask { job, task, attempt }: CrashedTask) {
+    pub(super) fn on_crash(&mut self, AttemptId { job, task, attempt }: AttemptId) {
         self.results.add(Outcome {
             job,
             tasks: task.0..task.0.saturating_add(1),

@@ -8,6 +8,7 @@ use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
 use super::inventory::tasks_of;
+use super::results::AttemptId;
 use super::worker::Worker;
 
 /// The stage of a task that occupies a slot.
@@ -72,7 +73,10 @@ impl Worker {
                     // A slot runs one task at a time. The rest of its piece is queued.
                     let current = tasks.start..tasks.start.saturating_add(1);
                     let rest = current.end..tasks.end;
-                    match stage(job, TaskIndex(current.start)) {
+                    let id = AttemptId { job, task: TaskIndex(current.start), attempt };
+                    let is_waiting = self.waits.contains_key(&id);
+                    match if is_waiting { Some(RunningStage::Outputs) } else { stage(job, id.task) }
+                    {
                         Some(RunningStage::Inputs) => {
                             add(Reason::Inputs, current, attempt, String::new());
                         }
@@ -91,6 +95,14 @@ impl Worker {
                     add(Reason::Reporting, tasks, attempt, self.explain_results());
                 }
                 _ => {}
+            }
+        }
+        for (id, why) in self.waits.iter().filter(|(id, _)| id.job == job) {
+            add(Reason::Storage, id.task.0..id.task.0 + 1, id.attempt, why.clone());
+        }
+        if let Some(why) = self.storing.trouble() {
+            for outcome in self.packing.unstored().filter(|outcome| outcome.job == job) {
+                add(Reason::Storage, outcome.tasks.clone(), outcome.attempt, why.to_owned());
             }
         }
         let is_stopping = self.stop_at.is_some();

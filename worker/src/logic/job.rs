@@ -24,6 +24,8 @@ pub struct JobSpec {
     pub options: Options,
     /// True if another worker may take the tasks that this one cannot start.
     pub may_hand_back: bool,
+    /// True if an earlier attempt of the dispatched tasks may still run in place.
+    pub may_overlap: bool,
 }
 
 /// The reason why a dispatch cannot be executed.
@@ -82,6 +84,7 @@ impl JobSpec {
             input_files: input_files.iter().map(|&file| file.into()).collect(),
             options,
             may_hand_back: request.may_hand_back == 1,
+            may_overlap: request.may_overlap == 1,
             description: JobDescription { memory_bytes, ..full.description },
         }))
     }

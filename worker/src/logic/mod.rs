@@ -21,12 +21,14 @@ pub mod inventory;
 pub mod job;
 pub mod merger;
 pub mod packing;
+pub mod patience;
 mod reports;
 pub mod results;
 mod round_trip;
 mod storing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod verdict;
 mod worker;
 
 pub use node::logic::pace::HEARTBEAT;
@@ -35,8 +37,9 @@ pub use self::dispatches::EXIT_NOT_STARTED;
 pub use self::execution::{PIECE, STALL};
 pub use self::explain::RunningStage;
 pub use self::interruptions::Tenure;
+pub use self::results::AttemptId;
 pub use self::storing::NewSegment;
-pub use self::worker::{CrashedTask, Effect, Event, TaskEnd, Worker, WorkerParams};
+pub use self::worker::{Effect, Event, TaskEnd, Worker, WorkerParams};
 
 /// The newest data format that this worker knows.
 const FORMAT: u32 = 4;

@@ -29,7 +29,7 @@ use proto::segment::{
 use proto::status::{BlockKind, Cause, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::results::Outcome;
+use super::results::{AttemptId, Outcome};
 use super::storing::NewSegment;
 
 /// The interval between the segments of a busy worker. It keeps the number of segments low even if
@@ -119,13 +119,44 @@ impl OutputPacker {
         self.uploading.keys().copied()
     }
 
-    /// Lets a task go into a segment. Returns its attempt as lost if the upload has failed.
-    pub fn uploaded(&mut self, upload: u64, stamp: Option<u64>) -> Option<Outcome> {
+    /// Lets a task go into a segment. Returns its outcome instead if it has nothing to store,
+    /// which is a loss if the upload has failed.
+    pub fn uploaded(
+        &mut self,
+        upload: u64,
+        stamp: Option<u64>,
+        outputs: Vec<Output>,
+    ) -> Option<Outcome> {
         let mut written = self.uploading.remove(&upload)?;
+        written.outputs.extend(outputs);
+        if written.outputs.is_empty() {
+            return Some(written.outcome);
+        }
         let Some(stamp) = stamp else { return Some(lost(written.outcome, Cause::OutputFailed)) };
         written.outcome.stored_round = written.outcome.stored_round.min(stamp);
         self.add(written);
         None
+    }
+
+    /// Raises the stamps of large outputs whose segment is not durable yet.
+    pub(super) fn renew(&mut self, stamps: &BTreeMap<AttemptId, u64>) {
+        let waiting = self.waiting.iter_mut().map(|written| &mut written.outcome);
+        for outcome in waiting.chain(&mut self.storing) {
+            if let Some(&stamp) = stamps.get(&outcome.first_attempt()) {
+                outcome.stored_round = stamp;
+            }
+        }
+    }
+
+    /// Returns the outcomes that wait only for their segment.
+    pub(super) fn unstored(&self) -> impl Iterator<Item = &Outcome> {
+        self.storing.iter().chain(self.waiting.iter().map(|written| &written.outcome))
+    }
+
+    /// Stops waiting for the uploads of the selected tasks, and returns their attempts as lost.
+    pub(super) fn drop_uploads(&mut self, is_selected: impl Fn(&Outcome) -> bool) -> Vec<Outcome> {
+        let dropped = self.uploading.extract_if(.., |_, written| is_selected(&written.outcome));
+        dropped.map(|(_, written)| lost(written.outcome, Cause::Cancelled)).collect()
     }
 
     /// Drops the outputs of the selected tasks, and returns their attempts as lost. The segment that
@@ -407,9 +438,9 @@ mod tests {
         assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 9, 5)]);
         packing.stored(1);
         assert!(next(&mut packing).is_none() && !packing.is_empty());
-        let lost = packing.uploaded(7, None).unwrap();
+        let lost = packing.uploaded(7, None, Vec::new()).unwrap();
         assert_eq!((lost.tasks, lost.state), (7..8, TaskState::Lost));
-        assert!(packing.uploaded(8, Some(3)).is_none());
+        assert!(packing.uploaded(8, Some(3), Vec::new()).is_none());
         assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 8, 5)]);
         assert_eq!(packing.stored(4)[0].stored_round, 3);
         assert!(packing.is_empty());

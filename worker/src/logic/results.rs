@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use proto::ids::{FileId, Incarnation, JobId, RequestId};
+use proto::ids::{FileId, Incarnation, JobId, RequestId, TaskIndex};
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Envelope, encode};
 use proto::segment::AccountingEntry;
@@ -22,6 +22,14 @@ const FRAME_BYTES: usize = 60 << 10;
 /// without outputs takes 64 bytes and a run about 100, so a million tasks fit while the masters are
 /// unreachable.
 pub const RESULT_BYTES: usize = 64 << 20;
+
+/// One attempt of one task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AttemptId {
+    pub job: JobId,
+    pub task: TaskIndex,
+    pub attempt: u64,
+}
 
 /// The common outcome of consecutive tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +56,11 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Returns the attempt of the first task.
+    pub(super) fn first_attempt(&self) -> AttemptId {
+        AttemptId { job: self.job, task: TaskIndex(self.tasks.start), attempt: self.attempt }
+    }
+
     fn extends(&self, before: &Outcome) -> bool {
         before.tasks.end == self.tasks.start
             && (before.job, before.attempt, before.state) == (self.job, self.attempt, self.state)

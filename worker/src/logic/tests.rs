@@ -403,6 +403,7 @@ fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
         may_hand_back: false,
+        may_overlap: false,
         options: Default::default(),
         job: JobId(5),
         task_count: 1,

@@ -28,7 +28,7 @@ use super::interruptions::{Interruptions, Tenure};
 use super::inventory::TaskInventory;
 use super::job::JobSpec;
 use super::packing::{OUTPUT_BYTES, OutputPacker};
-use super::results::{RESULT_BYTES, Results};
+use super::results::{AttemptId, RESULT_BYTES, Results};
 use super::storing::SegmentUploads;
 
 pub(super) const MASTER_LINK: Link = Link(0);
@@ -104,14 +104,6 @@ pub struct TaskEnd {
     pub upload: Option<u64>,
 }
 
-/// An attempt that was running when an earlier incarnation of this worker died.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CrashedTask {
-    pub job: JobId,
-    pub task: TaskIndex,
-    pub attempt: u64,
-}
-
 /// An input to the state machine.
 #[derive(Debug)]
 pub enum Event<'a> {
@@ -128,6 +120,15 @@ pub enum Event<'a> {
         upload: u64,
         /// The lowest stamp of its files; `None` if one could not be stored.
         stamp: Option<u64>,
+        /// The outputs that were not known yet at the task's end.
+        outputs: Vec<Output>,
+    },
+    /// The state of the large outputs of ended attempts, once a second.
+    Deliveries {
+        /// The attempts that wait for storage, each with the reason.
+        waits: BTreeMap<AttemptId, String>,
+        /// The stamps of durable outputs, which rise with each round of garbage collection.
+        stamps: BTreeMap<AttemptId, u64>,
     },
     /// A task is running much longer than its predecessors, so the rest of its piece was taken back
     /// from the slot.
@@ -148,7 +149,7 @@ pub enum Event<'a> {
     /// The worker has found out which tasks were running when earlier incarnations died.
     Crashed {
         /// The tasks, in any order.
-        tasks: Vec<CrashedTask>,
+        tasks: Vec<AttemptId>,
     },
     /// The disk became too full to start tasks or read-only, or can be used again.
     Space {
@@ -190,6 +191,10 @@ pub enum Effect {
     },
     /// Stop the task in a slot, report it as lost, and skip the slot's remaining tasks.
     Cancel { slot: u32 },
+    /// End the uploads and the protection of the outputs of attempts that are no longer held.
+    ReleaseOutputs,
+    /// Apply these settings of the cluster to the tasks that start from now on.
+    Configure { copy_job_inputs: bool, stream_files: bool },
     /// Record that the data folder belongs to this cluster.
     Join { cluster: ClusterId },
     /// Start the worker again. The masters were restored, and may give the UUIDs of its jobs to other
@@ -248,6 +253,8 @@ pub struct Worker {
     pub(super) accounting: Accounting,
     pub(super) packing: OutputPacker,
     pub(super) storing: SegmentUploads,
+    /// See [`Event::Deliveries`].
+    pub(super) waits: BTreeMap<AttemptId, String>,
     pub(super) interruptions: Interruptions,
     pub(super) freed: BTreeMap<JobId, Freed>,
     /// The deadline for reporting `freed`; `None` if it is empty.
@@ -299,6 +306,7 @@ impl Worker {
             accounting: Accounting::default(),
             packing: OutputPacker::default(),
             storing: SegmentUploads::new(),
+            waits: BTreeMap::new(),
             freed: BTreeMap::new(),
             free_due: None,
             reported_refusing: 0,
@@ -329,9 +337,15 @@ impl Worker {
                 ends.into_iter().for_each(|end| self.on_end(now, end));
                 given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
             }
-            Event::Uploaded { upload, stamp } => {
-                self.packing.uploaded(upload, stamp).into_iter().for_each(|it| self.results.add(it))
+            Event::Deliveries { waits, stamps } => {
+                self.waits = waits;
+                self.packing.renew(&stamps);
             }
+            Event::Uploaded { upload, stamp, outputs } => self
+                .packing
+                .uploaded(upload, stamp, outputs)
+                .into_iter()
+                .for_each(|it| self.results.add(it)),
             Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
             Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
@@ -404,6 +418,13 @@ impl Worker {
     /// Returns the uploads for which outcomes wait.
     pub fn awaited_uploads(&self) -> impl Iterator<Item = u64> {
         self.packing.awaited_uploads()
+    }
+
+    /// Returns the reason why outputs of finished tasks wait for storage, if any do.
+    #[must_use]
+    pub fn storage_trouble(&self) -> Option<&str> {
+        let of_segment = self.storing.trouble().filter(|_| self.packing.is_storing());
+        self.waits.values().next().map(String::as_str).or(of_segment)
     }
 
     /// Returns the worker's named resources.
@@ -568,7 +589,7 @@ impl Worker {
                 // parts is treated as lost.
                 let Peer::Link(link) = sender.peer else { return };
                 let _ = if link == MASTER_LINK {
-                    self.on_master_record(now, &record, network)
+                    self.on_master_record(now, &record, effects, network)
                 } else if self.balancers.has(link) {
                     self.on_balancer_record(now, link, &record, effects, network)
                 } else {
@@ -586,6 +607,7 @@ impl Worker {
         &mut self,
         now: Instant,
         record: &Record<'_>,
+        effects: &mut Vec<Effect>,
         network: &mut Vec<NetworkEffect>,
     ) -> Result<(), RecordError> {
         if record.message_type() != ErrorReply::TYPE {
@@ -595,10 +617,15 @@ impl Worker {
             NodeRegistered::TYPE => {
                 let (registered, [balancers]) = record.open::<NodeRegistered, 1>()?;
                 self.on_registered(now, &registered, balancers, network);
+                effects.push(Effect::Configure {
+                    copy_job_inputs: registered.copy_job_inputs == 1,
+                    stream_files: registered.stream_files == 1,
+                });
             }
             WorkerStatusReply::TYPE => {
                 let (reply, [runs]) = record.open::<WorkerStatusReply, 1>()?;
                 self.on_acknowledged(now, &reply, items_of(runs).unwrap_or_default(), network);
+                effects.push(Effect::ReleaseOutputs);
             }
             RingReply::TYPE => self.storing.ring_answered(now, read_ring(record).ok(), network),
             ErrorReply::TYPE => self.on_refused(now, record, network)?,

@@ -20,21 +20,23 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use proto::description::{Calls, PYTHON, Start};
-use proto::segment::{Output, OutputContent};
-use proto::status::{Cause, OutputKind, TaskState};
+
+use proto::status::Cause;
 use proto::time::Duration;
 
 use self::environment::Environment;
 use self::run::Run;
 use self::state::Interpreter;
 use super::cancel::Cancel;
-use super::command::FAILURE_PAUSE;
+use super::conclusion::{Conclusion, conclude, stderr_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
+use super::remains::Remains;
 use super::software::Wish;
-use super::stage::folder_in_place;
+use super::stage::{Stage, folder_in_place};
 use super::task::{Ending, RemainingTasks, Task};
-use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
+use crate::logic::TaskEnd;
+use crate::logic::verdict::Circumstances;
 
 /// Runs `task` and as many of the following tasks as the interpreter starts in time.
 ///
@@ -76,27 +78,22 @@ pub(super) fn execute(
                 interpreter = Interpreter::start(context, &interpreter.environment, cancel, &wake)?;
                 continue;
             }
+            if context.stores_remains(&ending, task, cancel)
+                && let Some(folder) = interpreter.folder.0.take()
+            {
+                let remains = Remains { stage: Stage::new(&[]), _inputs: None, folder };
+                return Ok(remains.store(ending, context, &run.task));
+            }
             if interpreter.exit_code().is_none() {
                 context.interpreters.keep(context.clock.now(), interpreter);
             }
             return Ok(ending);
         }
     });
-    let ending = ending.unwrap_or_else(|obstacle| match obstacle {
-        RunError::Task(cause, reason) => not_started(cause, &reason),
-        RunError::Unfit(reason) => {
-            context.note_unfit(task.spec.job, &reason);
-            Ending { state: TaskState::Returned, ..not_started(Cause::NotStarted, &reason) }
-        }
-        RunError::Machine(cause, error) => {
-            tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
-            context.tell_trouble(task.spec.job, &error.to_string());
-            cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
-            Ending::of(TaskState::Lost, 0, cause)
-        }
-        RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-        RunError::NoFolder(_) => Ending::of(TaskState::Returned, 0, Cause::None),
-        RunError::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
+    let ending = ending.unwrap_or_else(|error| {
+        let Conclusion { ending, notes } =
+            conclude(context, task, Err(error), Circumstances::default(), cancel);
+        Ending { outputs: Vec::from_iter(stderr_of(&notes)), ..ending }
     });
     run.finish(ending)
 }
@@ -133,12 +130,4 @@ fn warm_interpreter(
         pool.refuse(context.clock.now(), task.spec.job, error);
     }
     started
-}
-
-/// Returns the result of a call that did not start, with `reason` as its standard error.
-fn not_started(cause: Cause, reason: &str) -> Ending {
-    let content = OutputContent::Packed(format!("remuda: {reason}\n").into_bytes());
-    let stderr =
-        Output { kind: OutputKind::Stderr, name: Vec::new(), mode: 0, is_cut: false, content };
-    Ending { outputs: vec![stderr], ..Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause) }
 }

@@ -91,6 +91,11 @@ impl Cancel {
         self.asked.urgency.load(Ordering::Relaxed) >= self.heeded as u8
     }
 
+    /// Returns true if the worker is stopping.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.asked.urgency.load(Ordering::Relaxed) >= Urgency::Stopping as u8
+    }
+
     /// Registers an eventfd to signal on cancellation. The caller must then check for an earlier
     /// cancellation.
     fn raise(&self, wake: &Arc<OwnedFd>) {

@@ -7,17 +7,18 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use mount::FailedReads;
+use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::Runtime as RuntimeKind;
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
-use proto::time::Duration;
 
 use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
 use super::checkpoints::Saver;
+use super::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
@@ -25,6 +26,7 @@ use super::invocation::progress;
 use super::listing::Private;
 use super::outputs;
 use super::program_watch::ProgramWatch;
+use super::remains::Remains;
 use super::setup::Setup;
 use super::stage::Stage;
 use super::startup::Startup;
@@ -33,14 +35,10 @@ use super::task::{Ending, Runtime, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
 use crate::inputs::{InputError, Prepared, Shown};
-use crate::logic::{EXIT_NOT_STARTED, RunningStage};
+use crate::logic::RunningStage;
+use crate::logic::verdict::{Circumstances, End, Reads};
 use crate::running::RunningTask;
 use crate::spawn::ReportStart;
-
-/// How long a slot pauses after the machine, not the task, caused a failure.
-pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-
-const LACKING: &str = "storage lacks some of this job's inputs: see `remuda check`";
 
 /// Executes tasks as processes.
 #[derive(Debug)]
@@ -79,12 +77,14 @@ impl CommandRuntime {
         TaskFolder::make(spawner, task)
     }
 
+    /// Runs the program. What happens `around` it counts also if this fails.
     fn run(
         &mut self,
         task: &Task<'_>,
         folder: &mut TaskFolder,
         prepared: &Prepared,
-        stage: &mut Stage<'_>,
+        stage: &mut Stage,
+        around: &mut Circumstances,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         let wake = self.wake.register_with(cancel)?;
@@ -100,6 +100,9 @@ impl CommandRuntime {
         let (mut saver, software) = (saver.transpose()?, setup.software.as_ref());
         let invocation = setup.invocation((context, task), folder, view);
         let mut command = invocation.command()?;
+        // A checkpoint needs the pipes, to know what the task has printed before it.
+        command.has_stream_files =
+            context.stream_files.load(Ordering::Relaxed) && !folder.has_checkpoints;
         notes.extend(
             self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
         );
@@ -112,115 +115,45 @@ impl CommandRuntime {
             entrance,
             ReportStart::No,
         )?;
-        let failed_reads = |is_done| {
-            match view.is_some() || software.is_some() {
-                true if is_done => context.inputs.remount_if_notified(),
-                true => context.inputs.remount_if_broken(),
-                false => {}
+        let has_mount = view.is_some() || software.is_some();
+        let watched = has_mount.then(|| TaskReads::of(running.helper_pid()));
+        let reads = || {
+            let Some(watched) = &watched else { return Reads::Complete };
+            if stage.shown.iter().any(|shown| watched.lacks_data_of(shown.job)) {
+                return Reads::OwnDataLost;
             }
-            prepared.failed_reads() - failed_before
-                + stage.shown.iter().map(Shown::failed_reads).sum()
-                + software.map(|it| it.failed_reads()).unwrap_or_default()
+            context.inputs.remount_if_notified();
+            let own = stage.shown.iter().map(Shown::failed_reads).sum();
+            let of_software = software.map(|software| software.failed_reads()).unwrap_or_default();
+            // These have no known reader.
+            let shared = prepared.failed_reads() - failed_before + of_software;
+            reads_of(watched.failed() + shared + own, own)
         };
-        let has_read_all = || !failed_reads(false).spoil(true);
         let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
-        let ended = supervision.wait(folder, &wake, saver.as_mut(), &has_read_all);
+        let ended = supervision.wait(folder, &wake, saver.as_mut(), &reads);
         drop(cgroup);
-        let is_sound =
-            || ended.as_ref().is_ok_and(|it| it.kept_limits && !it.was_full) && has_read_all();
-        notes.extend(saver.and_then(|it| it.finish(cancel, is_sound)));
-        let is_done = ended.as_ref().is_ok_and(|it| it.ending.state == TaskState::Done);
-        let failed_reads = || failed_reads(is_done);
-        let ended = match ended {
-            Err(RunError::Task(_, text) | RunError::Unfit(text)) if failed_reads().spoil(false) => {
-                return Err(InputError::Trouble(text).into());
-            }
-            ended => ended?,
-        };
+        if has_mount && !ended.as_ref().is_ok_and(|ended| ended.end == End::Succeeded) {
+            context.inputs.remount_if_broken();
+        }
+        around.reads = reads();
+        if let Some(saver) = saver {
+            let is_sound = ended.as_ref().is_ok_and(|ended| ended.kept_limits)
+                && around.reads == Reads::Complete
+                && !disk_space::is_full(folder.path());
+            let failures = saver.finish(cancel, || is_sound);
+            around.save_met_outage = failures.last_met_outage;
+            notes.extend(failures.notice());
+        }
+        let ended = ended?;
         if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
         notes.iter().for_each(|note| explain(folder, note));
-        let ended = self.blame_inputs(task, folder, ended, failed_reads);
-        Ok(self.blame_disk(task, folder, ended, cache))
-    }
-
-    /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
-    /// The task either failed because of that or worked on incomplete data.
-    fn blame_inputs(
-        &self,
-        task: &Task<'_>,
-        folder: &mut TaskFolder,
-        ended: Ended,
-        failed_reads: impl Fn() -> FailedReads,
-    ) -> Ended {
-        let (state, cause) = (ended.ending.state, ended.ending.cause);
-        let is_its_own = state != TaskState::Lost && matches!(cause, Cause::None | Cause::Signal);
-        let failed = if is_its_own { failed_reads() } else { return ended };
-        if failed.lasting > 0 {
-            explain(folder, LACKING);
+        if matches!(ended.end, End::Failed { .. }) {
+            around.disk = folder.examine_disk(task, ended.was_full, cache.as_ref());
         }
-        if !failed.spoil(state == TaskState::Done) {
-            return ended;
-        }
-        tracing::warn!(job = %task.spec.job, task = %task.index,
-            "inputs could not be read while a task ran: it is attempted again");
-        self.context.tell_trouble(task.spec.job, "the task could not read its inputs from storage");
-        let (state, cause) = (TaskState::Lost, Cause::InputFailed);
-        Ended { ending: Ending { state, cause, ..ended.ending }, ..ended }
-    }
-
-    /// Fails a lost attempt if storage lacks a block of an input that only this task reads. Another
-    /// attempt would do no better.
-    fn blame_lost_input(
-        &self,
-        ending: Ending,
-        task: &Task<'_>,
-        folder: &mut TaskFolder,
-        stage: &Stage<'_>,
-        cancel: &Cancel,
-    ) -> Ending {
-        let is_lost = ending.state == TaskState::Lost && ending.cause != Cause::Cancelled;
-        if !is_lost || stage.shown.iter().all(|it| it.failed_reads().lasting == 0) {
-            return ending;
-        } else if !folder.has_notice {
-            explain(folder, LACKING);
-        }
-        let failed = Ending::of(TaskState::Failed, EXIT_NOT_STARTED, Cause::InputFailed);
-        let client = self.context.client.with_replicas(task.spec.description.output_replicas());
-        outputs::streams_only(failed, folder, (&self.context, &client), cancel)
-    }
-
-    /// Sets the cause of a task that failed on a full disk. If other tasks filled the disk, or the cache
-    /// that it found there, marks the task as lost so that it runs again.
-    fn blame_disk(
-        &self,
-        task: &Task<'_>,
-        folder: &TaskFolder,
-        ended: Ended,
-        cache: Option<FoundCache>,
-    ) -> Ended {
-        let (state, cause) = (ended.ending.state, ended.ending.cause);
-        let is_it = state == TaskState::Failed && matches!(cause, Cause::None | Cause::Signal);
-        let was_full = cause == Cause::DiskFull || is_it && ended.was_full;
-        // Then the disk may have been full for a moment.
-        let has_shrunk = is_it && cache.as_ref().is_some_and(FoundCache::has_shrunk);
-        if !was_full && !has_shrunk {
-            return ended;
-        }
-        let (own, tasks) = ([folder.path(), folder.temporary()], self.context.spawner.folder());
-        let is_own_fault =
-            disk_space::took_most(own, tasks, cache.as_ref().map_or(0, |it| it.bytes));
-        if is_own_fault && !was_full {
-            return ended;
-        } else if !is_own_fault {
-            cache.inspect(|it| it.access.shrink_to(0));
-        }
-        tracing::warn!(job = %task.spec.job, task = %task.index, is_own_fault,
-            "a task failed while the disk was full");
-        let state = if is_own_fault { TaskState::Failed } else { TaskState::Lost };
-        Ended { ending: Ending { state, cause: Cause::DiskFull, ..ended.ending }, ..ended }
+        Ok(ended)
     }
 
     /// Appends a message about the process limit to the task's standard error.
@@ -233,46 +166,29 @@ impl CommandRuntime {
         explain(folder, &reason);
     }
 
-    /// Returns the ending of a task that did not run to its end.
+    /// Judges the attempt, and adds the reasons to its standard error.
     fn ending_of(
         &self,
-        error: RunError,
+        ended: Result<Ended, RunError>,
+        around: Circumstances,
         task: &Task<'_>,
         folder: &mut TaskFolder,
         cancel: &Cancel,
     ) -> Ending {
-        match error {
-            RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-            RunError::NoFolder(path) => {
-                tracing::warn!(job = %task.spec.job, folder = %path.display(),
-                    "this worker does not see the folder of --in-place, and leaves the job to others");
-                Ending::of(TaskState::Returned, 0, Cause::None)
-            }
-            RunError::Unfit(reason) => {
-                self.context.note_unfit(task.spec.job, &reason);
-                explain(folder, &reason);
-                Ending::of(TaskState::Returned, EXIT_NOT_STARTED, Cause::NotStarted)
-            }
-            RunError::Task(cause, reason) => {
-                tracing::debug!(job = %task.spec.job, task = %task.index, reason,
-                    "a task was not started");
-                explain(folder, &reason);
-                Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause)
-            }
-            RunError::Machine(cause, error) => {
-                tracing::warn!(job = %task.spec.job, task = %task.index, %error,
-                    "a task cannot be executed here");
-                self.context.tell_trouble(task.spec.job, &error.to_string());
-                cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
-                Ending::of(TaskState::Lost, 0, cause)
-            }
-            RunError::HelperDied => {
-                if let Err(error) = self.context.spawner.kill_left_over(folder.path()) {
-                    tracing::warn!(%error, "a task keeps running without supervision");
-                }
-                Ending::of(TaskState::Lost, 0, Cause::CutOff)
-            }
+        if matches!(ended, Err(RunError::HelperDied))
+            && let Err(error) = self.context.spawner.kill_left_over(folder.path())
+        {
+            tracing::warn!(%error, "a task keeps running without supervision");
         }
+        let cpu = ended.as_ref().map(|ended| ended.cpu).unwrap_or_default();
+        let peak_memory_bytes = ended.as_ref().map_or(0, |ended| ended.peak_memory_bytes);
+        let end = ended.map(|ended| ended.end);
+        let Conclusion { ending, notes } = conclude(&self.context, task, end, around, cancel);
+        notes.iter().for_each(|note| explain(folder, note));
+        if ending.cause == Cause::ProcessLimit {
+            self.explain_process_limit(folder);
+        }
+        Ending { cpu, peak_memory_bytes, ..ending }
     }
 }
 
@@ -310,63 +226,49 @@ impl Runtime for CommandRuntime {
             progress: progress(&folder),
             secrets: folder.secrets.clone(),
         });
-        let prepared = self.context.inputs.prepare(task.spec, cancel);
+        let prepared = self.context.inputs.prepare(task.spec, cancel).map(Arc::new);
         listed.is_at(RunningStage::Executed);
-        let view = prepared.as_ref().ok().and_then(Prepared::view);
+        let view = prepared.as_deref().ok().and_then(Prepared::view);
         // From here on, use the job merged with its stored description.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let mut stage = Stage::new(&task.spec.description.outputs);
+        let mut around = Circumstances::default();
         let ended = match &prepared {
             // The stored description was unavailable when the runtime was chosen. The next attempt
             // gets the right runtime.
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
                 Err(InputError::Trouble("the job's description came late".to_owned()).into())
             }
-            Ok(prepared) => {
-                admitted.and_then(|()| self.run(task, &mut folder, prepared, &mut stage, cancel))
-            }
+            Ok(prepared) => admitted.and_then(|()| {
+                self.run(task, &mut folder, prepared, &mut stage, &mut around, cancel)
+            }),
             Err(missing) => Err(missing.clone().into()),
         };
         let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
-        let ending = match ended {
-            Ok(ended) => {
-                if ended.ending.cause == Cause::ProcessLimit {
-                    self.explain_process_limit(&mut folder);
-                }
-                if (ended.ending.state, ended.ending.cause) == (TaskState::Lost, Cause::DiskFull) {
-                    self.context.tell_trouble(task.spec.job, "the worker's disk was full");
-                    cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
-                }
-                ended.ending
-            }
-            Err(error) => {
-                if matches!(error, RunError::Unfit(_) | RunError::Task(..)) {
-                    stage.sources.patterns = Vec::new().into();
-                }
-                self.ending_of(error, task, &mut folder, cancel)
-            }
-        };
+        let has_run = ended.is_ok();
+        if !has_run {
+            stage.sources.patterns.clear();
+            // The worker's own reads for the start may have failed.
+            let own = stage.shown.iter().map(Shown::failed_reads).sum();
+            around.reads = around.reads.max(reads_of(own, own));
+        }
+        let ending = self.ending_of(ended, around, task, &mut folder, cancel);
         listed.is_at(RunningStage::Outputs);
-        let was_lost = ending.state == TaskState::Lost;
+
         let trace = folder.look(left_no_processes);
         if left_no_processes && !task.spec.description.keep_scratch {
             stage.sources.private = Private::All;
         }
-        let ending = match trace {
-            FolderChange::Nothing if stage.sources.patterns.is_empty() => ending,
-            _ => outputs::gather(
-                ending,
-                &mut folder,
-                &stage.sources,
-                (&self.context, task.spec),
-                cancel,
-            ),
+        let has_outputs =
+            !matches!(trace, FolderChange::Nothing) || !stage.sources.patterns.is_empty();
+        let ending = if has_outputs {
+            outputs::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
+        } else {
+            ending
         };
-        let ending = self.blame_lost_input(ending, task, &mut folder, &stage, cancel);
-        if ending.state == TaskState::Lost && !was_lost {
-            // Without a pause, storage that refuses immediately would use up all attempts of a
-            // short task within seconds.
-            cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
+        if has_run && has_outputs && self.context.stores_remains(&ending, task, cancel) {
+            let remains = Remains { stage, _inputs: prepared.as_ref().ok().cloned(), folder };
+            return remains.store(ending, &self.context, task);
         }
         let trace = Some(trace).filter(|_| left_no_processes && !stage.has_layer());
         drop((stage, listed));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use client::Client;
@@ -11,14 +11,19 @@ use node::clock::Clock;
 use proto::description::{MACHINE_CREDENTIALS_VARIABLE, TRANSFER_TIMEOUT_VARIABLE};
 use proto::ids::{Incarnation, JobId, NodeId};
 use proto::messages::part::JobTrouble;
+use proto::status::Cause;
 use proto::time::{Duration, Instant};
 
 use super::calls::pool::Pool;
 use super::cancel::Cancel;
+use super::delivery::Delivery;
 use super::error::RunError;
+use super::overlap::Contact;
 use super::secrets::SecretCache;
 use super::software::{Software, Wish};
 use super::startup::Startup;
+use super::storage_view::StorageView;
+use super::task::{Ending, Task};
 use super::uploads::Uploads;
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
@@ -48,8 +53,12 @@ pub struct RuntimeContext {
     pub client: Arc<Client>,
     /// The list of running tasks.
     pub running: Running,
-    /// The uploads that go on behind the slots. Without it, each slot waits for its own.
-    pub(crate) uploads: Option<Uploads>,
+    /// The uploads that go on behind the slots.
+    pub(crate) uploads: Uploads,
+    pub(crate) storage: Arc<StorageView>,
+    pub(crate) contact: Arc<Contact>,
+    /// The cluster's setting of that name.
+    pub(crate) stream_files: Arc<AtomicBool>,
     /// The provider of the tasks' inputs.
     pub inputs: Inputs,
     /// The comma-separated addresses of the masters, for tasks that act as clients.
@@ -102,14 +111,30 @@ impl RuntimeContext {
             user_fault: None,
             last_unfit: Arc::default(),
             told: Arc::default(),
+            contact: Arc::default(),
+            stream_files: Arc::default(),
+            storage: Arc::new(StorageView::new(clock, &client)),
             spawner,
             client,
             running,
-            uploads: None,
+            uploads: Uploads::new(0, std::task::Waker::noop().clone()),
             inputs,
             cluster,
             worker,
         }
+    }
+
+    /// Returns true if an attempt was cancelled, and the worker has the time to store its outputs.
+    pub(super) fn stores_remains(&self, ending: &Ending, task: &Task<'_>, cancel: &Cancel) -> bool {
+        let is_soon = |end| end <= self.clock.now() + task.spec.options.warning_time();
+        ending.cause == Cause::Cancelled
+            && !cancel.is_stopping()
+            && !self.leaves_at.is_some_and(is_soon)
+    }
+
+    /// Returns an empty delivery for the outputs of a task.
+    pub(super) fn delivery(&self, task: &Task<'_>) -> Delivery {
+        Delivery::new(self.storage.clone(), task.id(), task.spec.description.output_replicas())
     }
 
     pub(super) fn cluster(&self) -> String {
@@ -186,6 +211,11 @@ impl RuntimeContext {
         if self.last_unfit.swap(low_bits, Ordering::Relaxed) != low_bits {
             tracing::warn!(%job, reason, "this worker cannot start a task");
         }
+    }
+
+    pub(crate) fn tell_of_lost_outputs(&self, job: JobId, why: &str) {
+        tracing::warn!(%job, why, "cannot keep a task's outputs; the attempt is lost");
+        self.tell_trouble(job, why);
     }
 
     /// Tells the masters why an attempt is lost, for the job's user. It does not wait for them.

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use proto::description::Start;
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{CWD, Mode, RenameFlags, mkfifoat, renameat_with};
 
@@ -17,7 +18,9 @@ use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
 use super::streams::{MASKED, Stream};
 use super::task::Task;
-use crate::logic::CrashedTask;
+use crate::disk_space::{DiskUse, FoundCache};
+use crate::logic::AttemptId;
+use crate::logic::verdict::Disk;
 use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
 use crate::spawn::{Spawner, TaskUser, named_pipe};
@@ -261,6 +264,23 @@ impl TaskFolder {
         Ok(are_cut)
     }
 
+    /// Finds out whether a full disk has made the task of this folder fail.
+    pub(super) fn examine_disk(
+        &self,
+        task: &Task<'_>,
+        was_full: bool,
+        cache: Option<&FoundCache>,
+    ) -> Disk {
+        let used = DiskUse {
+            own: [self.path(), self.temporary()],
+            all: self.path.parent().unwrap_or(&self.path),
+            cache,
+            was_full,
+            writes_elsewhere: matches!(task.spec.options.start, Start::InPlace(_)),
+        };
+        used.examine()
+    }
+
     /// Prepares for the next call of an interpreter, which begins with empty streams.
     pub(super) fn forget_cuts(&mut self) {
         (self.streams, self.has_notice) = Default::default();
@@ -313,7 +333,7 @@ impl TaskFolder {
 /// Returns the path of a task's folder below `tasks`.
 fn path_of(tasks: &Path, task: &Task<'_>) -> PathBuf {
     let (job, attempt) = (task.spec.job, task.attempt);
-    tasks.join(name_of(&CrashedTask { job, task: task.index, attempt }))
+    tasks.join(name_of(&AttemptId { job, task: task.index, attempt }))
 }
 
 #[cfg(test)]
@@ -331,7 +351,7 @@ mod tests {
     fn a_folder_name_identifies_its_task() {
         let (job, task) = (JobId(u128::MAX / 3), TaskIndex(70));
         let name = format!("{job}-{task}-4294967297");
-        let wanted = CrashedTask { job, task, attempt: 4_294_967_297 };
+        let wanted = AttemptId { job, task, attempt: 4_294_967_297 };
         assert_eq!(task_of(OsStr::new(&name)), Some(wanted));
         assert_eq!(name_of(&wanted), name);
         for other in ["", "process", "a-b-c", "1-2", &name[1..], &name[..40]] {

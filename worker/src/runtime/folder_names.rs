@@ -4,18 +4,18 @@ use std::ffi::OsStr;
 
 use proto::ids::TaskIndex;
 
-use crate::logic::CrashedTask;
+use crate::logic::AttemptId;
 
 /// Returns the name of a task's folder.
-pub(crate) fn name_of(task: &CrashedTask) -> String {
+pub(crate) fn name_of(task: &AttemptId) -> String {
     format!("{}-{}-{}", task.job, task.task, task.attempt)
 }
 
 /// Parses the name of a task's folder.
-pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
+pub(crate) fn task_of(name: &OsStr) -> Option<AttemptId> {
     let mut parts = name.to_str()?.rsplitn(3, '-');
     let (attempt, task, job) = (parts.next()?, parts.next()?, parts.next()?);
-    Some(CrashedTask {
+    Some(AttemptId {
         job: job.parse().ok()?,
         task: TaskIndex(task.parse().ok()?),
         attempt: attempt.parse().ok()?,

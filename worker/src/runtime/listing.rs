@@ -5,13 +5,13 @@
 //! follow a link. It resolves links itself, and only into the task's own folders. A bad entry does
 //! not affect the others: it is skipped or renamed, with a note.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
@@ -41,10 +41,10 @@ const OUTPUTS: &[u8] = b"outputs";
 
 /// The places that may hold a task's outputs, in addition to its scratch folder.
 #[derive(Debug, Default)]
-pub(super) struct Sources<'a> {
+pub(super) struct Sources {
     /// The patterns as the job has them, and with the task's values.
-    pub(super) given: &'a [String],
-    pub(super) patterns: Cow<'a, [String]>,
+    pub(super) given: Vec<String>,
+    pub(super) patterns: Vec<String>,
     /// With `--only-changed`, what the patterns matched before the task started.
     pub(super) old: Option<BTreeMap<Vec<u8>, Stamp>>,
     /// The folder in which the task started, if that is not its scratch folder.
@@ -89,7 +89,7 @@ pub(super) enum Kind {
 #[derive(Debug)]
 pub(super) struct Root {
     pub(super) path: PathBuf,
-    pub(super) open: OwnedFd,
+    pub(super) open: Arc<OwnedFd>,
     /// True if the folder holds inputs, whose files belong to the worker.
     pub(super) is_input: bool,
 }
@@ -129,7 +129,7 @@ impl<'a> Listing<'a> {
     /// Lists all outputs. An error is either the machine's fault or [`io::ErrorKind::Interrupted`].
     pub(super) fn of(
         folder: &TaskFolder,
-        sources: &Sources<'_>,
+        sources: &Sources,
         cancel: &'a Cancel,
     ) -> io::Result<Listing<'a>> {
         let written = [folder.scratch(), folder.temporary().to_owned()].into_iter();
@@ -391,7 +391,7 @@ impl<'a> Listing<'a> {
         {
             return Ok(at);
         }
-        self.roots.push(Root { path: path.to_owned(), open: open_root(path)?, is_input });
+        self.roots.push(Root { path: path.to_owned(), open: open_root(path)?.into(), is_input });
         Ok(self.roots.len() - 1)
     }
 

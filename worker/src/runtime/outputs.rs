@@ -1,38 +1,29 @@
 //! Collects the streams and outputs of a task whose processes have ended.
 //!
 //! Small files are returned as bytes for a segment. Larger files are stored by themselves. The slot
-//! waits for that, unless `uploads.rs` takes them over. See `listing.rs` for which files are outputs.
+//! waits for that, unless `uploads.rs` takes them over. See `listing.rs` for which files are outputs,
+//! and `delivery.rs` for the way to storage.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, AsRawFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::task::{Poll, Wake, Waker};
-use std::thread::Thread;
 
-use client::logic::transfer::TransferError;
-use client::{Client, ClientError};
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
 use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
 use proto::status::{Cause, OutputKind, TaskState};
-use rustix::fs::{FileType, OFlags, fstat};
+use rustix::fs::{FileType, fstat};
 
 use super::cancel::Cancel;
+use super::conclusion::FAILURE_PAUSE;
 use super::context::RuntimeContext;
+use super::delivery::{Delivered, Delivery, OutputError, OutputFile, path_of};
 use super::folder::TaskFolder;
-use super::listing::{
-    Kind, Listed, Listing, Private, STREAMS, Sources, open_inside, open_root, shown,
-};
-use super::task::Ending;
-use super::uploads::{Upload, Uploads};
-use crate::logic::job::JobSpec;
+use super::listing::{Kind, Listed, Listing, Private, STREAMS, Sources, open_root, shown};
+use super::task::{Ending, Task};
+use crate::inputs::Inputs;
 use crate::spawn::TaskUser;
-
-/// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
-const UNDER_WAY: usize = 64;
 
 /// The maximum number of notes about one task's outputs. A final note counts the rest.
 const NOTES: usize = 20;
@@ -40,166 +31,159 @@ const NOTES: usize = 20;
 /// The bytes available for names and contents, after the entries for the streams and a tree.
 const SPACE: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
 
-/// The reason why an output was not collected.
-#[derive(Debug)]
-enum OutputError {
-    /// The task is at fault. Carries a message for the user.
-    Task(String),
-    /// The machine or storage failed. Another attempt may succeed.
-    Machine(String),
-    Cancelled,
-}
-
-impl From<io::Error> for OutputError {
-    fn from(error: io::Error) -> OutputError {
-        match error.kind() {
-            io::ErrorKind::Interrupted => OutputError::Cancelled,
-            // A task that runs as the worker's user can lock the worker out of its folder.
-            io::ErrorKind::PermissionDenied => {
-                OutputError::Task(format!("cannot read the task's folder: {error}"))
-            }
-            _ => OutputError::Machine(error.to_string()),
-        }
-    }
-}
-
 /// Adds the streams and outputs to an ending.
 ///
 /// A successful task fails if, through its own fault, some of its data cannot be kept. The attempt
-/// is lost if this machine or storage fails. A cancelled attempt keeps only its streams.
+/// is lost if this machine fails. A cancelled one is left to `remains.rs`, or keeps only its streams
+/// if the worker is about to stop.
 pub(super) fn gather(
     ending: Ending,
     folder: &mut TaskFolder,
-    sources: &Sources<'_>,
-    (context, spec): (&RuntimeContext, &JobSpec),
+    sources: &Sources,
+    context: &RuntimeContext,
+    task: &Task<'_>,
     cancel: &Cancel,
 ) -> Ending {
-    let client = &context.client.with_replicas(spec.description.output_replicas());
-    if matches!(ending.cause, Cause::Cancelled | Cause::DiskFull)
-        && let Err(error) = folder.cut_stdout()
-    {
-        tracing::warn!(%error, "cannot cut the standard output of a task that was stopped");
+    if context.stores_remains(&ending, task, cancel) {
+        return ending;
     }
+    if matches!(ending.cause, Cause::Cancelled | Cause::DiskFull) {
+        cut_stdout(folder);
+    }
+    let with_streams = |ending, folder: &mut TaskFolder| match streams(
+        folder,
+        context.delivery(task),
+        &cancel.only_killing(),
+    ) {
+        Ok(delivered) => context.uploads.add_to(ending, task.id(), delivered),
+        Err(_) => ending,
+    };
     match (ending.state, ending.cause) {
         // A task that could not start has the reason on standard error.
-        (TaskState::Lost, Cause::Cancelled) | (TaskState::Returned, Cause::NotStarted) => {
-            return streams_only(ending, folder, (context, client), cancel);
+        (TaskState::Lost, Cause::Cancelled)
+        | (TaskState::Returned, Cause::NotStarted)
+        | (TaskState::Failed, Cause::InputFailed) => {
+            return with_streams(ending, folder);
         }
         (TaskState::Lost | TaskState::Returned, _) => return ending,
         _ => {}
     }
-    let mut gathering = Gathering::new((context, client), cancel, folder.user());
     let is_done = ending.state == TaskState::Done;
-    gathering.private = if is_done { sources.private } else { Private::Nothing };
+    let incomplete = |ending| {
+        if is_done {
+            Ending { state: TaskState::Failed, cause: Cause::OutputFailed, ..ending }
+        } else {
+            ending
+        }
+    };
+    let mut gathering = Gathering::new(context.delivery(task), cancel, folder.user());
+    if is_done {
+        gathering.private = sources.private;
+        gathering.inputs = Some(&context.inputs);
+    }
     let gathered = gathering.all(folder, sources, is_done).and_then(|has_loss| {
-        let uploads = context.uploads.as_ref();
-        gathering.upload =
-            uploads.and_then(|it| it.take_over(spec.job, &mut gathering.under_way, folder.path()));
-        gathering.finish().map(|()| has_loss)
+        let mut ending = Ending { outputs: gathering.outputs, ..ending };
+        if has_loss {
+            ending = incomplete(ending);
+        } else if is_done && folder.has_notice {
+            ending.mark_notice();
+        }
+        context.uploads.deliver(ending, gathering.delivery, folder.path(), cancel)
     });
     match gathered {
-        Ok(true) if ending.state == TaskState::Done => gathering.add_to(&Ending {
-            state: TaskState::Failed,
-            cause: Cause::OutputFailed,
-            ..ending
-        }),
-        // The masters count the done tasks that have a cause, so that clients look for notices.
-        Ok(_) if ending.state == TaskState::Done && folder.has_notice => {
-            gathering.add_to(&Ending { cause: Cause::OutputFailed, ..ending })
-        }
-        Ok(_) => gathering.add_to(&ending),
+        Ok(ending) => ending,
         Err(OutputError::Cancelled) => {
-            drop(gathering);
-            gather(
-                Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-                folder,
-                sources,
-                (context, spec),
-                cancel,
-            )
+            let cancelled = Ending::of(TaskState::Lost, 0, Cause::Cancelled);
+            gather(cancelled, folder, sources, context, task, cancel)
         }
         Err(OutputError::Task(why)) => {
             // The task may have replaced its standard error file.
             let _ = folder.explain(&why);
-            let ending = match ending.state {
-                TaskState::Done => {
-                    Ending { state: TaskState::Failed, cause: Cause::OutputFailed, ..ending }
-                }
-                _ => ending,
-            };
-            streams_only(ending, folder, (context, client), cancel)
+            with_streams(incomplete(ending), folder)
         }
-        Err(OutputError::Machine(why)) => {
-            tracing::warn!(folder = %folder.path().display(), why,
-                "cannot keep a task's outputs; the attempt is lost");
-            context.tell_trouble(spec.job, &why);
+        Err(OutputError::Machine(why) | OutputError::Storage(_, why)) => {
+            context.tell_of_lost_outputs(task.spec.job, &why);
+            cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
             Ending::of(TaskState::Lost, 0, Cause::OutputFailed)
         }
     }
 }
 
-/// Adds the streams if they can be stored.
-pub(super) fn streams_only(
-    ending: Ending,
+/// Stores the outputs of a cancelled attempt. If storage does not take them now, stores its streams.
+pub(super) fn of_cancelled(
     folder: &mut TaskFolder,
-    storage: (&RuntimeContext, &Client),
+    sources: &Sources,
+    delivery: Delivery,
     cancel: &Cancel,
-) -> Ending {
-    let cancel = cancel.only_killing();
-    let mut gathering = Gathering::new(storage, &cancel, folder.user());
-    match gathering.begin_streams(folder).and_then(|_| gathering.finish()) {
-        Ok(()) => gathering.add_to(&ending),
-        Err(_) => ending,
+) -> Result<Delivered, OutputError> {
+    let mut gathering = Gathering::new(delivery.another(), cancel, folder.user());
+    let gathered = gathering.all(folder, sources, false).and_then(|_| gathering.try_once());
+    gathered.or_else(|error| {
+        if let Some(why) = error.into_reason() {
+            // The task may have replaced its standard error file.
+            let _ =
+                folder.explain(&format!("the files of this cancelled attempt are not kept: {why}"));
+        }
+        cut_stdout(folder);
+        streams(folder, delivery, &cancel.only_killing())
+    })
+}
+
+fn streams(
+    folder: &mut TaskFolder,
+    delivery: Delivery,
+    cancel: &Cancel,
+) -> Result<Delivered, OutputError> {
+    let mut gathering = Gathering::new(delivery, cancel, folder.user());
+    gathering.begin_streams(folder)?;
+    gathering.try_once()
+}
+
+fn cut_stdout(folder: &mut TaskFolder) {
+    if let Err(error) = folder.cut_stdout() {
+        tracing::warn!(%error, "cannot cut the standard output of a task that was stopped");
     }
 }
 
 struct Gathering<'a> {
-    context: &'a RuntimeContext,
-    client: &'a Client,
+    delivery: Delivery,
     cancel: &'a Cancel,
     /// The owner of the task's files, if that is not the worker's own user.
     user: Option<TaskUser>,
     outputs: Vec<Output>,
-    /// The lowest stamp of the stored files.
-    stored_round: u64,
     /// Bytes that may still be packed.
     space: usize,
     private: Private,
-    under_way: VecDeque<Upload>,
-    /// The number under which the last uploads go on without the slot.
-    upload: Option<u64>,
+    /// The owner of the cache that adopts private files.
+    inputs: Option<&'a Inputs>,
 }
 
 impl<'a> Gathering<'a> {
-    fn new(
-        (context, client): (&'a RuntimeContext, &'a Client),
-        cancel: &'a Cancel,
-        user: Option<TaskUser>,
-    ) -> Gathering<'a> {
+    fn new(delivery: Delivery, cancel: &'a Cancel, user: Option<TaskUser>) -> Gathering<'a> {
         Gathering {
-            context,
-            client,
+            delivery,
             cancel,
             user,
             outputs: Vec::new(),
-            stored_round: u64::MAX,
             space: SPACE,
             private: Private::Nothing,
-            under_way: VecDeque::new(),
-            upload: None,
+            inputs: None,
         }
     }
 
-    fn add_to(self, ending: &Ending) -> Ending {
-        let Gathering { outputs, stored_round, upload, .. } = self;
-        Ending { outputs, stored_round, upload, ..*ending }
+    /// Finishes the uploads without waiting for room, or for storage that is away.
+    fn try_once(mut self) -> Result<Delivered, OutputError> {
+        let mut delivered = self.delivery.finish_try(self.cancel)?;
+        delivered.outputs.append(&mut self.outputs);
+        delivered.outputs.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(delivered)
     }
 
     /// Collects all streams and outputs, and begins their uploads. Returns true if some data is missing.
     fn all(
         &mut self,
         folder: &mut TaskFolder,
-        sources: &Sources<'_>,
+        sources: &Sources,
         is_done: bool,
     ) -> Result<bool, OutputError> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
@@ -215,7 +199,7 @@ impl<'a> Gathering<'a> {
         }
         self.space += reserved;
         if is_tree {
-            self.store_as_tree()?;
+            self.move_into_tree();
         }
 
         let unmatched =
@@ -252,12 +236,14 @@ impl<'a> Gathering<'a> {
             Kind::File(root, path) => {
                 let root = &listing.roots[root];
                 let owner = self.user.filter(|_| !root.is_input);
-                let file = match open_inside(root.open.as_fd(), &path, OFlags::empty()) {
+                let is_private = self.private != Private::Nothing && root.path == scratch;
+                let place =
+                    OutputFile { name: name.clone(), root: root.open.clone(), path, is_private };
+                let file = match place.open() {
                     Ok(file) => file,
                     Err(error) => return Ok(listing.record_unreadable(&name, error)?),
                 };
-                let is_private = self.private != Private::Nothing && root.path == scratch;
-                match self.content(file.into(), &name, owner, is_private) {
+                match self.content(file, place, owner) {
                     Err(OutputError::Task(note)) => {
                         listing.lose(note);
                         return Ok(());
@@ -272,29 +258,28 @@ impl<'a> Gathering<'a> {
 
     /// Replaces the outputs with a tree. The result of a call stays outside, because its reader
     /// expects it in the list.
-    fn store_as_tree(&mut self) -> Result<(), OutputError> {
-        self.finish()?;
-        let failed = |error| not_stored(b"the folder of outputs", &error);
-        self.stored_round = self.stored_round.min(self.client.sweep_round().map_err(failed)?);
+    fn move_into_tree(&mut self) {
         let is_result = |it: &mut Output| it.name == RESULT_OUTPUT && it.kind == OutputKind::File;
         let mut all = std::mem::take(&mut self.outputs);
         self.outputs.extend(all.extract_if(.., is_result));
-        let tree = self.client.put_outputs(&all).map_err(failed)?;
-        let content = OutputContent::File { file: tree.file, length: tree.length };
-        let (kind, name) = (OutputKind::Folder, TREE_OUTPUT.to_vec());
-        self.outputs.push(Output { kind, name, mode: 0o755, is_cut: false, content });
-        Ok(())
+        self.delivery.tree = Some(all);
     }
 
     /// Starts to collect the streams. Returns false if the task replaced one with something else.
     fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
-        let Ok(root) = open_root(folder.path()) else { return Ok(false) };
+        let Ok(root) = open_root(folder.path()).map(Arc::new) else { return Ok(false) };
         let (mut has_all, is_private) = (true, self.private == Private::All);
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         for ((kind, name), is_cut) in kinds.into_iter().zip(STREAMS).zip(was_cut) {
-            let content = match open_inside(root.as_fd(), name, OFlags::empty()) {
-                Ok(file) => self.content(file.into(), name, self.user, is_private),
+            let place = OutputFile {
+                name: name.to_vec(),
+                root: root.clone(),
+                path: name.to_vec(),
+                is_private,
+            };
+            let content = match place.open() {
+                Ok(file) => self.content(file, place, self.user),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => Err(OutputError::Task(error.to_string())),
             };
@@ -315,10 +300,10 @@ impl<'a> Gathering<'a> {
     fn content(
         &mut self,
         file: File,
-        name: &[u8],
+        mut place: OutputFile,
         owner: Option<TaskUser>,
-        is_private: bool,
     ) -> Result<OutputContent, OutputError> {
+        let name = &place.name;
         if self.cancel.is_cancelled() {
             return Err(OutputError::Cancelled);
         }
@@ -344,55 +329,21 @@ impl<'a> Gathering<'a> {
                 return Ok(OutputContent::Packed(bytes));
             }
         }
-        if self.under_way.len() >= UNDER_WAY {
-            self.finish_first()?;
-        }
-        // Refer to the open file, because its path may lead elsewhere by now.
-        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let plan = self.client.plan_of(&path).map_err(|error| not_stored(name, &error))?;
-        let is_private = is_private && found.st_nlink == 1;
-        if is_private && let Some(cache) = self.context.inputs.cache() {
+        let path = path_of(&file);
+        let plan = self
+            .delivery
+            .client
+            .plan_of(&path)
+            .map_err(|error| OutputError::of_client(name, &error))?;
+        place.is_private &= found.st_nlink == 1;
+        if place.is_private
+            && let Some(cache) = self.inputs.and_then(Inputs::cache)
+        {
             cache.adopt(&path, &plan);
         }
-        let (stored, length, name) = (plan.file, plan.length, name.to_vec());
-        let begun = self.client.begin_put_planned(plan, &path);
-        self.under_way.push_back(Upload { name, length, begun, _file: file, is_private });
-        Ok(OutputContent::File { file: stored, length })
-    }
-
-    /// Waits until all uploads are durable.
-    fn finish(&mut self) -> Result<(), OutputError> {
-        while !self.under_way.is_empty() {
-            self.finish_first()?;
-        }
-        Ok(())
-    }
-
-    fn finish_first(&mut self) -> Result<(), OutputError> {
-        let Some(mut upload) = self.under_way.pop_front() else { return Ok(()) };
-        // Both the client and a cancellation wake a parked thread.
-        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-        loop {
-            if let Poll::Ready(stamp) = upload.poll(&waker) {
-                // The file is already in the list of outputs, so a note about its loss would not be
-                // enough.
-                self.stored_round = self.stored_round.min(stamp.map_err(OutputError::Machine)?);
-                self.context.uploads.iter().for_each(Uploads::note_success);
-                return Ok(());
-            }
-            if self.cancel.is_cancelled() {
-                return Err(OutputError::Cancelled);
-            }
-            std::thread::park();
-        }
-    }
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        let content = OutputContent::File { file: plan.file, length: plan.length };
+        self.delivery.add(place, plan, file, self.cancel)?;
+        Ok(content)
     }
 }
 
@@ -400,16 +351,4 @@ impl Wake for Unpark {
 fn packed_bytes(listed: &Listed) -> usize {
     let target = if let Kind::Link(target) = &listed.kind { target.len() } else { 0 };
     size_of::<OutputEntry>() + listed.name.len() + target
-}
-
-fn not_stored(name: &[u8], error: &ClientError) -> OutputError {
-    let text = format!("cannot store {}: {error}", shown(name));
-    match error {
-        ClientError::TooLong(_)
-        | ClientError::Tree(_)
-        | ClientError::Transfer(
-            TransferError::Source { .. } | TransferError::SourceChanged { .. },
-        ) => OutputError::Task(text),
-        _ => OutputError::Machine(text),
-    }
 }

@@ -10,7 +10,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use proto::description::{Input, PlaceholderValues, input_placeholder};
+use proto::description::{Input, PlaceholderValues, STDIN_INPUT, WORKDIR_INPUT, input_placeholder};
 use proto::ids::TaskIndex;
 use proto::tree::ModificationTime;
 use rustix::process::geteuid;
@@ -19,6 +19,7 @@ use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
 use super::copy::{copy, give, make_folder};
 use super::folder::TaskFolder;
+use super::input_mounts::InputMounts;
 use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
 use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
@@ -39,6 +40,8 @@ struct Own {
     shown: PathBuf,
     /// True if that path is the task's writable copy.
     is_writable: bool,
+    /// True if it is a copy in the task's folder.
+    is_copy: bool,
 }
 
 impl PerTaskInputs {
@@ -64,15 +67,22 @@ impl PerTaskInputs {
             let path = entry_path(input, places);
             let entry = entry((provider, view), input, &path, at, modified, cancel, mounted)?;
             if let Some((path, shown)) = entry {
-                found.push(Own { name: input.name.clone(), path, shown, is_writable: false });
+                found.push(Own {
+                    name: input.name.clone(),
+                    is_copy: path.starts_with(folder.path()),
+                    path,
+                    shown,
+                    is_writable: false,
+                });
             }
         }
         let results = view.results.iter().enumerate().map(|(number, results)| {
             let own = folder.path().join(format!("results-{number}"));
             let (name, at) =
                 results.for_task((origin, places), &own, modified, notes, (provider, mounted))?;
-            let is_root = folder.user().map_or(geteuid().is_root(), |user| user.uid == 0);
-            if !results.is_exposed || !is_root || view.spec.description.writable_inputs {
+
+            if !results.is_exposed || !runs_as_root(folder) || view.spec.description.writable_inputs
+            {
                 return Ok((name, at));
             }
             let private = own.join(at.file_name().unwrap_or_default());
@@ -82,7 +92,13 @@ impl PerTaskInputs {
         });
         for result in results {
             let (name, path) = result?;
-            found.push(Own { name, shown: path.clone(), path, is_writable: false });
+            found.push(Own {
+                name,
+                shown: path.clone(),
+                is_copy: path.starts_with(folder.path()),
+                path,
+                is_writable: false,
+            });
         }
         if view.spec.description.writable_inputs && view.spec.options.fills_inputs {
             for (number, own) in found.iter_mut().enumerate() {
@@ -102,6 +118,29 @@ impl PerTaskInputs {
             })?;
         }
         Ok(found)
+    }
+
+    /// Lets a task of root change its `job:` inputs, as it could when they were copies. A checkpoint
+    /// would not have those changes.
+    pub(super) fn allow_changes(
+        &mut self,
+        view: &JobInputs,
+        folder: &TaskFolder,
+        mounts: &mut InputMounts,
+    ) -> io::Result<()> {
+        let options = &view.spec.options;
+        if !runs_as_root(folder) || options.checkpoint.is_some() {
+            return Ok(());
+        }
+        for (number, own) in self.0.iter_mut().enumerate() {
+            let is_result = options.results.iter().any(|input| input.name == own.name);
+            if is_result && !own.is_copy && own.name != STDIN_INPUT {
+                own.path = mounts
+                    .make_writable(&own.path, &folder.path().join(format!("layer-{number}")))?;
+                own.shown.clone_from(&own.path);
+            }
+        }
+        Ok(())
     }
 
     /// Adds the path of each input to a task's placeholders. An input that its row does not name has an
@@ -137,25 +176,51 @@ impl PerTaskInputs {
     }
 
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
-    /// this is the common folder, and otherwise a new folder of links.
-    pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
+    /// this is the common folder, and otherwise a new one. There, files are links, and folders are real
+    /// if possible, because `find` and `tar` follow no link.
+    pub(super) fn beside(
+        &mut self,
+        view: &JobInputs,
+        folder: &TaskFolder,
+        mounts: &mut InputMounts,
+        dates: Dates,
+        cancel: &Cancel,
+    ) -> io::Result<PathBuf> {
         if self.0.is_empty() {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
         let links = folder.path().join(FOR_INPUTS[0]);
-        let common = view.common_names().into_iter().map(|name| {
-            let at = view.inputs.join(&name);
-            (name, at)
-        });
-        let own = self.0.iter().map(|it| (it.name.clone(), it.path.clone()));
-        let all: Vec<(String, PathBuf)> = common.chain(own).collect();
-        for (name, at) in &all {
-            let link = links.join(name);
-            link.parent().filter(|it| *it != links).map(fs::create_dir_all).transpose()?;
-            symlink(at, link)?;
+        let common = view.common_names();
+        let names = Vec::from_iter(
+            common.iter().chain(self.0.iter().map(|own| &own.name)).map(PathBuf::from),
+        );
+        for around in names.iter().filter_map(|name| name.parent()).filter(|around| *around != "") {
+            fs::create_dir_all(links.join(around))?;
         }
-        for around in all.iter().flat_map(|(name, _)| Path::new(name).ancestors().skip(1)) {
+        for name in &common {
+            let input = view.inputs.join(name);
+            // The task has its own layer of that folder.
+            if name == WORKDIR_INPUT || !mounts.show_folder(&input, &links.join(name))? {
+                symlink(input, links.join(name))?;
+            }
+        }
+        for own in &mut self.0 {
+            let at = links.join(&own.name);
+            if own.is_copy && fs::symlink_metadata(&own.path).is_ok_and(|found| found.is_dir()) {
+                // The path of a placeholder must stay a folder too.
+                if !view.spec.options.fills_inputs && fs::rename(&own.path, &at).is_ok() {
+                    own.shown.clone_from(&at);
+                } else {
+                    copy(&own.path, &at, None, cancel)?;
+                    dates.backdate(&at)?;
+                }
+                own.path = at;
+            } else if own.is_copy || !mounts.show_folder(&own.path, &at)? {
+                symlink(&own.path, at)?;
+            }
+        }
+        for around in names.iter().flat_map(|name| name.ancestors().skip(1)) {
             fs::set_permissions(links.join(around), Permissions::from_mode(READABLE_FOLDER))?;
         }
         Ok(links)
@@ -203,6 +268,10 @@ fn entry(
         }
     }
     Ok(Some((found, at)))
+}
+
+fn runs_as_root(folder: &TaskFolder) -> bool {
+    folder.user().map_or(geteuid().is_root(), |user| user.uid == 0)
 }
 
 fn cannot_copy(name: &str, error: &io::Error, cancel: &Cancel) -> InputError {

@@ -80,6 +80,7 @@ impl Rebuilding {
             index: self.task,
             attempt: 0,
             memory_bytes,
+            may_overlap: false,
             devices: &[],
             started: clock.now(),
         };

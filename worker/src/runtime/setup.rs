@@ -42,7 +42,7 @@ impl Setup {
         (context, task): (&RuntimeContext, &Task<'_>),
         folder: &mut TaskFolder,
         prepared: &Prepared,
-        stage: &mut Stage<'_>,
+        stage: &mut Stage,
         startup: &mut Arc<Startup>,
         cancel: &Cancel,
     ) -> Result<Setup, RunError> {
@@ -66,8 +66,8 @@ impl Setup {
             let (view, shown) = ((&context.inputs, view), &mut stage.shown);
             PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
         });
-        let own = own.transpose()?.unwrap_or_default();
-        let inputs = stage.set_inputs(task.spec, view, &own, folder, cancel)?;
+        let mut own = own.transpose()?.unwrap_or_default();
+        let inputs = stage.set_inputs(task.spec, view, &mut own, dates, folder, cancel)?;
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }

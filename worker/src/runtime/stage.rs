@@ -13,34 +13,42 @@ use proto::status::Cause;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
+use super::input_mounts::InputMounts;
 use super::listing::{Listing, Sources};
 use super::per_task_inputs::PerTaskInputs;
 use super::writable_inputs::WritableInputs;
+use crate::inputs::dates::Dates;
 use crate::inputs::{JobInputs, Shown};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
 /// The folders of one task. They must exist until its outputs are collected.
 #[derive(Debug)]
-pub(super) struct Stage<'a> {
-    pub(super) sources: Sources<'a>,
+pub(super) struct Stage {
+    pub(super) sources: Sources,
     layer: Option<WritableInputs>,
+    mounts: InputMounts,
     /// The inputs that are mounted for this task alone.
     pub(super) shown: Vec<Shown>,
 }
 
-impl<'a> Stage<'a> {
-    pub(super) fn new(patterns: &'a [String]) -> Stage<'a> {
+impl Stage {
+    pub(super) fn new(patterns: &[String]) -> Stage {
         Stage {
-            sources: Sources { given: patterns, patterns: patterns.into(), ..Sources::default() },
+            sources: Sources {
+                given: patterns.into(),
+                patterns: patterns.into(),
+                ..Sources::default()
+            },
             layer: None,
+            mounts: InputMounts::default(),
             shown: Vec::new(),
         }
     }
 
     /// Returns true if the task may have a mount of its own.
     pub(super) fn has_layer(&self) -> bool {
-        self.layer.is_some()
+        self.layer.is_some() || !self.mounts.is_empty()
     }
 
     /// Records what matches the patterns before the task starts, for `--only-changed`.
@@ -65,7 +73,8 @@ impl<'a> Stage<'a> {
         &mut self,
         spec: &JobSpec,
         view: Option<&JobInputs>,
-        own: &PerTaskInputs,
+        own: &mut PerTaskInputs,
+        dates: Dates,
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<PathBuf, RunError> {
@@ -78,8 +87,11 @@ impl<'a> Stage<'a> {
                 );
             }
             Some(view) => {
-                inputs = own.beside(view, folder)?;
-                self.sources.inputs.push(view.inputs.clone());
+                own.allow_changes(view, folder, &mut self.mounts)?;
+                inputs = own
+                    .beside(view, folder, &mut self.mounts, dates, cancel)
+                    .map_err(interrupted)?;
+                self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
                 self.sources.inputs.extend(own.paths().map(PathBuf::from));
             }
             None => {}

@@ -3,7 +3,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 
 use proto::description::DEFAULT_GRACE;
-use proto::status::{Cause, TaskState};
+use proto::status::Cause;
 use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
 use rustix::process::Pid;
@@ -14,9 +14,10 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::memory::{Excess, Memory};
-use super::task::{Ending, Task};
+use super::task::Task;
 use crate::cgroup::Cgroup;
 use crate::disk_space;
+use crate::logic::verdict::{End, Reads};
 use crate::spawn::{Answer, Blame, Running};
 
 /// The interval between checks of a task's memory and output size.
@@ -34,7 +35,9 @@ const CUT_SHORT: &str = "processes that the task had left running were killed, s
 
 /// The result of a process.
 pub(super) struct Ended {
-    pub(super) ending: Ending,
+    pub(super) end: End,
+    pub(super) cpu: Duration,
+    pub(super) peak_memory_bytes: u64,
     /// True if it is certain that no process of the task remains.
     pub(super) left_no_processes: bool,
     /// True if the disk was found full while the task ran.
@@ -72,6 +75,8 @@ pub(super) struct Supervision<'a> {
     /// True if the disk has no room for more standard output.
     has_outgrown_disk: bool,
     was_full: bool,
+    /// True if a failed read keeps the attempt from counting, however it ends.
+    is_doomed: bool,
 }
 
 impl<'a> Supervision<'a> {
@@ -96,17 +101,18 @@ impl<'a> Supervision<'a> {
             hit_process_limit: false,
             has_outgrown_disk: false,
             was_full: false,
+            is_doomed: false,
         }
     }
 
     /// Waits until the process has ended. A cancellation and the saver signal `wake`.
-    /// `has_read_all` returns false if a read of the task's inputs has failed.
+    /// `reads` tells whether a read of the task's inputs has failed so far.
     pub(super) fn wait(
         mut self,
         folder: &mut TaskFolder,
         wake: &OwnedFd,
         mut saver: Option<&mut Saver>,
-        has_read_all: &dyn Fn() -> bool,
+        reads: &dyn Fn() -> Reads,
     ) -> Result<Ended, RunError> {
         loop {
             match self.running.wait(timespec(self.timeout()), wake.as_fd())? {
@@ -147,12 +153,17 @@ impl<'a> Supervision<'a> {
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
-                    let ending = Ending { cpu, peak_memory_bytes, ..self.ending(exit_code) };
-                    // A successful task needs no disk check.
-                    let was_full =
-                        self.was_full | (exit_code != 0 && disk_space::is_full(folder.path()));
+                    let end = self.end(exit_code);
+                    let was_full = self.was_full || self.has_outgrown_disk;
                     let kept_limits = self.excess().is_none();
-                    return Ok(Ended { ending, left_no_processes, was_full, kept_limits });
+                    return Ok(Ended {
+                        end,
+                        cpu,
+                        peak_memory_bytes,
+                        left_no_processes,
+                        was_full,
+                        kept_limits,
+                    });
                 }
                 None => {
                     // Reset the eventfd. It may be unset, or still set from the previous piece.
@@ -162,9 +173,12 @@ impl<'a> Supervision<'a> {
                     if let Some(saver) = &mut saver {
                         saver.attend(self.cancel, || {
                             self.measure(None);
-                            self.excess().is_none() && !self.was_full && has_read_all()
+                            self.excess().is_none()
+                                && !disk_space::is_full(folder.path())
+                                && reads() == Reads::Complete
                         });
                     }
+                    self.is_doomed = reads() == Reads::Interrupted;
                     self.advance(now, saver.as_deref())?;
                 }
             }
@@ -223,7 +237,7 @@ impl<'a> Supervision<'a> {
 
     /// Moves on to the next phase if that is due.
     fn advance(&mut self, now: Instant, saver: Option<&Saver>) -> Result<(), RunError> {
-        let excess = self.excess();
+        let excess = self.excess().or(self.is_doomed.then_some(Cause::InputFailed));
         let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let grace = if excess.is_some() { Duration::ZERO } else { grace };
         let (cause, kill_at) = match self.phase {
@@ -263,10 +277,11 @@ impl<'a> Supervision<'a> {
         Err(RunError::HelperDied)
     }
 
-    fn ending(&self, exit_code: i32) -> Ending {
-        let failed = |exit_code, cause| Ending::of(TaskState::Failed, exit_code, cause);
+    fn end(&self, exit_code: i32) -> End {
+        let failed = |exit_code, cause| End::Failed { exit_code, cause };
         match self.stop_cause() {
-            Some(Cause::Cancelled) => Ending::of(TaskState::Lost, exit_code, Cause::Cancelled),
+            Some(Cause::Cancelled) => End::Cancelled { exit_code },
+            Some(Cause::InputFailed) => End::Broken(Cause::InputFailed),
             _ if self.has_outgrown_disk => failed(EXIT_KILLED, Cause::DiskFull),
             // The task may have exited just before the worker's signal.
             Some(cause @ (Cause::MemoryLimit | Cause::ProcessLimit)) if exit_code >= 0 => {
@@ -279,7 +294,8 @@ impl<'a> Supervision<'a> {
             }
             None if self.hit_process_limit => failed(EXIT_KILLED, Cause::ProcessLimit),
             None if exit_code < 0 => failed(exit_code, Cause::Signal),
-            None => Ending::exit(exit_code),
+            None if exit_code > 0 => failed(exit_code, Cause::None),
+            None => End::Succeeded,
         }
     }
 }

@@ -8,8 +8,8 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 
 use super::cancel::Cancel;
-use crate::logic::TaskEnd;
 use crate::logic::job::JobSpec;
+use crate::logic::{AttemptId, TaskEnd};
 
 /// The tasks of a piece after the current one, for a runtime that takes several at a time.
 pub trait RemainingTasks {
@@ -36,10 +36,18 @@ pub struct Task<'a> {
     pub attempt: u64,
     /// The limit of this attempt, or 0. `spec` may be shared with attempts of the other size.
     pub memory_bytes: u64,
+    /// See [`JobSpec::may_overlap`]. Here it holds for this attempt.
+    pub may_overlap: bool,
     /// The environment variables that name the task's devices.
     pub devices: &'a [(String, String)],
     /// The start time.
     pub started: Instant,
+}
+
+impl Task<'_> {
+    pub(super) fn id(&self) -> AttemptId {
+        AttemptId { job: self.spec.job, task: self.index, attempt: self.attempt }
+    }
 }
 
 /// The result of a task as a runtime returns it, without the start and run time.
@@ -82,6 +90,11 @@ impl Ending {
     #[must_use]
     pub fn of(state: TaskState, exit_code: i32, cause: Cause) -> Ending {
         Ending { state, cause, ..Ending::exit(exit_code) }
+    }
+
+    /// Makes clients look for a notice on standard error. The masters count the done tasks that have a cause.
+    pub(super) fn mark_notice(&mut self) {
+        self.cause = Cause::OutputFailed;
     }
 
     /// Adds the slot, the task's index and its times.

@@ -57,6 +57,7 @@ impl Fixture {
             index: TaskIndex(index),
             attempt: 3,
             memory_bytes: spec.description.memory_bytes,
+            may_overlap: false,
             devices: &[],
             started: Instant(0),
         };
@@ -76,6 +77,7 @@ impl Fixture {
                 index: TaskIndex(0),
                 attempt: 3,
                 memory_bytes: spec.description.memory_bytes,
+                may_overlap: false,
                 devices: &[],
                 started: Instant(0),
             };
@@ -125,6 +127,7 @@ fn job(program: Program, arguments: &[&str]) -> JobSpec {
     description.keep_scratch = true;
     JobSpec {
         may_hand_back: false,
+        may_overlap: false,
         options: Default::default(),
         job: JobId(1),
         task_count: 1_000,
@@ -370,6 +373,7 @@ fn a_task_sees_nothing_of_the_previous_task() {
             index: TaskIndex(index),
             attempt: 3,
             memory_bytes: spec.description.memory_bytes,
+            may_overlap: false,
             devices: &[],
             started: Instant(0),
         };
@@ -437,6 +441,7 @@ fn predecessor_process() {
         index: TaskIndex(0),
         attempt: 3,
         memory_bytes: spec.description.memory_bytes,
+        may_overlap: false,
         devices: &[],
         started: Instant(0),
     };

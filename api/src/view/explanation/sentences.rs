@@ -55,6 +55,7 @@ impl Sentences<'_> {
             Reason::NoFolder => format!("no worker sees the folder of --in-place ({number} tried)"),
             Reason::Avoided => detailed(&format!("{subject} gets none of its tasks")),
             Reason::Running => self.running(it),
+            Reason::Storage => detailed(&format!("outputs wait on {subject} for storage")),
             Reason::Reporting => detailed(&format!(
                 "finished on {subject}; the masters have not recorded the outcome yet"
             )),
@@ -129,6 +130,7 @@ impl Sentences<'_> {
             Reason::NoFolder => {
                 "submit from a folder that the workers share, or with --workdir .".into()
             }
+            Reason::Storage => "see what storage lacks: remuda health; remuda df".into(),
             Reason::Avoided => "check that machine: remuda doctor".into(),
             Reason::NoBalancer | Reason::NoLeader => "check the cluster: remuda health".into(),
             Reason::NoWorker => match nodes.find(|node| self.roster.profile(*node).drain.is_some())

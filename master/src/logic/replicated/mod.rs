@@ -50,6 +50,7 @@ pub mod segments;
 pub mod sessions;
 pub(crate) mod state;
 pub mod submissions;
+pub mod task_settings;
 pub mod tasks;
 #[cfg(test)]
 pub(crate) mod test_cluster;

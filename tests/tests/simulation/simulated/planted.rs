@@ -109,6 +109,7 @@ found! {
     a_lost_attempt_that_enlarges_its_task_is_found LossEnlarges 2;
     a_final_failure_at_the_first_size_is_found FinalFirstSize 2;
     an_outcome_before_its_upload_is_found EarlyUpload 6;
+    finished_work_that_is_thrown_away_is_found ImpatientUpload 6;
     a_task_above_its_limit_is_found LooseLimit 4;
     an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries 1;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove 19;

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use mount::FailedReads;
+use mount::{FailedReads, TaskReads};
 use node::process::ProcessHandle;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
@@ -115,6 +115,7 @@ impl Interpreter {
         let running =
             spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
         Ok(Interpreter {
+            reads: TaskReads::of(running.helper_pid()),
             running,
             cgroup,
             folder,
@@ -202,7 +203,10 @@ impl Interpreter {
         let of_job = self.loaded.iter().flat_map(|loaded| &loaded.files);
         let all = self.code.iter().chain(of_job).chain(&self.files);
         let of_files = all.map(|shown| shown.prepared.failed_reads() - shown.failed_before);
-        of_files.chain(self.software.as_ref().map(|it| it.failed_reads())).sum()
+        of_files
+            .chain(self.software.as_ref().map(|it| it.failed_reads()))
+            .chain([self.reads.failed()])
+            .sum()
     }
 
     /// Sends as much of a message as the socket accepts; [`Interpreter::wait`] sends the rest.

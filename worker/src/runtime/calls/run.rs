@@ -23,12 +23,15 @@ use super::interpreter::START;
 use super::state::{Interpreter, Loaded};
 use super::upstream;
 use super::wire::{self, Batch, Report, Usage};
+use crate::disk_space::{self, FoundCache};
 use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
-use crate::logic::{CrashedTask, RunningStage, TaskEnd};
+use crate::logic::verdict::{Circumstances, Disk, End};
+use crate::logic::{AttemptId, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::checkpoints::{Resumed, Saver, Surroundings};
+use crate::runtime::conclusion::{Conclusion, conclude, reads_of, stderr_of};
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
@@ -81,7 +84,7 @@ pub(super) struct Run<'a> {
     slot: u32,
     epoch: Duration,
     /// The current call. Its `started` is the end time of the previous call.
-    task: Task<'a>,
+    pub(super) task: Task<'a>,
     following: &'a mut dyn RemainingTasks,
     cancel: &'a Cancel,
     /// The number of claimed calls after the current one.
@@ -99,6 +102,9 @@ pub(super) struct Run<'a> {
     long_call: Option<LongCall>,
     /// For a job with checkpoints: the saver of the current call, and why that has started fresh.
     saver: Option<(Saver, Option<String>)>,
+    /// True if the disk was found full during the current call.
+    was_full: bool,
+    cache: Option<FoundCache>,
 }
 
 impl<'a> Run<'a> {
@@ -126,6 +132,8 @@ impl<'a> Run<'a> {
             is_fresh: false,
             long_call: None,
             saver: None,
+            was_full: false,
+            cache: context.inputs.cache().map(FoundCache::new),
         }
     }
 
@@ -254,7 +262,8 @@ impl<'a> Run<'a> {
             if self.cancel.is_cancelled() {
                 self.await_last_checkpoint(interpreter, wake)?;
                 self.finish_saving(interpreter);
-                return Err(RunError::Cancelled);
+                interpreter.end(self.context, false, wake)?;
+                return Ok(self.judge(interpreter, End::Cancelled { exit_code: 0 }));
             }
             let now = self.context.clock.now();
             let imports = if self.is_preparing { START } else { Duration::ZERO };
@@ -263,6 +272,7 @@ impl<'a> Run<'a> {
             interpreter.sampled_bytes = 0;
             let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;
             if let Some(call) = &mut self.long_call {
+                self.was_full |= disk_space::is_full(interpreter.folder().path());
                 call.peak_bytes = call.peak_bytes.max(interpreter.sampled_bytes);
             }
             let cause = cause.or(exit_code.map(|_| Cause::Signal));
@@ -304,12 +314,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Ends the saving of checkpoints, and adds its notices to the call's standard error.
-    fn finish_saving(&mut self, interpreter: &mut Interpreter) {
-        let Some((saver, note)) = self.saver.take() else { return };
+    /// Ends the saving of checkpoints, and adds its notices to the call's standard error. Returns true if
+    /// the last save met an outage.
+    fn finish_saving(&mut self, interpreter: &mut Interpreter) -> bool {
+        let Some((saver, note)) = self.saver.take() else { return false };
         let failures = saver.finish(self.cancel, || interpreter.is_sound(self.context));
         // The call may have replaced the file.
-        note.into_iter().chain(failures).for_each(|it| _ = interpreter.folder().explain(&it));
+        note.into_iter()
+            .chain(failures.notice())
+            .for_each(|it| _ = interpreter.folder().explain(&it));
+        failures.last_met_outage
     }
 
     fn on_report(
@@ -330,10 +344,16 @@ impl<'a> Run<'a> {
                 let (name, content) = (RESULT_OUTPUT.to_vec(), OutputContent::Packed(pickle));
                 let output =
                     Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
-                let ending = Ending { outputs: vec![output], ..Ending::exit(0) };
+                let mut ending = Ending { outputs: vec![output], ..Ending::exit(0) };
+                if let Some(notice) = self.context.contact.notice(self.context.clock, &self.task) {
+                    ending.outputs.splice(..0, stderr_of(&[notice]));
+                    ending.mark_notice();
+                }
                 return Ok(self.ended(ending, Usage { wall: usage.wall + OVERHEAD, ..usage }));
             }
             Report::Ended { usage, has_failed, is_spent } => {
+                // A failed read would count against the interpreter's next call too.
+                let is_spent = is_spent || interpreter.reads.failed().spoil(true);
                 self.tell();
                 let began = self.context.clock.now();
                 if let Some(cause) = interpreter.exceeded_limit(began, has_failed)? {
@@ -350,7 +370,12 @@ impl<'a> Run<'a> {
                 // would leave an upload without its task.
                 let goes_on = !is_spent && !self.is_fresh;
                 let private = if goes_on { Private::Scratch } else { Private::Nothing };
-                let ending = self.gather(interpreter, Ending::exit(has_failed.into()), private);
+                let end = if has_failed {
+                    End::Failed { exit_code: 1, cause: Cause::None }
+                } else {
+                    End::Succeeded
+                };
+                let ending = self.gather(interpreter, end, private);
                 let wall = usage.wall + self.context.clock.now().since(began);
                 if is_spent || ending.state == TaskState::Lost {
                     self.give_back();
@@ -394,6 +419,7 @@ impl<'a> Run<'a> {
 
     fn end_of(&mut self, mut ending: Ending) -> TaskEnd {
         self.following.reclaim();
+        self.was_full = false;
         if let Some(call) = self.long_call.take() {
             ending.peak_memory_bytes = ending.peak_memory_bytes.max(call.peak_bytes);
         }
@@ -434,7 +460,7 @@ impl<'a> Run<'a> {
             secrets: folder.secrets.clone(),
         });
         listed.is_at(RunningStage::Executed);
-        let file = self.context.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));
+        let file = self.context.spawner.folder().join(name_of(&AttemptId { job, task, attempt }));
         // Without the file, the worker's death counts as a lost attempt.
         let _ = fs::File::create(&file);
         self.long_call = Some(LongCall { _listed: listed, file, peak_bytes: 0 });
@@ -484,27 +510,34 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Collects the call's streams and files. A call that failed because of the mount is lost, so
-    /// it runs again.
-    fn gather(
-        &mut self,
-        interpreter: &mut Interpreter,
-        ending: Ending,
-        private: Private,
-    ) -> Ending {
-        self.finish_saving(interpreter);
-        if ending.state == TaskState::Failed {
+    /// Judges the current call, and adds the reasons to its standard error.
+    fn judge(&mut self, interpreter: &mut Interpreter, end: End) -> Ending {
+        let save_met_outage = self.finish_saving(interpreter);
+        let mut disk = Disk::HadRoom;
+        if let End::Failed { cause, .. } = end {
             self.context.inputs.remount_if_broken();
+            let was_full = self.was_full || cause == Cause::DiskFull;
+            disk = interpreter.folder().examine_disk(&self.task, was_full, self.cache.as_ref());
         }
-        if interpreter.failed_reads().spoil(ending.state == TaskState::Done) {
-            return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
-        }
+        let reads = reads_of(interpreter.failed_reads(), Default::default());
+        let around = Circumstances { reads, disk, save_met_outage };
+        let Conclusion { ending, notes } =
+            conclude(self.context, &self.task, Ok(end), around, self.cancel);
+        // The call may have replaced the file.
+        notes.iter().for_each(|note| _ = interpreter.folder().explain(note));
+        ending
+    }
+
+    /// Judges the current call, and collects its streams and files.
+    fn gather(&mut self, interpreter: &mut Interpreter, end: End, private: Private) -> Ending {
+        let ending = self.judge(interpreter, end);
         let folder = interpreter.folder();
         let ending = outputs::gather(
             ending,
             folder,
             &Sources { private, ..Sources::default() },
-            (self.context, self.task.spec),
+            self.context,
+            &self.task,
             self.cancel,
         );
         folder.forget_cuts();
@@ -547,13 +580,11 @@ impl<'a> Run<'a> {
             (cause, _) => (EXIT_KILLED, cause, interpreter.explain_limit(cause)),
         };
         if cause == Cause::InputFailed {
-            return Ok(Ending::of(TaskState::Lost, 0, cause));
+            return Ok(self.judge(interpreter, End::Broken(cause)));
         }
-        if crate::disk_space::is_full(interpreter.folder().path()) {
-            return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
-        }
-        interpreter.folder().explain(&reason)?;
-        let failed = Ending::of(TaskState::Failed, exit_code, cause);
+        // The disk may be full.
+        let _ = interpreter.folder().explain(&reason);
+        let failed = End::Failed { exit_code, cause };
         let mut ending = self.gather(interpreter, failed, Private::Nothing);
         // A result may be half written.
         ending.outputs.retain(|output| output.name.is_empty());

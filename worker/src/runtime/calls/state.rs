@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use mount::FailedReads;
+use mount::{FailedReads, TaskReads};
 use proto::ids::JobId;
 use proto::time::Instant;
 
@@ -52,6 +52,7 @@ impl Drop for Folder {
 /// An interpreter. Dropping it kills the process and its descendants, then drops the other fields.
 #[derive(Debug)]
 pub(super) struct Interpreter {
+    pub(super) reads: TaskReads,
     pub(super) running: Running,
     pub(super) cgroup: Option<Cgroup>,
     pub(super) folder: Folder,

@@ -22,7 +22,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::pace::Pace;
 use super::restore::Resumed;
-use super::snapshot::{StoredTree, TaskFiles, unstored};
+use super::snapshot::{OUTAGE, StoredTree, TaskFiles, unstored};
 use crate::checkpoint::{NOT_DUE, SAVED, When, by_short_path};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
@@ -41,7 +41,24 @@ const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
 enum News {
     /// A tree is stored, and waits for approval.
     Stored(Sender<bool>),
-    Failed(String),
+    Failed(io::Error),
+}
+
+/// The saves of one attempt that have failed.
+#[derive(Default)]
+pub(in crate::runtime) struct SaveFailures {
+    count: u64,
+    last_reason: String,
+    /// True if the attempt's last save failed because storage or the masters were away.
+    pub(in crate::runtime) last_met_outage: bool,
+}
+
+impl SaveFailures {
+    pub(in crate::runtime) fn notice(&self) -> Option<String> {
+        let SaveFailures { count, last_reason, .. } = self;
+        (*count > 0)
+            .then(|| format!("{count} of the task's checkpoints could not be saved: {last_reason}"))
+    }
 }
 
 /// The slot's side. Once it is dropped, no further checkpoint is recorded.
@@ -52,8 +69,7 @@ pub(in crate::runtime) struct Saver {
     is_ending: Arc<AtomicBool>,
     /// The time at which the task must get SIGTERM, if that is before its worker's stop.
     warn_at: Option<Instant>,
-    /// The number of failed saves, and the last reason.
-    failures: (u64, String),
+    failures: SaveFailures,
 }
 
 impl Saver {
@@ -121,12 +137,12 @@ impl Saver {
         }
     }
 
-    /// Waits a while for a save that the task's end has overtaken. Returns a notice if saves have failed.
+    /// Waits a while for a save that the task's end has overtaken.
     pub(in crate::runtime) fn finish(
         mut self,
         cancel: &Cancel,
         mut is_sound: impl FnMut() -> bool,
-    ) -> Option<String> {
+    ) -> SaveFailures {
         self.close();
         let (until, cancel) = (self.clock.now() + DEFAULT_GRACE, cancel.only_killing());
         while self.clock.now() < until && !cancel.is_cancelled() {
@@ -136,15 +152,20 @@ impl Saver {
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        let (count, reason) = &self.failures;
-        (*count > 0)
-            .then(|| format!("{count} of the task's checkpoints could not be saved: {reason}"))
+        std::mem::take(&mut self.failures)
     }
 
     fn take(&mut self, news: News, is_sound: &mut dyn FnMut() -> bool) {
         match news {
-            News::Stored(approval) => _ = approval.send(is_sound()),
-            News::Failed(reason) => self.failures = (self.failures.0 + 1, reason),
+            News::Stored(approval) => {
+                self.failures.last_met_outage = false;
+                _ = approval.send(is_sound());
+            }
+            News::Failed(error) => {
+                self.failures.count += 1;
+                self.failures.last_reason = error.to_string();
+                self.failures.last_met_outage = error.kind() == OUTAGE;
+            }
         }
     }
 
@@ -194,12 +215,17 @@ impl Server {
         if !self.pace.is_due(self.clock.now()) && !is_urgent {
             return task.write_all(NOT_DUE.as_bytes());
         }
-        let reply = self.save(&task).map_err(|it| it.to_string());
-        match &reply {
-            Ok(()) => self.pace.saved(self.clock.now()),
-            Err(reason) => self.tell(News::Failed(reason.clone())),
+        match self.save(&task) {
+            Ok(()) => {
+                self.pace.saved(self.clock.now());
+                task.write_all(SAVED.as_bytes())
+            }
+            Err(error) => {
+                let reason = error.to_string();
+                self.tell(News::Failed(error));
+                task.write_all(reason.as_bytes())
+            }
         }
-        task.write_all(reply.as_ref().err().map_or(SAVED, String::as_str).as_bytes())
     }
 
     fn save(&self, task: &UnixStream) -> io::Result<()> {
@@ -208,13 +234,14 @@ impl Server {
         if poll(&mut [PollFd::new(task, PollFlags::empty())], Some(&Timespec::default()))? > 0 {
             return Err(io::Error::other("the task did not wait for the save"));
         }
-        let stored_round = self.client.ring().map_err(|it| unstored(&it))?.sweep_round;
-        let StoredTree { root: (tree, tree_length), size_bytes } = snapshot.store(&self.client)?;
+        let client = self.client.protecting();
+        let stored_round = client.ring().map_err(|it| unstored(&it))?.sweep_round;
+        let StoredTree { root: (tree, tree_length), size_bytes } = snapshot.store(&client)?;
         let (approval, answer) = channel();
         self.tell(News::Stored(approval));
         if answer.recv() != Ok(true) {
             return Err(io::Error::other(
-                "the task has reached a limit, met a full disk, or could not read an input",
+                "the task has reached a limit or could not read an input, or the disk is full",
             ));
         }
         let tree_uuid = tree.to_wire();
@@ -223,7 +250,7 @@ impl Server {
             tree_length,
             size_bytes,
             work_us,
-            stored_round,
+            stored_round: client.renewed(stored_round),
             ..self.record
         };
         self.client.ask(&record, &[]).map(drop).map_err(|it| unstored(&it))

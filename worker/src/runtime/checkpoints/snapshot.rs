@@ -19,6 +19,7 @@ use proto::tree::{Entry, Folder, ModificationTime, Node};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::layout::{FACTS, FOLDERS, Facts, Surroundings, saved_target};
+use crate::runtime::delivery::is_outage;
 use crate::runtime::folder::WORK;
 use crate::runtime::listing::{STREAMS, below, open_inside, open_root, shown};
 use crate::runtime::stamp::Stamp;
@@ -263,6 +264,10 @@ impl Storing<'_> {
     }
 }
 
+/// The kind of the error of a save while storage or the masters are away.
+pub(super) const OUTAGE: io::ErrorKind = io::ErrorKind::HostUnreachable;
+
 pub(super) fn unstored(error: &ClientError) -> io::Error {
-    io::Error::other(node::log::chain(error))
+    let kind = if is_outage(error) { OUTAGE } else { io::ErrorKind::Other };
+    io::Error::new(kind, node::log::chain(error))
 }

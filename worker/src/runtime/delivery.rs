@@ -1,0 +1,370 @@
+//! Brings the large outputs of one attempt to storage, and waits if that is away or full.
+//!
+//! A try stores all files, and sends only the blocks that storage lacks. See `logic/patience.rs` for
+//! what follows a failed try.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker, ready};
+use std::thread::Thread;
+
+use client::logic::files::FilePlan;
+use client::logic::transfer::{PutReport, TransferError};
+use client::{Client, ClientError, PendingResult};
+use proto::segment::{Output, OutputContent, TREE_OUTPUT};
+use proto::status::OutputKind;
+use rustix::fs::OFlags;
+
+use super::cancel::Cancel;
+use super::listing::{open_inside, shown};
+use super::storage_view::StorageView;
+use crate::logic::AttemptId;
+use crate::logic::patience::{Obstacle, Patience};
+
+/// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
+const UNDER_WAY: usize = 64;
+
+/// Up to this size, outputs are sent without a question for room. Their remains would fill no disk.
+const UNASKED_BYTES: u64 = 8 << 20;
+
+/// The reason why an output was not collected.
+#[derive(Debug)]
+pub(super) enum OutputError {
+    /// The task is at fault. Carries a message for the user.
+    Task(String),
+    /// The machine failed. Another attempt may succeed.
+    Machine(String),
+    /// Storage may take the same outputs later.
+    Storage(Obstacle, String),
+    Cancelled,
+}
+
+impl OutputError {
+    pub(super) fn into_reason(self) -> Option<String> {
+        match self {
+            OutputError::Task(why) | OutputError::Machine(why) | OutputError::Storage(_, why) => {
+                Some(why)
+            }
+            OutputError::Cancelled => None,
+        }
+    }
+
+    pub(super) fn of_client(name: &[u8], error: &ClientError) -> OutputError {
+        let text = format!("cannot store {}: {error}", shown(name));
+        match error {
+            ClientError::TooLong(_) | ClientError::Tree(_) => OutputError::Task(text),
+            ClientError::Transfer(TransferError::DiskFull { .. }) => {
+                OutputError::Storage(Obstacle::Full, text)
+            }
+            _ if is_outage(error) => OutputError::Storage(Obstacle::Away, text),
+            _ => OutputError::Machine(text),
+        }
+    }
+}
+
+/// Returns true if storage or the masters have not answered.
+pub(super) fn is_outage(error: &ClientError) -> bool {
+    match error {
+        ClientError::Transfer(error) => {
+            matches!(error, TransferError::Unavailable { .. } | TransferError::TooMany)
+        }
+        ClientError::Call(_) => {
+            error.code().is_none_or(|code| code.is_retryable()) || error.is_lapsed()
+        }
+        _ => false,
+    }
+}
+
+impl From<io::Error> for OutputError {
+    fn from(error: io::Error) -> OutputError {
+        match error.kind() {
+            io::ErrorKind::Interrupted => OutputError::Cancelled,
+            // A task that runs as the worker's user can lock the worker out of its folder.
+            io::ErrorKind::PermissionDenied => {
+                OutputError::Task(format!("cannot read the task's folder: {error}"))
+            }
+            _ => OutputError::Machine(error.to_string()),
+        }
+    }
+}
+
+/// The place of a file that a task has written.
+#[derive(Debug)]
+pub(super) struct OutputFile {
+    pub(super) name: Vec<u8>,
+    pub(super) root: Arc<OwnedFd>,
+    pub(super) path: Vec<u8>,
+    /// True if no later task can change the file.
+    pub(super) is_private: bool,
+}
+
+impl OutputFile {
+    pub(super) fn open(&self) -> io::Result<File> {
+        open_inside(self.root.as_fd(), &self.path, OFlags::empty()).map(File::from)
+    }
+}
+
+/// Returns a path to an open file, whose own path may lead elsewhere by now.
+pub(super) fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+#[derive(Debug)]
+struct PlannedFile {
+    place: OutputFile,
+    plan: FilePlan,
+    /// Of many files, only those that are being sent are open.
+    open: Option<File>,
+}
+
+#[derive(Debug)]
+struct Upload {
+    /// The position of its file.
+    at: usize,
+    begun: PendingResult<PutReport>,
+}
+
+/// Outputs that are durable. Garbage collection spares them while this value lives.
+#[derive(Debug)]
+pub(super) struct Delivered {
+    client: Client,
+    stamp: u64,
+    /// The outputs that the attempt's ending does not have yet.
+    pub(super) outputs: Vec<Output>,
+}
+
+impl Delivered {
+    /// Returns the lowest stamp of the files; `u64::MAX` if there are none.
+    pub(super) fn stamp(&self) -> u64 {
+        self.client.renewed(self.stamp)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Delivery {
+    storage: Arc<StorageView>,
+    pub(super) attempt: AttemptId,
+    replica_count: u8,
+    /// Protects the blocks that are stored so far.
+    pub(super) client: Client,
+    files: Vec<PlannedFile>,
+    pub(super) bytes: u64,
+    /// The outputs to store as a tree, after the files.
+    pub(super) tree: Option<Vec<Output>>,
+    /// The number of files that this try has begun.
+    begun_count: usize,
+    under_way: VecDeque<Upload>,
+    stamp: u64,
+    /// The first failure of this try.
+    failure: Option<OutputError>,
+    has_waited: bool,
+}
+
+impl Delivery {
+    pub(super) fn new(
+        storage: Arc<StorageView>,
+        attempt: AttemptId,
+        replica_count: u8,
+    ) -> Delivery {
+        Delivery {
+            client: storage.client.with_replicas(replica_count).protecting(),
+            storage,
+            attempt,
+            replica_count,
+            files: Vec::new(),
+            bytes: 0,
+            tree: None,
+            begun_count: 0,
+            under_way: VecDeque::new(),
+            stamp: u64::MAX,
+            failure: None,
+            has_waited: false,
+        }
+    }
+
+    /// Returns an empty delivery for the same attempt.
+    pub(super) fn another(&self) -> Delivery {
+        Delivery::new(self.storage.clone(), self.attempt, self.replica_count)
+    }
+
+    pub(super) fn file_count(&self) -> usize {
+        self.files.len()
+    }
+
+    /// Adds a file, and begins its upload unless storage may lack the room.
+    pub(super) fn add(
+        &mut self,
+        place: OutputFile,
+        plan: FilePlan,
+        open: File,
+        cancel: &Cancel,
+    ) -> Result<(), OutputError> {
+        self.bytes += plan.length;
+        let may_begin = self.has_begun_all() && self.has_room();
+        self.files.push(PlannedFile { place, plan, open: may_begin.then_some(open) });
+        if may_begin { self.begin_next(cancel) } else { Ok(()) }
+    }
+
+    /// Returns true if the delivery can go on after the task's folder is cleared.
+    pub(super) fn is_detachable(&self) -> bool {
+        let is_held = |file: &PlannedFile| file.place.is_private && file.open.is_some();
+        self.has_begun_all()
+            && self.tree.is_none()
+            && (1..=UNDER_WAY).contains(&self.files.len())
+            && self.files.iter().all(is_held)
+    }
+
+    /// Advances the first try of a detachable delivery. It gives `None` if that has failed.
+    pub(super) fn poll(&mut self, waker: &Waker) -> Poll<Option<Delivered>> {
+        ready!(self.poll_uploads(0, waker));
+        Poll::Ready(self.failure.is_none().then(|| self.delivered(Vec::new())))
+    }
+
+    /// Tries until all is durable, or until waiting cannot help.
+    pub(super) fn finish(mut self, cancel: &Cancel) -> Result<Delivered, OutputError> {
+        let mut patience = Patience::default();
+        loop {
+            let (mut obstacle, why) = match self.finish_try(cancel) {
+                Err(OutputError::Storage(obstacle, why)) => (obstacle, why),
+                ended => return ended,
+            };
+            if obstacle == Obstacle::Full {
+                // Half-stored outputs must not take the room that others could finish in.
+                self.client = self.storage.client.with_replicas(self.replica_count).protecting();
+            } else if self.storage.is_cut_off() {
+                obstacle = Obstacle::CutOff;
+            }
+            let Some(pause) = patience.after(obstacle) else {
+                return Err(OutputError::Machine(why));
+            };
+            self.storage.waits().insert(self.attempt, why);
+            self.has_waited = true;
+            cancel.wait(self.storage.clock, self.storage.clock.now() + pause);
+            if cancel.is_cancelled() {
+                return Err(OutputError::Cancelled);
+            }
+            self.begun_count = 0;
+            self.stamp = u64::MAX;
+        }
+    }
+
+    /// Stores what this try has not begun yet, and waits for all.
+    pub(super) fn finish_try(&mut self, cancel: &Cancel) -> Result<Delivered, OutputError> {
+        if !self.has_begun_all() && self.failure.is_none() && !self.has_room() {
+            // Storage may have some of the blocks already.
+            self.await_uploads(0, cancel)?;
+            let blocks = self.files.iter().flat_map(|file| &file.plan.blocks);
+            if let Some(bytes) = self.storage.shortage(blocks, self.replica_count) {
+                let size = node::display::format_bytes(bytes);
+                let why = format!(
+                    "the disks of the storage nodes are full: they have no room for {size}"
+                );
+                return Err(OutputError::Storage(Obstacle::Full, why));
+            }
+        }
+        while self.failure.is_none() && self.begun_count < self.files.len() {
+            self.begin_next(cancel)?;
+        }
+        self.await_uploads(0, cancel)?;
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        let tree = self
+            .store_tree()
+            .map_err(|error| OutputError::of_client(b"the folder of outputs", &error))?;
+        Ok(self.delivered(Vec::from_iter(tree)))
+    }
+
+    fn store_tree(&mut self) -> Result<Option<Output>, ClientError> {
+        let Some(outputs) = &self.tree else { return Ok(None) };
+        self.stamp = self.stamp.min(self.client.sweep_round()?);
+        let tree = self.client.put_outputs(outputs)?;
+        let content = OutputContent::File { file: tree.file, length: tree.length };
+        Ok(Some(Output {
+            kind: OutputKind::Folder,
+            name: TREE_OUTPUT.to_vec(),
+            mode: 0o755,
+            is_cut: false,
+            content,
+        }))
+    }
+
+    fn delivered(&self, outputs: Vec<Output>) -> Delivered {
+        Delivered { client: self.client.protecting(), stamp: self.stamp, outputs }
+    }
+
+    fn has_begun_all(&self) -> bool {
+        self.failure.is_none() && self.begun_count == self.files.len()
+    }
+
+    fn has_room(&self) -> bool {
+        let is_small = self.bytes <= UNASKED_BYTES && !self.has_waited;
+        is_small || self.storage.has_room(self.bytes, self.replica_count)
+    }
+
+    fn begin_next(&mut self, cancel: &Cancel) -> Result<(), OutputError> {
+        self.await_uploads(UNDER_WAY - 1, cancel)?;
+        let file = &mut self.files[self.begun_count];
+        // If the path leads to another file by now, storage refuses its bytes.
+        let open = file.open.take().map_or_else(|| file.place.open(), Ok)?;
+        let begun = self.client.begin_put_planned(file.plan.clone(), &path_of(&open));
+        file.open = Some(open);
+        self.under_way.push_back(Upload { at: self.begun_count, begun });
+        self.begun_count += 1;
+        Ok(())
+    }
+
+    /// Waits until at most `left` uploads are under way.
+    fn await_uploads(&mut self, left: usize, cancel: &Cancel) -> Result<(), OutputError> {
+        // Both the client and a cancellation wake a parked thread.
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        while self.poll_uploads(left, &waker).is_pending() {
+            if cancel.is_cancelled() {
+                return Err(OutputError::Cancelled);
+            }
+            std::thread::park();
+        }
+        Ok(())
+    }
+
+    fn poll_uploads(&mut self, left: usize, waker: &Waker) -> Poll<()> {
+        while self.under_way.len() > left
+            && let Some(Upload { at, begun }) = self.under_way.front_mut()
+        {
+            let stored = ready!(Pin::new(begun).poll(&mut Context::from_waker(waker)));
+            match stored.map_err(ClientError::Stopped).flatten() {
+                Ok(report) => self.stamp = self.stamp.min(report.stamp),
+                Err(error) => {
+                    self.failure
+                        .get_or_insert(OutputError::of_client(&self.files[*at].place.name, &error));
+                }
+            }
+            if self.files.len() > UNDER_WAY {
+                self.files[*at].open = None;
+            }
+            self.under_way.pop_front();
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if self.has_waited {
+            self.storage.waits().remove(&self.attempt);
+        }
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}

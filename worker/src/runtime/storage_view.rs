@@ -1,0 +1,125 @@
+//! What a worker knows about storage: its free space, who can reach it, and which outputs wait for it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use client::Client;
+use client::logic::answers::NodeSummary;
+use client::logic::rings::{NodeRingReport, RingReport};
+use client::logic::transfer::SourceBlock;
+use node::clock::Clock;
+use proto::ids::BlockId;
+use proto::status::Role;
+use proto::time::{Duration, Instant};
+
+use crate::logic::AttemptId;
+use crate::logic::patience::Need;
+
+/// How long the leader's report on the ring is used. Storage nodes report once a second.
+const REPORT_AGE: Duration = Duration::from_secs(2);
+
+/// Outputs can be stored without the masters, so a question to them must not take long.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A storage node that the leader has heard from within this time is alive.
+const HEARD_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct StorageView {
+    pub(super) clock: Clock,
+    pub(super) client: Client,
+    report: Mutex<CachedReport>,
+    waits: Mutex<BTreeMap<AttemptId, String>>,
+}
+
+#[derive(Debug, Default)]
+struct CachedReport {
+    /// `None` if the masters are away, or too old to answer a worker.
+    report: Option<Arc<RingReport>>,
+    until: Instant,
+}
+
+/// The space for the outputs of one job.
+struct Room {
+    free_bytes: Vec<u64>,
+    replicas: usize,
+}
+
+impl StorageView {
+    pub(super) fn new(clock: Clock, client: &Client) -> StorageView {
+        let mut client = client.with_replicas(0);
+        client.set_timeout(MASTER_TIMEOUT);
+        StorageView { clock, client, report: Mutex::default(), waits: Mutex::default() }
+    }
+
+    /// Returns the attempts whose outputs wait, each with the reason.
+    pub(crate) fn waits(&self) -> MutexGuard<'_, BTreeMap<AttemptId, String>> {
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns false if storage is known to have no room for so many new bytes.
+    pub(super) fn has_room(&self, bytes: u64, replica_count: u8) -> bool {
+        self.room(replica_count).is_none_or(|room| {
+            let mut need = Need::default();
+            need.add(bytes, room.replicas);
+            need.fits(&room.free_bytes)
+        })
+    }
+
+    /// Returns the bytes of the replicas that these blocks lack, if storage has no room for them.
+    pub(super) fn shortage<'a>(
+        &self,
+        blocks: impl Iterator<Item = &'a SourceBlock>,
+        replica_count: u8,
+    ) -> Option<u64> {
+        let room = self.room(replica_count)?;
+        let lengths: BTreeMap<BlockId, u64> =
+            blocks.map(|source| (source.block, source.length)).collect();
+        let found = self.client.count_replicas(&Vec::from_iter(lengths.keys().copied())).ok()?;
+        let mut need = Need::default();
+        for (length, found) in lengths.into_values().zip(found) {
+            need.add(length, room.replicas.saturating_sub(found.into()));
+        }
+        (!need.fits(&room.free_bytes)).then_some(need.replica_bytes)
+    }
+
+    /// Returns true if the leader hears all storage nodes, this worker does not, and there are others.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let Some(report) = self.report() else { return false };
+        let Ok(nodes) = self.client.nodes() else { return false };
+        let is_heard = |node: &NodeRingReport| node.silent.is_some_and(|time| time < HEARD_WITHIN);
+        let worker_count = nodes.iter().filter(|node| node.role == Role::Worker).count();
+        if worker_count < 2 || !members(&report).all(is_heard) {
+            return false;
+        }
+        let is_member =
+            |node: &NodeSummary| members(&report).any(|member| member.node == node.node);
+        let storage: Vec<NodeSummary> = nodes.into_iter().filter(is_member).collect();
+        self.client.answering(&storage).is_ok_and(|answers| answers.contains(&false))
+    }
+
+    fn room(&self, replica_count: u8) -> Option<Room> {
+        let report = self.report()?;
+        // A node that has not reported yet may have any room.
+        let free = |node: &NodeRingReport| {
+            if node.progress.total_bytes == 0 { u64::MAX } else { node.progress.free_bytes }
+        };
+        let free_bytes: Vec<u64> = members(&report).map(free).collect();
+        let wanted = if replica_count == 0 { report.replica_count } else { replica_count.into() };
+        Some(Room { replicas: free_bytes.len().min(wanted as usize), free_bytes })
+    }
+
+    fn report(&self) -> Option<Arc<RingReport>> {
+        // The lock stays, so that all slots share one request.
+        let mut cached = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.until <= self.clock.now() {
+            cached.report = self.client.ring_status().ok().map(Arc::new);
+            cached.until = self.clock.now() + REPORT_AGE;
+        }
+        cached.report.clone()
+    }
+}
+
+fn members(report: &RingReport) -> impl Iterator<Item = &NodeRingReport> {
+    report.nodes.iter().filter(|node| node.weight > 0)
+}
