@@ -4,11 +4,13 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import calls
 import numpy as np
 import pytest
+from outside import require
 
 import remuda
 from remuda._connection import find_program
@@ -19,10 +21,10 @@ def start_worker(cluster):
     """Starts a worker that joins the cluster. Jobs with its label run only there."""
     started = []
 
-    def start(label, settings):
+    def start(label, settings, data=None):
         (folder / "worker.toml").write_text(f"""
             [node]
-            data = "{folder}/data"
+            data = "{data or folder}/data"
             listen = "ipc://{folder}/listen"
             telemetry = "ipc://{folder}/telemetry"
             masters = ["{cluster.address}"]
@@ -88,3 +90,52 @@ def test_a_call_that_was_running_when_its_worker_died_counts_as_crashed(
     until(lambda: '"crashed_attempts":1' in cli("status", job.id, "--json").replace(" ", ""))
     (tmp_path / "go").touch()
     assert list(job) == ["again"]
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.fixture
+def small_disk(tmp_path_factory):
+    require("root", os.getuid() == 0)
+    disk = tmp_path_factory.mktemp("disk")
+    subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", "size=160m", "test", disk], check=True, timeout=60
+    )
+    yield disk
+    subprocess.run(["umount", "--lazy", disk], check=True, timeout=60)
+
+
+def test_a_disk_that_others_fill_fails_no_call(client, small_disk, start_worker, tmp_path):
+    def write(gates):
+        Path(gates, "started").touch()
+        while not Path(gates, "go").exists():
+            time.sleep(0.1)
+        return Path("file").write_bytes(bytes(2_000_000))
+
+    start_worker("tight", 'user = "0"', data=small_disk)
+    job = client.options(resources={"tight": 1}).map(write, [str(tmp_path)], name="writer")
+    wait_until((tmp_path / "started").exists)
+    with pytest.raises(OSError, match="No space"):
+        (small_disk / "filler").write_bytes(bytes(200 << 20))
+    (tmp_path / "go").touch()
+    wait_until(lambda: client._connection.jobs.trouble(str(job.id)))
+    (small_disk / "filler").unlink()
+    assert list(job) == [2_000_000]
+
+
+def test_a_cancelled_call_keeps_its_outputs(client, cluster, tmp_path):
+    def simulate(gates):
+        Path(os.environ["REMUDA_OUTPUTS"], "frames").write_text("so far")
+        Path(gates, "started").touch()
+        time.sleep(100)
+
+    job = client.map(simulate, [str(tmp_path)], name="stopped")
+    wait_until((tmp_path / "started").exists)
+    job.cancel()
+    cat = [find_program(), "cat", "job:stopped/0@1/frames", "--cluster", cluster.address]
+    wait_until(lambda: subprocess.run(cat, capture_output=True, timeout=60).stdout == b"so far")

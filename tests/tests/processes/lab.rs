@@ -32,6 +32,13 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) fn start(storage_count: usize, equipment: Equipment) -> Lab {
+        let mut lab = Lab::without_storage(equipment);
+        lab.start_storage(storage_count);
+        lab.site.await_ok("remuda health");
+        lab
+    }
+
+    pub(crate) fn without_storage(equipment: Equipment) -> Lab {
         let mut lab =
             Lab { storage: BTreeMap::new(), site: Site::empty(), equipment, storage_count: 0 };
         lab.site.configure_master(1, "[master]\nrepair_grace_s = 5\nfewer_replicas_after_s = 1");
@@ -40,21 +47,23 @@ impl Lab {
              echo 'addresses = [\"{}\"]' >config/remuda/default.toml",
             lab.site.master_address(1)
         ));
-        lab.start_nodes(storage_count);
-        lab.site.await_ok("remuda health");
+        lab.start_nodes();
         lab
     }
 
-    fn start_nodes(&mut self, storage_count: usize) {
+    fn start_nodes(&mut self) {
         let clock = if self.equipment.has_false_clock { false_clock::all() } else { String::new() };
         self.site.serve("master-1", &format!("{clock} remuda serve master --config master-1.toml"));
         self.serve("balancer-1", "");
         self.serve("worker-1", "REMUDA_WORKER_SLOTS=4");
+    }
+
+    fn start_storage(&mut self, storage_count: usize) {
         (0..storage_count).for_each(|_| self.add_storage());
         self.await_ring();
     }
 
-    fn serve(&mut self, name: &str, variables: &str) {
+    pub(crate) fn serve(&mut self, name: &str, variables: &str) {
         let (tier, master) = (name.split('-').next().expect("a tier"), self.site.master_address(1));
         let node =
             format!("REMUDA_NODE_DATA={name} REMUDA_NODE_NAME={name} REMUDA_NODE_MASTERS={master}");
@@ -98,7 +107,8 @@ impl Lab {
         names.chain(storage.iter().map(String::as_str)).for_each(|name| self.lose(name));
         self.site
             .ok(&format!("remuda cluster restore {backup} --new-machines --config master-1.toml"));
-        self.start_nodes(storage.len());
+        self.start_nodes();
+        self.start_storage(storage.len());
         self.site.says("remuda check", 1, "refill");
         self.site.ok(&format!("remuda cluster refill {backup}"));
     }

@@ -48,8 +48,15 @@ impl Life {
         self.lab.site.restart(&node);
         // On the smaller disk, the node needs less of its reserve.
         self.take_all_room();
+        let job = self.new_job(2, 2_000_000);
+        let runs = format!("{}.runs", job.tag);
+        self.ok(&format!("install -m 666 /dev/null {runs}"));
+        let id = self.submit(job, "", &format!("echo >>$HERE/{runs}"));
+        self.lab.site.await_ok(&format!("remuda explain {id} | grep 'for storage'"));
         self.ok("remuda rm ballast; remuda ring sweep --wait; remuda put more");
         assert!(self.lab.storage.values().flatten().all(|disk| disk.resize(DISK_BYTES)));
+        // The finished tasks have waited for room, through three rounds.
+        self.lab.site.prints(&format!("remuda wait {id}; wc -l <{runs}"), "2\n");
     }
 
     /// A backup sees a part of a job. The job's segments are merged and swept before the restore.

@@ -38,10 +38,11 @@ const WORK: [Step; 9] = [
     ("edit the sheet", Life::edit_sheet),
 ];
 
-const MISHAPS: [Step; 10] = [
+const MISHAPS: [Step; 11] = [
     ("nodes away in turn", Life::be_away_in_turn),
     ("full disks", Life::fill_disks),
     ("restore the master", Life::restore_master),
+    ("sweep during an upload", Life::put_through_a_sweep),
     ("expiry", Life::let_a_week_pass),
     ("flipped bit", Life::flip_a_bit),
     ("all replicas destroyed", Life::destroy_a_block),

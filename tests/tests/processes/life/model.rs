@@ -94,7 +94,7 @@ impl Life {
         let sizes = self.ok("find names -type f -printf '%s\n'");
         let of_names: u64 = sizes.lines().map(|it| it.parse::<u64>().expect("a size")).sum();
         let of_task = |it: &Job| {
-            it.output_bytes + u64::from(it.has_failed) * (it.output_bytes + 2 * STREAM_BYTES)
+            it.output_bytes + u64::from(it.has_failed) * 2 * (it.output_bytes + STREAM_BYTES)
         };
         let of_jobs: u64 = self.jobs.iter().map(|(_, it)| it.task_count * of_task(it)).sum();
         let (used, most) = (self.lab.used_bytes(), 2 * (of_names + of_jobs + SLACK_BYTES));
@@ -111,6 +111,7 @@ impl Life {
              done
              remuda logs {id} --stdout | diff - <(seq -f {tag}-%g 0 $(({task_count} - 1)))
              if {has_failed}; then
+               test $(remuda cat job:{id}/0@1/scrap | wc -c) = {output_bytes}
                remuda logs {id}/0 --attempts >streams 2>&1 || true
                test $(wc -c <streams) -gt $((2 * {STREAM_BYTES}))
              fi"

@@ -1,6 +1,7 @@
 //! The steps of a user. Each changes the cluster and the model alike.
 
 use super::model::{Job, Life, STREAM_BYTES};
+use client::{Client, FolderOptions, TreeProgress};
 
 /// The number of names, and of jobs, from which some make room. It bounds a comparison's time.
 const MOST: usize = 8;
@@ -45,6 +46,24 @@ impl Life {
         self.ok(&format!("touch names/{name}/empty"));
         self.store(&name);
         self.names.push(name);
+    }
+
+    /// Stores a changed folder, and stands still in the middle for three rounds of garbage collection.
+    pub(super) fn put_through_a_sweep(&mut self) {
+        let name = self.any_name();
+        self.write(&name, 4_300_000);
+        let client = Client::connect(vec![self.lab.site.master_address(1)]).expect("a client");
+        let folder = self.lab.site.home.place().join("names").join(&name);
+        let mut sweep = |so_far: TreeProgress| {
+            if so_far.files == 1 {
+                self.ok("remuda ring sweep --wait");
+            }
+        };
+        let (stored, _) =
+            client.put_tree_with(&folder, FolderOptions::default(), &mut sweep).expect("an upload");
+        client
+            .set_name(&name, stored.pointer, stored.report.stamp)
+            .expect("its stamp is new enough");
     }
 
     pub(super) fn change(&mut self) {

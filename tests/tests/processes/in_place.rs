@@ -1,0 +1,34 @@
+//! Tests that two attempts do not write into one folder of `--in-place` without a word.
+
+use crate::cluster::Frozen;
+use crate::lab::{Equipment, Lab};
+
+#[test]
+fn a_task_in_place_stays_with_its_paused_worker_and_a_later_overlap_is_reported() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared");
+    // Attempt N of a job ends when the file JOB.N exists.
+    let submit = |lab: &Lab, name: &str, flags: &str| {
+        lab.site.ok(&format!(
+            "cd shared; remuda submit --name {name} {flags} --env HERE=$PWD -- sh -c 'cd $HERE; echo >>{name}
+               end={name}.$(wc -l <{name}); until test -e $end; do sleep 0.5; done'"
+        ));
+        lab.site.await_ok(&format!("test -s shared/{name}"));
+    };
+    for name in ["short", "first", "second"] {
+        submit(&lab, name, "--in-place");
+    }
+    submit(&lab, "elsewhere", "");
+    lab.serve("worker-2", "REMUDA_WORKER_SLOTS=4");
+
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.ok("touch shared/elsewhere.2; remuda wait elsewhere");
+    drop(paused);
+    lab.site.prints("touch shared/short.1; remuda wait short 2>&1; wc -l <shared/short", "1\n");
+
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.says("touch shared/second.2; remuda wait second", 0, "two attempts");
+    lab.site.ok("touch shared/first.1");
+    drop(paused);
+    lab.site.says("remuda wait first", 0, "two attempts");
+}

@@ -1,0 +1,77 @@
+//! Tests that scripts can do with `job:` inputs and their streams what they could in release 0.3.0.
+
+use cluster_tests::needs::{Need, has};
+
+use crate::cluster::Cluster;
+
+fn with_results() -> Cluster {
+    let cluster = Cluster::small();
+    let script =
+        "submit --name made --array 0-1 -- sh -c 'cd $REMUDA_OUTPUTS; mkdir small; echo a >small/a
+        seq 200000 >data; seq 100000 | gzip >packed.gz'";
+    cluster.shell(script).ok();
+    cluster
+}
+
+#[test]
+fn a_task_of_root_changes_its_job_inputs_privately() {
+    if !has(Need::Root) {
+        return;
+    }
+    let cluster = with_results();
+    let steps = "head -n 1 data; gunzip packed.gz; sed -i 1d data; chmod +x data; mv data moved; touch moved.index; rm -r small; ls | xargs";
+    for (input, folder) in [("job:made", "p/0"), ("job:made/0", "p"), ("job:made/{task}", "p")] {
+        cluster.prints(
+            &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'cd $REMUDA_INPUTS/{folder}; rm -f std*; {steps}'"),
+            &"1\nmoved moved.index packed\n".repeat(2),
+        );
+    }
+    for input in ["job:made/0/data", "job:made/{task}/data"] {
+        cluster.prints(
+            &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'echo >>$REMUDA_INPUTS/p; wc -l <$REMUDA_INPUTS/p'"),
+            "200001\n200001\n",
+        );
+    }
+    cluster.prints("grep -c \"$PWD/.*/tasks/\" /proc/mounts || true", "0\n");
+}
+
+#[test]
+fn find_and_tar_see_the_files_of_input_folders() {
+    if !has(Need::Root) {
+        return;
+    }
+    let cluster = with_results();
+    cluster.shell("mkdir local; echo b >local/a").ok();
+    for input in ["job:made/0", "job:made/{task}", "job:made/{task}/small"] {
+        for flags in ["", "--checkpoint 1h", "--name rows --reuse=rows"] {
+            cluster.prints(
+                &format!("run --array 0-1 {flags} --input local --input p={input} -- sh -ec 'ln -s $REMUDA_INPUTS/local/a $REMUDA_OUTPUTS
+                    cd $REMUDA_INPUTS; find local p -type f -name a; tar -c p | tar -t | grep /a$' | sed s,small/,,
+                    remuda cat job:last/0/a"),
+                "local/a\np/a\np/a\nlocal/a\np/a\np/a\nb\n",
+            );
+        }
+    }
+}
+
+#[test]
+fn the_report_names_the_settings_that_bring_hard_links_and_seekable_streams_back() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    let cluster = with_results();
+    for (setting, job) in [
+        (
+            "copy_job_inputs",
+            "--input p=job:made -- sh -c 'ln $REMUDA_INPUTS/p/0/data x && head -n 1 x'",
+        ),
+        (
+            "stream_files",
+            "-- python3 -c 'import os, sys; os.fsync(1); print(sys.stdout.tell() + 1)'",
+        ),
+    ] {
+        let advice = format!("remuda cluster setting {setting} 1");
+        cluster.says(&format!("submit {job} || remuda report last >&2"), 0, &advice);
+        cluster.prints(&format!("{advice} >&2; until run {job}; do sleep 0.2; done"), "1\n");
+    }
+}

@@ -1,0 +1,137 @@
+//! Tests that tasks and their outputs wait for storage, and that one task's trouble is its own.
+
+use cluster_tests::needs::{Need, has};
+use rustix::process::Signal;
+
+use crate::lab::{DISK_BYTES, Equipment, Lab};
+use crate::small_disk::SmallDisk;
+
+/// Starts a cluster whose tasks may write into the test's folder.
+fn start(equipment: Equipment) -> Lab {
+    let lab = Lab::start(1, equipment);
+    lab.site.ok("chmod 777 .");
+    lab
+}
+
+/// Submits a job whose attempts add its name to `runs`, and go on when the file `go` exists.
+fn submit_gated(lab: &Lab, name: &str, flags: &str, script: &str) {
+    lab.site.ok(&format!(
+        "remuda submit --name {name} {flags} --env HERE=$PWD -- sh -ec 'echo {name} >>$HERE/runs
+           until test -e $HERE/go; do sleep 0.2; done; cd $REMUDA_OUTPUTS; {script}'"
+    ));
+    lab.site.await_ok(&format!("grep {name} runs"));
+}
+
+#[test]
+fn outputs_and_reads_wait_for_storage_that_is_away_and_a_failed_save_fails_no_task() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    let mut lab = start(Equipment::default());
+    // The worker fetches only the beginning of an input ahead.
+    lab.site.ok("truncate -s 400M data; echo end >>data");
+    submit_gated(&lab, "one", "", "seq 200000 >file");
+    submit_gated(
+        &lab,
+        "many",
+        "",
+        "for n in $(seq 70); do seq $n 20000 >$n; done; touch $(seq 100 2000)",
+    );
+    submit_gated(&lab, "reader", "--input data", "tail -c 4 $REMUDA_INPUTS/data");
+    submit_gated(&lab, "saver", "--checkpoint 0", "date +%N >state; remuda checkpoint");
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.site.ok("touch go");
+    lab.site.await_ok("remuda explain one | grep 'outputs wait on .* for storage'");
+    lab.site
+        .await_ok("remuda health 2>&1 | grep 'wait for storage'; test $(grep -c saver runs) -gt 1");
+    // The kernel asks a second time by itself, so only a third try shows the read's patience.
+    lab.site.await_ok("test $(grep -c 'a block cannot be read' worker-1.log) -ge 2");
+    lab.site.restart("storage-1");
+    lab.site.ok("for job in one many reader saver; do remuda wait $job; done; remuda check");
+    lab.site.ok("remuda cat job:one/0/file | cmp - <(seq 200000); remuda cat job:many/0/70 | cmp - <(seq 70 20000)");
+    lab.site.prints("remuda logs reader; grep -v saver runs", "end\none\nmany\nreader\n");
+}
+
+#[test]
+fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.shrink_disks(5 << 20);
+    for (name, size) in [("large", "24M"), ("small", "7M"), ("needless", "24M"), ("useless", "7M")]
+    {
+        submit_gated(
+            &lab,
+            name,
+            "",
+            &format!("head -c {size} /dev/urandom | tee $HERE/{name} >out"),
+        );
+    }
+    lab.site.ok("touch go");
+    lab.site.await_ok(
+        "for job in large small needless useless; do remuda explain $job | grep 'no room'; done",
+    );
+    lab.site.await_ok("timeout 8 remuda wait large 2>&1 | grep 'wait for storage.*no room'");
+    lab.site.ok("remuda cancel needless; remuda cancel useless; remuda ring sweep --wait");
+    assert!(lab.used_bytes() < 1 << 20, "{}", lab.used_bytes());
+    lab.site.prints(
+        "run -- sh -c 'head -c 40M /dev/zero >$REMUDA_OUTPUTS/one-block; echo fits'",
+        "fits\n",
+    );
+    assert!(lab.storage.values().flatten().all(|disk| disk.resize(DISK_BYTES)));
+    lab.site.ok(
+        "for job in large small; do remuda wait $job; remuda cat job:$job/0/out | cmp - $job; done",
+    );
+    lab.site.await_ok("remuda health");
+    lab.site.prints("cat runs", "large\nsmall\nneedless\nuseless\n");
+    assert!(lab.used_bytes() < 36 << 20, "the cancelled outputs have gone");
+}
+
+#[test]
+fn a_disk_that_others_fill_fails_no_task_and_prevents_no_later_save() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut lab = start(Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    let disk = SmallDisk::mount(lab.site.home.place().join("worker-2"), "400m");
+    lab.serve("worker-2", "REMUDA_WORKER_SLOTS=2");
+    submit_gated(
+        &lab,
+        "sleeper",
+        "--checkpoint 0",
+        "until test -e $HERE/room; do sleep 0.2; done; remuda checkpoint",
+    );
+    submit_gated(&lab, "writer", "", "head -c 2M /dev/zero >file");
+    let filler = disk.fill();
+    lab.site.ok("touch go");
+    lab.site.await_log("worker-2", "a task failed while the disk was full");
+    lab.site.await_log("worker-2", "no tasks are begun until there is room");
+    std::fs::remove_file(filler).unwrap();
+    lab.site.ok("touch room; remuda wait sleeper; remuda wait writer");
+    lab.site.prints("grep -c sleeper runs; remuda logs sleeper 2>&1", "1\n");
+}
+
+#[test]
+fn a_failed_read_costs_only_its_reader_an_attempt() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    for way in ["auto", "plain"] {
+        let mut lab = start(Equipment::default());
+        lab.site.stop("worker-1", Signal::TERM);
+        lab.serve("worker-2", &format!("REMUDA_WORKER_SLOTS=2 REMUDA_WORKER_MOUNT_WAY={way}"));
+        lab.site.ok("truncate -s 400M data; echo precious >>data; remuda put data data");
+        lab.rot("storage-1", "precious");
+        lab.site.says(
+            "submit --array 0-1 --input data=name:data --env HERE=$PWD -- sh -c 'echo {index} >>$HERE/runs
+               if test {index} = 0; then until test -e $HERE/failed; do sleep 0.1; done; exit; fi
+               until grep -q 0 $HERE/runs; do sleep 0.1; done
+               tail -c 9 $REMUDA_INPUTS/data || { touch $HERE/failed; exit 3; }'",
+            1,
+            "1 of 2",
+        );
+        lab.site.prints("sort runs", "0\n1\n");
+    }
+}
