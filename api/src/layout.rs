@@ -7,7 +7,7 @@ mod fetch;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -36,11 +36,50 @@ struct Places<'a> {
     columns: Option<Vec<(u32, String)>>,
 }
 
+/// How a path without `OUTPUT=` chooses among the files of a task. One rule holds for a whole job:
+/// otherwise a task that lacks its file would have another one put in its place.
+#[derive(Clone, Debug, Default)]
+enum Choice {
+    /// No task has a file with the name of its path, so the ending decides.
+    #[default]
+    Ending,
+    /// Only this name fits. All tasks may use it, because a sample may be called `out` by chance.
+    OneName(OsString),
+    /// The file must have the name of its path.
+    NameOfPath,
+}
+
+impl Choice {
+    /// Takes account of the outputs of one task, whose path is `path`.
+    fn observe(&mut self, outputs: &[Output], path: &Path) {
+        let name = path.file_name().unwrap_or_default();
+        if !candidates(outputs).any(|file| has_name(file, name)) {
+            return;
+        }
+        match self {
+            Choice::Ending => *self = Choice::OneName(name.to_owned()),
+            Choice::OneName(known) if known != name => *self = Choice::NameOfPath,
+            Choice::OneName(_) | Choice::NameOfPath => {}
+        }
+    }
+}
+
+/// Returns the outputs among which a path without `OUTPUT=` chooses.
+fn candidates(outputs: &[Output]) -> impl Iterator<Item = &Output> {
+    let excluded = [OutputKind::Stdout, OutputKind::Stderr, OutputKind::Folder];
+    outputs.iter().filter(move |output| !excluded.contains(&output.kind))
+}
+
+fn has_name(output: &Output, name: &OsStr) -> bool {
+    name_of(output).file_name() == Some(name)
+}
+
 impl Layout {
     /// Reads `[OUTPUT=]PATH`. Both may have `{task}`, `{index}`, `{line}` and the columns of a table.
     ///
     /// `OUTPUT` is a file or folder that the task has left, or `stdout`. Without it, a path that ends with
-    /// `/` gets all files of the task, and another path the one with its name or its ending.
+    /// `/` gets all files of the task, and another path the one with its name. If no task has such a
+    /// file, the path gets the one with its ending.
     /// A path that begins with `./` or `/` may contain `=`.
     pub fn parse(text: impl AsRef<OsStr>) -> Result<Layout> {
         let (text, bytes) = (text.as_ref(), text.as_ref().as_bytes());
@@ -90,19 +129,30 @@ impl Layout {
         Ok(path.components().filter(|it| *it != Component::CurDir).collect())
     }
 
-    /// Returns the file with the name of `path`, or else the one that ends as the pattern does after its
-    /// last placeholder. A looser guess would put a log in the place of a file that the task lacks.
-    fn like_file(&self, task: u64, mut files: Vec<Output>, path: &Path) -> Result<Option<Output>> {
-        let ending = self.rest.iter().rposition(|it| *it == b'}').map(|at| &self.rest[at + 1..]);
-        let ending = ending.filter(|it| !it.is_empty() && !it.contains(&b'/'));
-        let has_name = |it: &Output| name_of(it).file_name() == path.file_name();
-        files.retain(|it| it.kind != OutputKind::Folder);
-        match files.iter().any(has_name) {
-            true => files.retain(has_name),
-            false => files.retain(|it| ending.is_some_and(|ending| it.name.ends_with(ending))),
-        }
+    /// Returns the text after the last placeholder, if that may choose a file.
+    fn ending(&self) -> Option<&[u8]> {
+        let ending = &self.rest[self.rest.iter().rposition(|byte| *byte == b'}')? + 1..];
+        (self.output.is_none() && !ending.is_empty() && !ending.contains(&b'/')).then_some(ending)
+    }
+
+    /// Returns the file of a task that belongs at `path`, if the task has it.
+    fn choose_file(
+        &self,
+        task: u64,
+        outputs: &[Output],
+        path: &Path,
+        choice: &Choice,
+    ) -> Result<Option<Output>> {
+        let fits = |file: &&Output| match (choice, self.ending()) {
+            (Choice::NameOfPath, _) | (_, None) => {
+                has_name(file, path.file_name().unwrap_or_default())
+            }
+            (Choice::OneName(name), _) => has_name(file, name),
+            (Choice::Ending, Some(ending)) => file.name.ends_with(ending),
+        };
+        let mut files = Vec::from_iter(candidates(outputs).filter(fits));
         if files.len() <= 1 {
-            return Ok(files.pop());
+            return Ok(files.pop().cloned());
         }
         let names = first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
         Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
@@ -114,6 +164,7 @@ impl Layout {
         &self,
         (task, values): (u64, &PlaceholderValues),
         outputs: &[Output],
+        choice: &Choice,
     ) -> Result<Vec<(PathBuf, Output)>> {
         let path = self.path(task, values)?;
         let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
@@ -123,7 +174,7 @@ impl Layout {
                 values.fill(name, PATH_BYTES).and_then(|it| output_at(outputs.to_vec(), &it))
             }
             None if self.takes_all() => Some(OutputAt::Folder(files())),
-            None => self.like_file(task, files(), &path)?.map(OutputAt::One),
+            None => self.choose_file(task, outputs, &path, choice)?.map(OutputAt::One),
         };
         Ok(match found {
             None => Vec::new(),
@@ -279,7 +330,10 @@ mod tests {
             let (layout, outputs) =
                 (Layout::parse(pattern)?, Vec::from_iter(names.split(' ').map(file)));
             let places = Places::of(&tasks, std::slice::from_ref(&layout))?;
-            let placed = layout.place((0, &places.values(0, 0)), &outputs)?;
+            let values = places.values(0, 0);
+            let mut choice = Choice::default();
+            choice.observe(&outputs, &layout.path(0, &values)?);
+            let placed = layout.place((0, &values), &outputs, &choice)?;
             let shown =
                 placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
             Ok::<_, Error>(Vec::from_iter(shown).join(" "))

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use client::{Client, Lineage, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
+use proto::description::PlaceholderValues;
 use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
 use roaring::RoaringTreemap;
 
 use super::record::Record;
-use super::{Claims, Layout, Places, name_of};
+use super::{Choice, Claims, Layout, Places, name_of};
 use crate::blocking::Job;
 use crate::error::{Error, ErrorKind, Result};
 use crate::transfer::Transferred;
@@ -22,6 +23,8 @@ struct Fetch<'a> {
     whole: &'a Lineage,
     layouts: &'a [Layout],
     places: Places<'a>,
+    /// The rule of each layout.
+    choices: Vec<Choice>,
 }
 
 /// The outcome of the first pass.
@@ -63,8 +66,10 @@ impl Job {
     ) -> Result<Vec<String>> {
         let (client, whole) = (&self.cluster.with_umask(), &self.whole()?);
         let (tasks, summary) = (client.tasks_of(whole)?, whole.summary());
-        let fetch = Fetch { client, whole, layouts, places: Places::of(&tasks, layouts)? };
+        let places = Places::of(&tasks, layouts)?;
+        let mut fetch = Fetch { client, whole, layouts, places, choices: Vec::new() };
         let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
+        fetch.choices = fetch.choose(&done)?;
         let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
         let mut records = Vec::from_iter(layouts.iter().map(|it| Record::load(it, &summary.name)));
         let plan = fetch.plan(&done, &mut records, overwrites)?;
@@ -134,14 +139,39 @@ fn nothing_fits(layout: &Layout, example: &[String]) -> Error {
 }
 
 impl Fetch<'_> {
+    /// Decides for each layout how it chooses files.
+    fn choose(&self, done: &[Range<u64>]) -> Result<Vec<Choice>> {
+        let mut choices = vec![Choice::default(); self.layouts.len()];
+        // Other layouts have only one rule, and need no pass over the outputs.
+        if self.layouts.iter().any(|layout| layout.ending().is_some()) {
+            self.read_outputs(done, |task, values, outputs| {
+                for (layout, choice) in self.layouts.iter().zip(&mut choices) {
+                    choice.observe(outputs, &layout.path(task, values)?);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(choices)
+    }
+
     fn each_task(&self, tasks: &[Range<u64>], visit: &mut Visit<'_>) -> Result<()> {
+        self.read_outputs(tasks, |task, values, outputs| {
+            for (position, layout) in self.layouts.iter().enumerate() {
+                let placed = layout.place((task, values), outputs, &self.choices[position])?;
+                visit(position, task, outputs, placed)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn read_outputs(
+        &self,
+        tasks: &[Range<u64>],
+        mut visit: impl FnMut(u64, &PlaceholderValues, &[Output]) -> Result<()>,
+    ) -> Result<()> {
         let origins = Numbering::of(self.places.tasks.origins.iter().cloned());
         let mut visit_task = |task: u64, outputs: &[Output]| {
-            let values = self.places.values(task, origins.number(task).unwrap_or(task));
-            let mut layouts = self.layouts.iter().enumerate();
-            layouts.try_for_each(|(at, it)| {
-                visit(at, task, outputs, it.place((task, &values), outputs)?)
-            })
+            visit(task, &self.places.values(task, origins.number(task).unwrap_or(task)), outputs)
         };
         let (mut outputs, mut seen) =
             (self.client.outputs_in(self.whole, tasks), RoaringTreemap::new());

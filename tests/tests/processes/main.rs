@@ -36,6 +36,7 @@ mod failover_rules;
 mod failover_storage;
 mod false_clock;
 mod faults;
+mod fetches;
 mod figures;
 mod files;
 mod flows;
