@@ -1,9 +1,10 @@
 //! Fetches the outputs of a job's tasks to paths that are made of their rows.
 //!
 //! This file reads and fills the patterns. `fetch.rs` plans and writes the files, and `record.rs`
-//! remembers them for the next time.
+//! remembers them for the next time. `provenance.rs` decides which of them a job may replace.
 
 mod fetch;
+mod provenance;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};

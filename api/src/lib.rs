@@ -84,6 +84,7 @@ pub mod remote;
 mod results;
 mod retry;
 mod source;
+mod submissions;
 mod transaction;
 mod transfer;
 pub mod view;

@@ -285,7 +285,7 @@ pub(crate) struct Get {
     #[arg(long = "as", value_name = "[OUTPUT=]PATH", conflicts_with = "to")]
     pub(crate) layouts: Vec<OsString>,
     /// Write to S3 although objects exist there; those with other keys stay. With --as, also replace
-    /// files that an earlier fetch has not written
+    /// your own files, and those of another project or a newer run
     #[arg(long)]
     pub(crate) overwrite: bool,
     #[command(flatten)]

@@ -508,7 +508,8 @@ class Job(Generic[T]):
     def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
         """Fetches outputs of the done tasks to paths such as "out/{sample}.bam", as `remuda get --as`.
 
-        It does not wait for tasks. It replaces files of an earlier fetch, and others only with `overwrite`.
+        It does not wait for tasks. It replaces the files of earlier runs that were submitted from the
+        same folder, and others only with `overwrite`.
         """
         if not paths:
             raise TypeError('lay_out() needs a path, such as "results/{sample}.bam"')

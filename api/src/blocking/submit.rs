@@ -42,6 +42,11 @@ impl Cluster {
     ) -> Result<Job> {
         let mut notes = Notes::default();
         let job = self.accept(self.client(), &mut command, earlier, &mut progress, &mut notes)?;
+        // A gateway's folder says nothing about the projects of its users.
+        if command.front_end != FrontEnd::Http {
+            // The job is submitted, so no failure counts. It then seems to come from elsewhere.
+            _ = crate::submissions::add(job);
+        }
         self.add_notes_of_cluster(job, &command.draft, &mut notes);
         notes.reword(|text| command.front_end.spell(text));
         let mut job = self.noted_job(job, command.notes);

@@ -1,6 +1,6 @@
 //! Writes the files of layouts. A first pass finds all paths, so that a mistake changes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -8,11 +8,13 @@ use client::{Client, Lineage, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
 use proto::description::PlaceholderValues;
+use proto::ids::JobId;
 use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
 use roaring::RoaringTreemap;
 
-use super::record::Record;
+use super::provenance::{Conflict, Provenance};
+use super::record::{self, Record};
 use super::{Choice, Claims, Layout, Places, name_of};
 use crate::blocking::Job;
 use crate::error::{Error, ErrorKind, Result};
@@ -21,6 +23,7 @@ use crate::transfer::Transferred;
 struct Fetch<'a> {
     client: &'a Client,
     whole: &'a Lineage,
+    provenance: Provenance,
     layouts: &'a [Layout],
     places: Places<'a>,
     /// The rule of each layout.
@@ -42,6 +45,14 @@ struct Plan {
     cut: Vec<String>,
 }
 
+/// The files that a fetch must leave for one reason.
+#[derive(Default)]
+struct Protected {
+    paths: Vec<String>,
+    /// The job from which one of them was fetched.
+    job: Option<JobId>,
+}
+
 /// The outputs of a task for one layout: its position, the task, and each output with its path.
 type Visit<'a> = dyn FnMut(usize, u64, &[Output], Vec<(PathBuf, Output)>) -> Result<()> + 'a;
 
@@ -51,7 +62,8 @@ impl Job {
     /// them. Returns remarks for people.
     ///
     /// It writes nothing if two tasks have the same path, or if a row leads out of the folder. It
-    /// replaces only files that it has written itself for a job of this name, unless `overwrites` is true.
+    /// replaces only files that it has written itself for an earlier job of this name from the same
+    /// folder, unless `overwrites` is true.
     pub fn lay_out(&self, layouts: &[Layout], overwrites: bool) -> Result<Vec<String>> {
         self.lay_out_with(layouts, overwrites, &mut |_| {})
     }
@@ -67,12 +79,18 @@ impl Job {
         let (client, whole) = (&self.cluster.with_umask(), &self.whole()?);
         let (tasks, summary) = (client.tasks_of(whole)?, whole.summary());
         let places = Places::of(&tasks, layouts)?;
-        let mut fetch = Fetch { client, whole, layouts, places, choices: Vec::new() };
+        let provenance = Provenance::of(client, whole)?;
+        let mut fetch = Fetch { client, whole, provenance, layouts, places, choices: Vec::new() };
         let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
         fetch.choices = fetch.choose(&done)?;
         let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
-        let mut records = Vec::from_iter(layouts.iter().map(|it| Record::load(it, &summary.name)));
+        let _locks = record::lock(layouts, &summary.name);
+        let open = |layout| Record::open(layout, &summary.name, &fetch.provenance, client);
+        let mut records = layouts.iter().map(open).collect::<Result<Vec<_>>>()?;
         let plan = fetch.plan(&done, &mut records, overwrites)?;
+        if !overwrites && !plan.wanted.is_empty() {
+            self.refuse_moved_name(&records)?;
+        }
         for (layout, lacking) in layouts.iter().zip(&plan.lacking) {
             if done_count > 0 && lacking.len() as u64 == done_count {
                 return Err(nothing_fits(layout, &plan.example));
@@ -115,6 +133,16 @@ impl Job {
         ));
         notes.extend(self.part_note()?);
         Ok(notes)
+    }
+
+    /// Fails if the name has moved on from this folder's job to that of another project. Even files
+    /// that replace none would then pass for this project's results.
+    fn refuse_moved_name(&self, records: &[Record]) -> Result<()> {
+        let Some(name) = &self.name else { return Ok(()) };
+        let Some(own) = records.iter().find_map(Record::displaced_job) else { return Ok(()) };
+        let text = format!("the name {name:?} now means job {} of another project", self.id);
+        Err(Error::invalid(text)
+            .with_hint(format!("name the job by its UUID; this folder has fetched job:{own}")))
     }
 }
 
@@ -189,7 +217,7 @@ impl Fetch<'_> {
 
     fn plan(&self, done: &[Range<u64>], records: &mut [Record], overwrites: bool) -> Result<Plan> {
         let mut plan = Plan { lacking: vec![Vec::new(); self.layouts.len()], ..Plan::default() };
-        let mut foreign = Vec::new();
+        let mut protected = BTreeMap::<Conflict, Protected>::new();
         self.each_task(done, &mut |layout, task, outputs, placed| {
             if placed.is_empty() {
                 plan.lacking[layout].push(task);
@@ -203,10 +231,14 @@ impl Fetch<'_> {
                 }
                 plan.claims.add(&path, task)?;
                 plan.cut.extend(output.is_cut.then(shown));
-                match standing(&path, &output, &mut records[layout])? {
+                match standing(&path, &output, &mut records[layout], overwrites)? {
                     Standing::Equal => continue,
-                    Standing::Foreign if !overwrites => foreign.push(shown()),
-                    Standing::Foreign | Standing::Older => plan.replaced_count += 1,
+                    Standing::Protected(conflict) if !overwrites => {
+                        let files = protected.entry(conflict).or_default();
+                        files.paths.push(shown());
+                        files.job = records[layout].job_of(&path);
+                    }
+                    Standing::Protected(_) | Standing::Older => plan.replaced_count += 1,
                     Standing::Absent => {}
                 }
                 records[layout].plan(&path, content_id(&output)?);
@@ -214,11 +246,14 @@ impl Fetch<'_> {
             }
             Ok(())
         })?;
-        match counted(foreign, "files exist with other content") {
-            Some(text) => Err(Error::invalid(text)
-                .with_hint("move them away, or replace them with `remuda get --overwrite`")),
-            None => Ok(plan),
-        }
+        let Some((conflict, files)) = protected.pop_last() else { return Ok(plan) };
+        let text = counted(files.paths, &self.provenance.describe(conflict)).unwrap_or_default();
+        let advice = match files.job.filter(|_| conflict != Conflict::NotFetched) {
+            Some(job) => format!("fetch their own job, job:{job}"),
+            None => "move them away".to_owned(),
+        };
+        Err(Error::invalid(text)
+            .with_hint(format!("{advice}, or replace them with `remuda get --overwrite`")))
     }
 
     fn write(
@@ -257,16 +292,21 @@ impl Fetch<'_> {
 enum Standing {
     Equal,
     Absent,
-    /// What an earlier fetch has written.
+    /// A file from an earlier run of the same project.
     Older,
-    Foreign,
+    Protected(Conflict),
 }
 
-fn standing(path: &Path, output: &Output, record: &mut Record) -> Result<Standing> {
+fn standing(
+    path: &Path,
+    output: &Output,
+    record: &mut Record,
+    overwrites: bool,
+) -> Result<Standing> {
     let now = match path.symlink_metadata() {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Standing::Absent),
         Err(error) => return Err(Error::cannot(format!("write {}", path.display()), &error)),
-        Ok(now) if now.is_symlink() => return Ok(Standing::Foreign),
+        Ok(now) if now.is_symlink() => return Ok(Standing::Protected(Conflict::NotFetched)),
         Ok(now) if !now.is_file() => {
             return Err(Error::invalid(format!("{} exists, and is no file", path.display()))
                 .with_hint("end the path with / to write into a folder"));
@@ -276,13 +316,19 @@ fn standing(path: &Path, output: &Output, record: &mut Record) -> Result<Standin
     let (wanted, written) = (content_id(output)?, record.content(path, &now));
     let content = match written {
         Some((content, true)) => content,
-        None if now.len() != output_length(output) => return Ok(Standing::Foreign),
+        None if now.len() != output_length(output) => {
+            return Ok(Standing::Protected(Conflict::NotFetched));
+        }
         _ => local_id(path)?,
     };
-    if content == wanted {
-        // A file of the user's does not become ours by being equal.
-        written.filter(|it| it.0 == content).inspect(|_| record.set(path, content));
-        return Ok(Standing::Equal);
+    let is_fetched = written.is_some_and(|(recorded, _)| recorded == content);
+    let conflict = if is_fetched { record.conflict(path) } else { Some(Conflict::NotFetched) };
+    if content != wanted {
+        return Ok(conflict.map_or(Standing::Older, Standing::Protected));
     }
-    Ok(if written.is_some_and(|it| it.0 == content) { Standing::Older } else { Standing::Foreign })
+    // A protected file does not become this job's merely by being equal.
+    if is_fetched && (overwrites || conflict.is_none()) {
+        record.set(path, content);
+    }
+    Ok(Standing::Equal)
 }

@@ -19,3 +19,55 @@ fn no_other_file_takes_the_place_of_a_missing_one() {
         "a\nx\n",
     );
 }
+
+/// `align WORD [FLAGS]` submits a job that prints the word, and `fetch JOB [FLAGS]` puts that into `out`.
+const STEPS: &str = r#"align() { remuda submit --wait --name align "${@:2}" -- echo $1; }
+fetch() { remuda get job:$1 --as stdout=out "${@:2}"; }
+"#;
+
+#[test]
+fn a_fetch_leaves_the_files_of_another_project() {
+    let cluster = Cluster::small();
+    let in_mouse = |script: &str| format!("{STEPS}mkdir -p mouse/copy yeast; cd mouse; {script}");
+    cluster.shell(&in_mouse("align mouse --get stdout=out")).ok();
+    for elsewhere in ["cd ../yeast", "cd copy", "cd ..", "export XDG_CACHE_HOME=$PWD/other"] {
+        cluster.says(
+            &in_mouse(&format!("({elsewhere}; align yeast); fetch align")),
+            2,
+            "another project",
+        );
+        cluster.prints("cat mouse/out", "mouse\n");
+    }
+    cluster.says(&in_mouse("mv out aside; trap 'mv aside out' EXIT; fetch align"), 2, "now means");
+    cluster.prints(&in_mouse("fetch align --overwrite; cat out"), "yeast\n");
+    cluster.prints(&in_mouse("fetch $(align again); cat out"), "again\n");
+    // A project may keep its results outside its folder.
+    for word in ["one", "two"] {
+        let script = in_mouse(&format!("align {word} >&2; cd ../yeast; fetch align; cat out"));
+        cluster.prints(&script, &format!("{word}\n"));
+    }
+}
+
+#[test]
+fn a_fetch_goes_back_to_an_older_run_only_on_request() {
+    let cluster = Cluster::small();
+    // With another cache, the jobs seem to come from another machine.
+    for cache in ["cache", "other"] {
+        let steps = format!(
+            "{STEPS}again() {{ XDG_CACHE_HOME=$PWD/{cache} align $1 --reuse --env CACHE={cache}; }}\n"
+        );
+        cluster.says(
+            &format!("{steps}rm -f out; again old >old; fetch $(again new); fetch $(cat old)"),
+            2,
+            "a newer run",
+        );
+        cluster.prints(
+            &format!("{steps}cat out; fetch $(cat old) --overwrite; cat out"),
+            "new\nold\n",
+        );
+        cluster.prints(
+            &format!("{steps}fetch align; cat out; fetch $(again old); cat out"),
+            "new\nold\n",
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Decides if a job may replace a file that was fetched from another job of its name.
+//!
+//! All folders and people share the names of jobs, so a name alone does not say that two jobs are
+//! runs of the same work. A project is the folder from which a job was submitted.
+
+use std::path::Path;
+
+use client::logic::jobs::JobSelector;
+use client::{Client, Lineage};
+use proto::ids::JobId;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Result;
+use crate::submissions::{self, Submission, current_folder};
+
+/// The job from which a file comes. Records of fetched files store it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Provenance {
+    /// The UUID of its first part.
+    pub(super) job: u128,
+    user: String,
+    /// Its last submission, preferably from the current folder. `None` if it comes from another
+    /// machine or person, over HTTP, or from a release before 0.5.0.
+    submission: Option<Submission>,
+}
+
+/// The reason why a file is replaced only on request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Conflict {
+    /// No fetch has written it, or it was changed since.
+    NotFetched,
+    OtherProject,
+    NewerRun,
+}
+
+impl Provenance {
+    pub(super) fn of(client: &Client, whole: &Lineage) -> Result<Provenance> {
+        let summary = &whole.parts()[0].summary;
+        let job = client.first_job(summary)?;
+        let here = current_folder();
+        let all = submissions::of(job);
+        // Reuse may have given one job to several projects.
+        let own = all.iter().rfind(|submission| submission.folder == here);
+        Ok(Provenance {
+            job: job.0,
+            user: client.user_of(&summary.owner).to_owned(),
+            submission: own.or(all.last()).cloned(),
+        })
+    }
+
+    pub(super) fn project(&self) -> Option<&Path> {
+        self.submission.as_ref().map(|submission| submission.folder.as_path())
+    }
+
+    pub(super) fn submitted_us(&self) -> Option<u64> {
+        self.submission.as_ref().map(|submission| submission.unix_us)
+    }
+
+    /// Returns the reason why this job must leave the files of `earlier`, which lie at `pattern`.
+    pub(super) fn conflict_with(
+        &self,
+        earlier: &Provenance,
+        pattern: &Path,
+        client: &Client,
+    ) -> Result<Option<Conflict>> {
+        Ok(if self.job == earlier.job {
+            None
+        } else if !self.continues(earlier, pattern) {
+            Some(Conflict::OtherProject)
+        } else {
+            self.is_older_than(earlier, client)?.then_some(Conflict::NewerRun)
+        })
+    }
+
+    fn continues(&self, earlier: &Provenance, pattern: &Path) -> bool {
+        let Some(project) = self.project() else {
+            return earlier.project().is_none() && self.user == earlier.user;
+        };
+        // A project always updates the files in its own folder.
+        let is_at_home = project == current_folder() && pattern.starts_with(project);
+        is_at_home || earlier.project() == Some(project)
+    }
+
+    fn is_older_than(&self, other: &Provenance, client: &Client) -> Result<bool> {
+        if let Some(own) = &self.submission
+            && let Some(theirs) = &other.submission
+        {
+            return Ok(own.unix_us < theirs.unix_us);
+        }
+        let own = client.status(JobSelector::Id(JobId(self.job)))?;
+        let theirs = match client.status(JobSelector::Id(JobId(other.job))) {
+            Err(error) if error.is_of_missing_job() => return Ok(false),
+            found => found?,
+        };
+        // A name follows its last submission, also if reuse has answered that with an old job.
+        let name = if own.name.is_empty() { "last" } else { &own.name };
+        let has_name = || client.find_job(name).is_ok_and(|(job, _)| job == own.job);
+        Ok(own.submitted < theirs.submitted && !has_name())
+    }
+
+    /// Completes a sentence that begins with a number of files.
+    pub(super) fn describe(&self, conflict: Conflict) -> String {
+        let job = JobId(self.job);
+        match conflict {
+            Conflict::NotFetched => "files exist with other content".to_owned(),
+            Conflict::NewerRun => format!("files are from a newer run than job {job}"),
+            Conflict::OtherProject => {
+                let place = match self.project() {
+                    Some(folder) => format!("in {}", folder.display()),
+                    None => "elsewhere".to_owned(),
+                };
+                format!(
+                    "files are from another project than job {job}, which was submitted {place}"
+                )
+            }
+        }
+    }
+}
