@@ -48,6 +48,7 @@
 mod accounting;
 mod awaited;
 mod blocking;
+mod caller;
 mod census;
 mod checkpoints;
 mod checks;
@@ -103,6 +104,7 @@ pub use crate::awaited::Awaited;
 pub use crate::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
+pub use crate::caller::Caller;
 pub use crate::checks::Checked;
 pub use crate::checkup::{BlockWatcher, Depth};
 pub use crate::completion::{Closed, Pending};

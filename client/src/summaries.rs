@@ -43,6 +43,23 @@ impl Client {
         Ok(page)
     }
 
+    /// Returns the first jobs with exactly this name, the newest first. It looks at `limit` jobs whose
+    /// names and owners contain these texts. Masters that cannot search name none.
+    pub fn jobs_named(
+        &self,
+        name: &str,
+        owner: &str,
+        limit: u32,
+    ) -> Result<Vec<JobSummary>, ClientError> {
+        let states = Vec::from_iter(JobState::ALL.iter().map(|(state, ..)| *state));
+        let mut jobs = match self.search_jobs(&states, owner, name, LogIndex(0), limit) {
+            Err(error) if error.code() == Some(proto::status::ErrorCode::UnknownType) => Vec::new(),
+            page => page?.items,
+        };
+        jobs.retain(|job| job.name == name && job.retry_of.is_none());
+        Ok(jobs)
+    }
+
     /// Counts the outcomes in cells of `cell_tasks` tasks each. The last cell may reach beyond
     /// `tasks`.
     pub fn task_map(

@@ -510,6 +510,7 @@ class Client:
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)
         )
         handle._key = key or found.id
+        handle._found_as = None if str(job) == found.id else str(job)
         return handle
 
     def jobs(self, limit: int = 100) -> list[Job[Any]]:

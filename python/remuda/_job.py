@@ -107,6 +107,8 @@ class Job(Generic[T]):
         self._parts = parts
         self._known_calls = has_calls
         self._is_own = False
+        # The text by which `Client.job` found it, unless that is its UUID.
+        self._found_as: str | None = None
         # The key of a map that can be resumed, and the jobs whose results are its arguments.
         self._key: str | None = None
         self._sources: Sequence[Job[Any]] = ()
@@ -459,8 +461,13 @@ class Job(Generic[T]):
 
     def cancel(self) -> None:
         """Stops the tasks that have not ended. Finished results stay."""
+        self._refuse_shared_name()
         for part in self._current_parts():
             self._connection.jobs.cancel(part.job)
+
+    def _refuse_shared_name(self) -> None:
+        if self._found_as:
+            self._connection.library.refuse_if_shared(self._whole_id(), self._found_as)
 
     def hold(self) -> None:
         """Starts no more tasks until `release`. Running ones go on."""
@@ -482,6 +489,7 @@ class Job(Generic[T]):
         """Removes a job that has ended from the cluster, with its retries and all results."""
         if not self._parts:
             return
+        self._refuse_shared_name()
         summary, parts = self._connection.jobs.whole(self._whole_id())
         if any(it.is_active for it, _ in parts):
             raise ValueError(f"the job is {summary.state}: wait for it, or cancel it")

@@ -79,6 +79,10 @@ impl Library {
         self.0.call(py, move |cluster| cluster.job(&job)?.owner_note())
     }
 
+    fn refuse_if_shared(&self, py: Python<'_>, job: &str, name: String) -> PyResult<()> {
+        self.of_job(py, job, move |job| job.refuse_if_shared(&name))
+    }
+
     fn part_note(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
         self.of_job(py, job, Job::part_note)
     }

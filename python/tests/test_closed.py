@@ -100,3 +100,14 @@ def test_calls_get_secrets_and_with_access_submit_calls(shell, tmp_path):
     # The nodes keep renaming this file, and grep fails if a listed file is gone.
     search = "grep -rl --exclude write-count.new second-value storage balancer"
     assert shell(search, check=False).returncode == 1
+
+
+def test_an_admin_destroys_no_job_by_a_shared_name(shell):
+    submit = "remuda submit --wait --name fit -- true"
+    shell(f"{submit} && remuda invite anna | XDG_CONFIG_HOME=$PWD/anna remuda join")
+    other = shell(f"XDG_CONFIG_HOME=$PWD/anna {submit}").stdout.strip()
+    for method in ("cancel", "forget"):
+        code = f'import remuda; remuda.Client().job("fit").{method}()'
+        refused = shell(f"{sys.executable} -c '{code}'", check=False)
+        assert f"and of job {other} of anna" in refused.stderr
+    shell(f"remuda status {other}")

@@ -8,18 +8,20 @@ use proto::ids::{JobId, TaskIndex};
 use proto::status::ErrorCode;
 
 use super::job::Job;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::view::JobStatus;
 
 /// # Control
 impl Job {
     /// Stops the running tasks, and starts no others.
     pub fn cancel(&self) -> Result<JobStatus> {
+        self.refuse_shared_name()?;
         self.change_parts(|part| self.client().cancel(part).map(drop))
     }
 
     /// Cancels some tasks, and lets the others go on. Those that have ended keep their outcomes.
     pub fn cancel_tasks(&self, tasks: impl IntoIterator<Item = Range<u64>>) -> Result<JobStatus> {
+        self.refuse_shared_name()?;
         let (whole, tasks) = (self.whole()?, node::logic::ranges::joined(tasks));
         if let Some(beyond) = tasks.last().filter(|it| it.end > whole.task_count()) {
             return Err(
@@ -48,6 +50,7 @@ impl Job {
     /// Removes one job that has ended, with its results. For a handle that was found by a name, that
     /// is the newest part with the name. A job that was only reused under it just loses the name.
     pub fn forget(&self) -> Result<JobStatus> {
+        self.refuse_shared_name()?;
         let client = self.client();
         let forget = |job| Ok(JobStatus::of(&client.change(job, Change::Forget)?));
         let Some(name) = &self.name else { return forget(self.id) };
@@ -59,6 +62,38 @@ impl Job {
         }
         client.forget_reuse(self.id, name)?;
         Ok(JobStatus::of_whole(&whole))
+    }
+
+    fn refuse_shared_name(&self) -> Result<()> {
+        self.name.as_deref().map_or(Ok(()), |name| self.refuse_if_shared(name))
+    }
+
+    /// Fails if the job must not be destroyed by this name, because the caller and another owner
+    /// both have it.
+    #[doc(hidden)]
+    pub fn refuse_if_shared(&self, name: &str) -> Result<()> {
+        let client = self.client();
+        let caller = client.caller(&client::owner::of_this_process())?;
+        let is_own = |owner: &str| client.user_of(owner) == client.user_of(&caller.name);
+        let found = self.summary()?;
+        let found_own = is_own(&found.owner);
+        // The masters of a closed cluster keep members from the jobs of others. An open one has no
+        // admins, and lets everybody destroy every job.
+        let is_at_risk = caller.is_admin || (client.credentials().is_none() && !found_own);
+        if !is_at_risk {
+            return Ok(());
+        }
+        let namesakes = client.jobs_named(name, "", u32::MAX)?;
+        let Some(namesake) = namesakes.iter().find(|job| is_own(&job.owner) != found_own) else {
+            return Ok(());
+        };
+        let own = if found_own { &found } else { namesake };
+        let other = if found_own { namesake } else { &found };
+        let text = format!(
+            "the name {name:?} is that of your job {} and of job {} of {}",
+            own.job, other.job, other.owner
+        );
+        Err(Error::invalid(text).with_hint("name the job by its UUID"))
     }
 
     fn change(&self, change: Change) -> Result<JobStatus> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use node::keys::KeyPair;
 use proto::access::PublicKey;
-use proto::messages::access::{AccessEntry, AccessQuery, AccessToken, TokenQuery};
+use proto::messages::access::{AccessEntry, AccessToken, TokenQuery};
 use proto::status as wire;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -71,18 +71,11 @@ impl Cluster {
     /// Returns the owner of a job that claims to belong to `claimed`. A closed cluster goes by the key.
     #[doc(hidden)]
     pub fn owner_of(&self, claimed: &str) -> Result<String> {
-        if self.client().credentials().is_none() { Ok(claimed.to_owned()) } else { self.own_name() }
+        Ok(self.client().caller(claimed)?.name)
     }
 
     /// Returns the name under which this connection's jobs are listed.
     pub fn own_name(&self) -> Result<String> {
-        let Some(own) = self.client().credentials() else {
-            return Ok(client::owner::of_this_process());
-        };
-        let keys = self.client().ask(&AccessQuery::default(), &[])?;
-        let found = keys.open::<2>().flatten().find(|(it, _)| it.public_key == own.key.public().0);
-        Ok(found
-            .map(|(_, [name, _])| String::from_utf8_lossy(name).into_owned())
-            .unwrap_or_default())
+        self.owner_of(&client::owner::of_this_process())
     }
 }

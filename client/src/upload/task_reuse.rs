@@ -17,7 +17,6 @@ mod version;
 use proto::description::{FullDescription, InputSource};
 use proto::ids::{JobId, LogIndex};
 use proto::messages::part::{ReuseSubmit, ReusedRun};
-use proto::status::JobState;
 use proto::wire::bytes_of;
 
 pub use self::calls::{EarlierCalls, ReusedCalls};
@@ -149,10 +148,8 @@ impl Client {
     /// Returns the user's jobs with the name of a new one, the newest first. The list ends with one that
     /// reused no tasks, because a fresh run ends all older results.
     fn namesakes(&self, name: &str, user: &str) -> Result<Vec<Lineage>, ClientError> {
-        let states = Vec::from_iter(JobState::ALL.iter().map(|it| it.0));
         let owner = if self.credentials().is_some() { user } else { "" };
-        let mut found = self.search_jobs(&states, owner, name, LogIndex(0), SEARCHED_JOBS)?.items;
-        found.retain(|it| it.name == name && it.retry_of.is_none());
+        let mut found = self.jobs_named(name, owner, SEARCHED_JOBS)?;
         // A reuse or a retry may have given the name to an older job, or to one of another name.
         match self.find_job(name) {
             Ok((job, true)) => {

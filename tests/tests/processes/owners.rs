@@ -47,6 +47,23 @@ fn a_note_says_if_a_name_leads_to_the_job_of_somebody_else() {
 }
 
 #[test]
+fn an_admin_destroys_no_job_by_a_name_that_another_owner_has_too() {
+    let site = Site::closed();
+    site.welcome("anna");
+    let submit = "remuda submit --hold --name fit -- true";
+    let own = site.ok(submit);
+    let other = site.ok(&format!("as anna {submit}"));
+    let both = format!("your job {} and of job {} of anna", own.trim(), other.trim());
+    site.says("remuda cancel fit", 2, &both);
+    site.says("remuda cancel fit/0", 2, &both);
+    site.ok("remuda release fit; remuda wait fit; as anna remuda cancel fit");
+    site.says("remuda forget fit", 2, &both);
+    site.says("submit --name fit -- true; remuda forget fit", 2, other.trim());
+    site.ok(&format!("remuda forget {other}remuda forget fit"));
+    site.ok("as anna submit --name hers -- true; remuda forget hers");
+}
+
+#[test]
 fn slots_are_shared_among_owners_by_weight() {
     let site = Site::closed();
     site.welcome("anna");
