@@ -136,6 +136,7 @@ pub use crate::sections::{JobSection, Sections};
 pub use crate::source::local_id;
 pub use crate::splice::StoredFile;
 pub use crate::tree::{FolderOptions, Links, Resolved, RowFile, Times, TreeEdit, TreeProgress};
+pub use crate::upload::fresh_runs::is_fresh_run;
 pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, EarlierCalls, EarlierJobs, Extent,
     Extras, InputFrom, JobTasks, LinesFrom, Repair, ReuseBy, ReusedCalls, Survey, TaskList, Tasks,

@@ -6,6 +6,7 @@
 
 mod draft;
 mod error;
+pub(crate) mod fresh_runs;
 mod lines;
 mod list;
 mod old_outputs;

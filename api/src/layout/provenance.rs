@@ -85,7 +85,10 @@ impl Provenance {
         if let Some(own) = &self.submission
             && let Some(theirs) = &other.submission
         {
-            return Ok(own.unix_us < theirs.unix_us);
+            // Reuse finds an old job again once a fresh run is forgotten. Its results are still older.
+            let all = submissions::of(JobId(self.job));
+            let first = all.first().filter(|_| client::is_fresh_run(JobId(other.job)));
+            return Ok(first.unwrap_or(own).unix_us < theirs.unix_us);
         }
         let own = client.status(JobSelector::Id(JobId(self.job)))?;
         let theirs = match client.status(JobSelector::Id(JobId(other.job))) {

@@ -22,7 +22,7 @@ impl Client {
     /// state of the equal job if there is one. It counts with its retries, and takes the new name.
     ///
     /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
-    /// and awaited jobs.
+    /// and awaited jobs. A later run without reuse ends the results of an equal job.
     pub fn submit_once(
         &self,
         submission: &Submission,
@@ -58,21 +58,30 @@ impl Client {
             JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0)
         };
         let mut counter = 0;
+        let mut fresh_run = None;
         loop {
             let job = job_of(counter);
             match self.whole(job) {
-                Ok(equal) => match self.reuse(&equal, &full)? {
-                    Ok(()) => return Ok((job, Some(equal.summary()))),
-                    Err(why) => {
-                        note = Some(format!("all tasks run: job {job} is the same, but {why}"))
-                    }
-                },
+                Ok(equal) => {
+                    fresh_run = self.fresh_run_after(&equal, &full)?;
+                    let verdict = match fresh_run {
+                        Some(_) => Err("a later run without reuse has ended its results"),
+                        None => self.reuse(&equal, &full)?,
+                    };
+                    let Err(why) = verdict else { return Ok((job, Some(equal.summary()))) };
+                    note = Some(format!("all tasks run: job {job} is the same, but {why}"));
+                }
                 Err(error) if error.code() == Some(ErrorCode::Forgotten) => {}
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
                     let later = (1..=Client::LOOKED_AHEAD).map(|it| job_of(counter + it));
                     if let Some(at) = self.first_listed(&Vec::from_iter(later))? {
                         counter += at as u64 + 1;
                         continue;
+                    }
+                    if let Some(fresh) = &fresh_run
+                        && self.reuse_if_equal(fresh, submission, &full)?
+                    {
+                        return Ok((fresh.id(), Some(fresh.summary())));
                     }
                     match submit(job) {
                         // Another client submitted the job first.

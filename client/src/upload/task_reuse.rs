@@ -22,6 +22,7 @@ use proto::wire::bytes_of;
 pub use self::calls::{EarlierCalls, ReusedCalls};
 use self::comparison::{Comparison, NOT_COMPARED, is_installed};
 pub use self::origins::{EarlierJobs, ReuseBy};
+use super::fresh_runs::SEARCHED_JOBS;
 use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -29,9 +30,8 @@ use crate::logic::answers::JobSummary;
 use crate::logic::jobs::{Request, Submission};
 use crate::logic::whole::Lineage;
 
-/// The number of earlier jobs whose tasks are compared, and of those that the search looks at.
+/// The number of earlier jobs whose tasks are compared.
 const COMPARED_JOBS: usize = 8;
-const SEARCHED_JOBS: u32 = 1_000;
 
 impl Client {
     /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has
@@ -56,14 +56,10 @@ impl Client {
             found
         };
         let mut old = self.namesakes(name, owner)?;
-        if let Some(newest) = old.first() {
-            let (other, script) = self.describe_fully(newest.id())?;
-            if self.content_of(newest.task_count(), &script, other)?
-                == self.content_of(submission.task_count, &submission.program, full.clone())?
-                && self.reuse(newest, &full)?.is_ok()
-            {
-                return Ok(equal((newest.id(), Some(newest.summary())), notes));
-            }
+        if let Some(newest) = old.first()
+            && self.reuse_if_equal(newest, &submission, &full)?
+        {
+            return Ok(equal((newest.id(), Some(newest.summary())), notes));
         }
         if let Some(newest) =
             old.first().map(Lineage::id).filter(|_| full.options().checkpoint.is_some())

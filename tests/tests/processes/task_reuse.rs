@@ -193,3 +193,21 @@ fn rows_keep_their_numbers_if_any_script_reads_them() {
         "1\n1\n1\n",
     );
 }
+
+#[test]
+fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
+    let cluster = Cluster::small();
+    // The file `tool` stands for a program on the workers, which reuse cannot compare.
+    let call = r#"call() { echo $1 >tool; shift
+        submit --env HERE=$PWD --get stdout=$out $flags "$@" -- sh -c 'cat $HERE/tool'; cat $out; }"#;
+    let named = format!("{call}; out=named flags='--name call'");
+    let unnamed = format!("{call}; out=unnamed flags='--env OTHER=1'");
+    for head in [&unnamed, &named] {
+        let script = "call 1 --reuse; submit -- true; call 2 --reuse; call 3; call 4 --reuse";
+        cluster.prints(&format!("{head}; {script}"), "1\n1\n3\n3\n");
+    }
+    cluster.says(&format!("{named}; remuda forget call; call 5 --reuse"), 2, "a newer run");
+    cluster.prints(&format!("{named}; call 6 --env MORE=1; call 7 --reuse"), "6\n7\n");
+    let cancelled = "remuda cancel $(remuda submit --name call --hold -- true) >&2";
+    cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
+}

@@ -1,0 +1,92 @@
+//! Finds the run without reuse that has ended the results of an equal job.
+//!
+//! A user leaves `--reuse` out after a change that Remuda cannot see, such as a tool's upgrade. The
+//! results from before that run must not come back.
+
+use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE, Start};
+use proto::ids::JobId;
+
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::jobs::Submission;
+use crate::logic::whole::Lineage;
+
+/// The number of jobs that a search by name looks at.
+pub(super) const SEARCHED_JOBS: u32 = 1_000;
+
+/// The number of later runs that are looked at. Each takes a request or two.
+const COMPARED_RUNS: usize = 64;
+
+/// The version of a UUID that is a digest.
+const DERIVED_VERSION: usize = 8;
+
+/// Returns true if a job of commands was submitted without any kind of reuse. Each kind derives the
+/// job's UUID from its content.
+#[must_use]
+pub fn is_fresh_run(job: JobId) -> bool {
+    job.to_uuid().get_version_num() != DERIVED_VERSION
+}
+
+impl Client {
+    /// Returns the user's newest fresh run after `equal` that has the name of the `new` job. Jobs
+    /// without a name belong together only if they are equal.
+    pub(super) fn fresh_run_after(
+        &self,
+        equal: &Lineage,
+        new: &FullDescription,
+    ) -> Result<Option<Lineage>, ClientError> {
+        let name = &new.description.name;
+        let submitted = equal.parts()[0].summary.submitted;
+        let mut later = self.jobs_named(name, "", SEARCHED_JOBS)?;
+        later.retain(|job| job.submitted > submitted && is_fresh_run(job.job));
+        if later.is_empty() {
+            return Ok(None);
+        }
+        let caller = self.caller(&new.description.owner)?;
+        later.retain(|job| self.user_of(&job.owner) == self.user_of(&caller.name));
+        later.retain(|job| !name.is_empty() || job.task_count == equal.task_count());
+        later.truncate(COMPARED_RUNS);
+        let wanted = name.is_empty().then(|| self.plain_content(equal)).transpose()?;
+        for run in self.wholes(&later)? {
+            let summary = run.summary();
+            // A run that has ended without a result has replaced nothing.
+            if summary.state.is_final() && summary.done_count == 0 {
+                continue;
+            }
+            if wanted.is_none() || wanted == Some(self.plain_content(&run)?) {
+                return Ok(Some(run));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lets an earlier job take the place of a new one if it is equal. Returns true if it does.
+    pub(super) fn reuse_if_equal(
+        &self,
+        earlier: &Lineage,
+        submission: &Submission,
+        new: &FullDescription,
+    ) -> Result<bool, ClientError> {
+        // Both contents would have the program in the folder as it is now.
+        if matches!(new.options().start, Start::InPlace(_)) {
+            return Ok(false);
+        }
+        let (description, script) = self.describe_fully(earlier.id())?;
+        let content = self.content_of(earlier.task_count(), &script, description)?;
+        let wanted = self.content_of(submission.task_count, &submission.program, new.clone())?;
+        Ok(content == wanted && self.reuse(earlier, new)?.is_ok())
+    }
+
+    /// Returns a job's content without the variables that only reuse adds, or `None` if the job has
+    /// just been forgotten.
+    fn plain_content(&self, job: &Lineage) -> Result<Option<Vec<u8>>, ClientError> {
+        let (mut full, script) = match self.describe_fully(job.id()) {
+            Err(error) if error.is_of_missing_job() => return Ok(None),
+            found => found?,
+        };
+        full.description = self.whole_description(full.description)?;
+        let variables = &mut full.description.environment;
+        variables.retain(|(name, _)| name != SCRIPTS_VARIABLE && name != PROGRAM_VARIABLE);
+        self.content_of(job.task_count(), &script, full).map(Some)
+    }
+}
