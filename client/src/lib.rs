@@ -59,6 +59,7 @@ mod demand;
 mod direct;
 mod error;
 mod explain;
+mod file_watch;
 pub mod find;
 mod known_files;
 mod lacking;
@@ -110,6 +111,7 @@ pub use crate::checkup::{BlockWatcher, Depth};
 pub use crate::completion::{Closed, Pending};
 pub use crate::error::ClientError;
 pub use crate::explain::TaskExplanation;
+pub use crate::file_watch::FileWatch;
 pub use crate::lacking::{UnderReplicated, UnderReplicatedBlock};
 pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,

@@ -10,6 +10,7 @@ use proto::time::Duration;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::file_watch::FileWatch;
 use crate::logic::transfer::PutReport;
 use crate::partial::Partial;
 use crate::source::{LocalFile, Source};
@@ -38,11 +39,13 @@ pub struct FileProgress {
 impl Client {
     /// Works like [`Client::put_file`], and reports how much was sent. Blocks that storage already
     /// has are not sent. The first read of the file, which computes its UUID, reports no progress.
+    /// Fails if the file changes meanwhile.
     pub fn put_file_with(
         &self,
         path: &Path,
         progress: &mut dyn FnMut(FileProgress),
     ) -> Result<Stored, ClientError> {
+        let watch = FileWatch::begin(path);
         let plan = self.plan_of(path)?;
         let (file, whole) = (plan.file, plan.length);
         let sent = Arc::new(AtomicU64::new(0));
@@ -50,6 +53,7 @@ impl Client {
         let mut begun = self.begin_put(plan, Box::new(source));
         loop {
             if let Some(stored) = begun.wait_for(PROGRESS_INTERVAL)? {
+                watch.check(file)?;
                 let pointer = Pointer { is_tree: false, file, length: whole };
                 return Ok(Stored { pointer, report: stored? });
             }

@@ -156,7 +156,10 @@ impl Client {
         };
         let (program, script) = match program {
             DraftProgram::Installed(path) => (Program::Path(path), Vec::new()),
-            DraftProgram::Local(path) => (Program::File(self.put_file(&path)?), Vec::new()),
+            DraftProgram::Local(path) => {
+                let stored = self.put_file_with(&path, &mut |_| {})?;
+                (Program::File(stored.pointer.file), Vec::new())
+            }
             DraftProgram::Script(script) => (Program::Inline, script),
         };
         Ok((Runtime::Command { program, arguments }, script))

@@ -413,7 +413,9 @@ class Client:
                 raise ValueError(f"{path} is neither a file nor a folder")
             # In a folder of its own, the file keeps its name for the calls.
             inside = os.path.basename(path)
-            stored = Stored.by(connection, lambda files: files.put_files([(inside, path)]))
+            stored = Stored.by(
+                connection, lambda files: files.put_files([(inside, path)], must_be_complete=True)
+            )
             file = File(connection, stored, inside)
             found, _ = connection.files.look(stored.pointer, inside)
             named = (found.uuid, found.length, False)

@@ -52,7 +52,12 @@ def _tree(connection: Connection, files: dict[str, str]) -> Stored:
     states = ((name, path, os.stat(path)) for name, path in files.items())
     key = frozenset((name, path, it.st_ctime_ns, it.st_size) for name, path, it in states)
     pairs = list(files.items())
-    return cached(connection, key, lambda: Stored.by(connection, lambda to: to.put_files(pairs)))
+    # A local package may hold the log of the running script.
+    return cached(
+        connection,
+        key,
+        lambda: Stored.by(connection, lambda to: to.put_files(pairs, must_be_complete=False)),
+    )
 
 
 def _pack_global(packer: Packer, value: object) -> bytes:

@@ -79,27 +79,33 @@ impl Files {
         })
     }
 
-    /// Stores local files as a tree, each under the given path.
+    /// Stores local files as a tree, each under the given path. With `must_be_complete`, fails if one
+    /// changes meanwhile.
     fn put_files(
         &self,
         py: Python<'_>,
         files: Vec<(OsString, PathBuf)>,
+        must_be_complete: bool,
     ) -> PyResult<(PointerTuple, u64)> {
         self.store(py, move |client| {
             let mut edits = Vec::new();
             for group in files.chunks(IN_FLIGHT) {
                 let mut all = Vec::new();
                 for (name, path) in group {
+                    let watch = must_be_complete.then(|| client::FileWatch::begin(path));
                     let (file, length, begun) = client.begin_put_file(path)?;
                     let is_executable =
                         path.metadata().is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
                     let mode = if is_executable { 0o755 } else { 0o644 };
                     let pointer = Pointer { is_tree: false, file, length };
                     edits.push((name.clone().into_vec(), TreeEdit::Put { pointer, mode }));
-                    all.push(begun);
+                    all.push(move || {
+                        begun.wait()??;
+                        watch.map_or(Ok(()), |watch| watch.check(file))
+                    });
                 }
-                for begun in all {
-                    begun.wait()??;
+                for finish in all {
+                    finish()?;
                 }
             }
             client.edit_tree(None, &edits)

@@ -15,6 +15,7 @@ use super::walk::{FolderOptions, Links, Visitor, walk};
 use super::{SMALL_BYTES, Times, TreeProgress, Window};
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::file_watch::FileWatch;
 use crate::local::Stored;
 use crate::logic::transfer::PutReport;
 
@@ -55,15 +56,30 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
-        let (root, notes) = walk(path, options, &mut storing)?;
-        Ok((storing.finish(path, &root)?, notes))
+        // Only a working folder skips clusters. It often holds the log of a running program.
+        storing.accepts_changes = options.skips_clusters;
+        let (root, mut notes) = walk(path, options, &mut storing)?;
+        let stored = storing.finish(path, &root)?;
+        if !storing.changed.is_empty() {
+            let paths = node::text::first_few(storing.changed);
+            notes.push(format!("changed during the upload, so tasks may see only a part: {paths}"));
+        }
+        Ok((stored, notes))
     }
 }
 
-/// A file in flight, with its path and length. The length is `None` for a tree file.
+/// A file in flight.
 struct InFlightFile {
     path: PathBuf,
-    length: Option<u64>,
+    /// `None` for a tree file.
+    content: Option<LocalContent>,
+}
+
+/// What was read from a local file.
+struct LocalContent {
+    file: FileId,
+    length: u64,
+    watch: FileWatch,
 }
 
 pub(super) struct TreeUpload<'a> {
@@ -72,6 +88,9 @@ pub(super) struct TreeUpload<'a> {
     so_far: TreeProgress,
     report: PutReport,
     window: Window<PutReport, InFlightFile>,
+    /// True if a file that changes meanwhile is only listed in `changed`.
+    accepts_changes: bool,
+    changed: Vec<String>,
 }
 
 impl Visitor for TreeUpload<'_> {
@@ -90,6 +109,7 @@ impl Visitor for TreeUpload<'_> {
     }
 
     fn file(&mut self, path: &Path, length: u64) -> Result<(FileId, u64), ClientError> {
+        let watch = FileWatch::begin(path);
         let (file, length, begun) = if length <= SMALL_BYTES {
             let content = std::fs::read(path);
             let content = content.map_err(|it| ClientError::file("read", path, it))?;
@@ -101,7 +121,8 @@ impl Visitor for TreeUpload<'_> {
             self.client.begin_put_file(path).map_err(|it| it.at(path))?
         };
         let held = if length <= SMALL_BYTES { length } else { 0 };
-        self.window.push(InFlightFile { path: path.to_owned(), length: Some(length) }, begun, held);
+        let content = Some(LocalContent { file, length, watch });
+        self.window.push(InFlightFile { path: path.to_owned(), content }, begun, held);
         self.wait(false)?;
         Ok((file, length))
     }
@@ -113,11 +134,19 @@ impl<'a> TreeUpload<'a> {
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> TreeUpload<'a> {
         let (so_far, report) = (TreeProgress::default(), PutReport::default());
-        TreeUpload { client: client.protecting(), progress, so_far, report, window: Window::new() }
+        TreeUpload {
+            client: client.protecting(),
+            progress,
+            so_far,
+            report,
+            window: Window::new(),
+            accepts_changes: false,
+            changed: Vec::new(),
+        }
     }
 
     /// Stores the root folder, and waits for all files. `path` is for error messages.
-    pub(super) fn finish(mut self, path: &Path, root: &Folder) -> Result<Stored, ClientError> {
+    pub(super) fn finish(&mut self, path: &Path, root: &Folder) -> Result<Stored, ClientError> {
         let encoded = root.encode().map_err(|it| ClientError::from(it).at(path))?;
         let (file, length) = self.tree_files(path, encoded)?;
         self.wait(true)?;
@@ -141,7 +170,7 @@ impl<'a> TreeUpload<'a> {
     fn tree_file(&mut self, path: &Path, tree: TreeFile) -> Result<(), ClientError> {
         let bytes = tree.bytes.len() as u64;
         let (_, begun) = self.client.begin_put_bytes(tree.bytes)?;
-        self.window.push(InFlightFile { path: path.to_owned(), length: None }, begun, bytes);
+        self.window.push(InFlightFile { path: path.to_owned(), content: None }, begun, bytes);
         self.wait(false)
     }
 
@@ -149,7 +178,12 @@ impl<'a> TreeUpload<'a> {
     fn wait(&mut self, all: bool) -> Result<(), ClientError> {
         while let Some((about, begun)) = self.window.pop(all) {
             self.report.add(begun.wait()?.map_err(|it| it.at(&about.path))?);
-            if let Some(length) = about.length {
+            if let Some(LocalContent { file, length, watch }) = about.content {
+                if !self.accepts_changes {
+                    watch.check(file)?;
+                } else if watch.has_changed(file) {
+                    self.changed.push(about.path.display().to_string());
+                }
                 self.so_far.files += 1;
                 self.so_far.bytes += length;
                 (self.progress)(self.so_far);

@@ -1,7 +1,10 @@
 //! Tests realistic user files: lists, programs and folders that other tools saved, or that contain
 //! links and pipes.
 
-use crate::cluster::Cluster;
+use client::{FileWatch, FolderOptions};
+
+use crate::cluster::{Cluster, Frozen};
+use crate::images::client_of;
 
 #[test]
 fn a_list_from_another_system_gives_the_same_tasks_or_names_the_cause() {
@@ -147,4 +150,36 @@ fn an_unchanged_large_file_is_not_read_again_and_a_hidden_edit_is_noticed() {
            remuda rm in >&2; remuda ring sweep --wait >&2; remuda ring sweep --wait >&2; put >&2"#,
         if is_trusted { "1\n0\n1\n0\n" } else { "1\n1\n1\n1\n" },
     );
+}
+
+#[test]
+fn a_file_that_changes_during_its_upload_is_refused() {
+    let cluster = Cluster::small();
+    let client = client_of(&cluster);
+    cluster.shell("mkdir data; echo first >data/a; echo reads >data/b").ok();
+    let folder = cluster.place().join("data");
+    let path = folder.join("b");
+    let grow = || drop(cluster.shell("echo more | tee -a data/a data/b").ok());
+
+    // The progress of the first file comes while the second is in flight.
+    let mut options = FolderOptions::default();
+    let refused = client.put_tree_with(&folder, options, &mut |_| grow());
+    assert!(node::log::chain(&refused.unwrap_err()).contains("it changed during the upload"));
+    options.skips_clusters = true;
+    let (_, notes) = client.put_tree_with(&folder, options, &mut |_| grow()).unwrap();
+    assert!(notes.concat().contains("changed during the upload"), "{notes:?}");
+
+    let mut frozen = Some(Frozen::freeze(cluster.tier("storage")[0].pid.unwrap()));
+    let refused = client.put_file_with(&path, &mut |_| {
+        grow();
+        drop(frozen.take());
+    });
+    assert!(node::log::chain(&refused.unwrap_err()).contains("data/b: it changed"));
+
+    let watch = FileWatch::begin(&path);
+    let stored = client.put_file(&path).unwrap();
+    cluster.shell("touch -d yesterday data/b").ok();
+    watch.check(stored).unwrap();
+    cluster.shell("printf R | dd of=data/b conv=notrunc").ok();
+    watch.check(stored).unwrap_err();
 }
