@@ -53,6 +53,9 @@ pub enum MasterError {
     /// The state in a backup cannot be used.
     #[error("read the backup: {0}")]
     Backup(String),
+    /// The configuration for a copy leads to an existing cluster.
+    #[error("a copy is a new cluster: remove `cluster` and `masters` from its configuration")]
+    CopyNamesCluster,
     /// The master was stopped before it had joined.
     #[error("stopped before any master answered")]
     Stopped,

@@ -14,5 +14,5 @@ mod setup;
 
 pub use crate::error::MasterError;
 pub use crate::service::run;
-pub use crate::setup::{init, init_closed, init_local, join, restore};
+pub use crate::setup::{RestoreKind, Restored, init, init_closed, init_local, join, restore};
 pub use config::Config;

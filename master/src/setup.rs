@@ -133,32 +133,60 @@ pub(crate) fn found_with(
     Ok((cluster, address))
 }
 
-/// Initializes a data folder for the first master of a restored cluster. Returns its address.
+/// The cluster that a restore makes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreKind {
+    /// The same cluster, whose other nodes have survived.
+    NewMasters,
+    /// The same cluster, after the loss of all its machines.
+    NewMachines,
+    /// Another cluster with the same content, which may run beside the original.
+    Copy,
+}
+
+/// The identity of a restored cluster.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    pub cluster: ClusterId,
+    /// The address of its first master.
+    pub address: String,
+}
+
+/// Initializes a data folder for the first master of a restored cluster.
 ///
-/// The master of a closed cluster takes `key`, or else a new key.
+/// The master of a closed cluster takes `key`, or else a new key. A copy always gets a new one,
+/// because clients take two addresses with one key for the same master.
 pub fn restore(
     config: &Config,
     backup: &Backup,
     key: Option<KeyPair>,
-    has_new_machines: bool,
-) -> Result<String, MasterError> {
+    kind: RestoreKind,
+) -> Result<Restored, MasterError> {
+    let is_copy = kind == RestoreKind::Copy;
+    if is_copy && (config.node.cluster.is_some() || !config.node.masters.is_empty()) {
+        return Err(MasterError::CopyNamesCluster);
+    }
+    let cluster = if is_copy { ClusterId::from_random(bits()?) } else { backup.cluster };
     let mut state = Cluster::restore(&backup.state).map_err(|it| MasterError::Backup(it.0))?;
     let mut first = FirstMaster::open(&config.node)?;
     let mut master = None;
     if state.access.index() > LogIndex(0) {
-        let key = key.map_or_else(new_key, Ok)?;
+        let key = key.filter(|_| !is_copy).map_or_else(new_key, Ok)?;
         master = Some((key.public(), first.folder.node()));
         first.close(key)?;
     }
     let age_s = (time_of_day().as_millis() / 1_000).saturating_sub(backup.taken_s);
     let index =
         state.revive(backup.index, backup.log_time_us, (age_s, time_of_day().as_micros()), master);
-    if has_new_machines {
+    if kind != RestoreKind::NewMasters {
         state.forget_machines(backup.log_time_us);
     }
+    if is_copy {
+        state.keep_jobs_held();
+    }
     let address = first.address.clone();
-    first.bootstrap(backup.cluster, (index, LogTime(backup.log_time_us)), &state)?;
-    Ok(address)
+    first.bootstrap(cluster, (index, LogTime(backup.log_time_us)), &state)?;
+    Ok(Restored { cluster, address })
 }
 
 /// Initializes an empty data folder for the cluster of the configured masters, and returns the

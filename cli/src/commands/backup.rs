@@ -1,5 +1,6 @@
 //! `remuda cluster backup`, `restore`, `refill` and `resume-deletion`.
 
+use master::{RestoreKind, Restored};
 use node::display::{date, format_bytes};
 use node::stop::Stop;
 use proto::access::key_of;
@@ -71,19 +72,25 @@ fn described(tally: Tally) -> String {
 /// Runs `remuda cluster restore`.
 pub(super) fn restore(
     place: &BackupPlace,
-    has_new_machines: bool,
+    kind: RestoreKind,
     config: &master::Config,
 ) -> Result<(), Failure> {
     let saved = SavedState::open(address(place))?;
     let (backup, old) = saved.read()?;
-    let address = master::restore(config, &backup, old.clone().map(|it| it.key), has_new_machines)
-        .context(|| "restore into an empty data folder".into())?;
+    let Restored { cluster, address } =
+        master::restore(config, &backup, old.clone().map(|it| it.key), kind)
+            .context(|| "restore into an empty data folder".into())?;
     let taken = date(Duration::from_secs(backup.taken_s));
     output::note(&format!("the cluster is as it was at {taken}; start it: remuda serve master"));
     if key_of(&address).is_some() {
         output::note("keys that were revoked since then are valid again: check `remuda access`");
     }
-    if old.is_none_or(|old| !old.masters.contains(&address)) {
+    if kind == RestoreKind::Copy {
+        // People's cluster files do not know the new key, but the master's own file does.
+        let folder = node::text::quoted(&config.node.data.to_string_lossy());
+        let selector = if key_of(&address).is_some() { &folder } else { &address };
+        output::note(&format!("the copy is at {address}; choose it with --cluster {selector}"));
+    } else if old.is_none_or(|old| !old.masters.contains(&address)) {
         output::note(&format!(
             "unless they know it, add \"{address}\" to `masters` of every node and to `addresses` \
              in people's cluster files"
@@ -93,14 +100,18 @@ pub(super) fn restore(
         output::note(
             "once the storage nodes run, bring the files back: remuda cluster refill BACKUP",
         );
-    } else if has_new_machines {
+    } else if kind != RestoreKind::NewMasters {
         output::note("this backup holds no files, so `remuda check` will list them all as lost");
     }
-    if has_new_machines {
-        output::note("unfinished jobs are held until the files are back or given up");
+    match kind {
+        RestoreKind::NewMasters => {}
+        RestoreKind::NewMachines => {
+            output::note("unfinished jobs are held until the files are back or given up")
+        }
+        RestoreKind::Copy => output::note("unfinished jobs are held until you release them"),
     }
     output::note("no file is deleted until you run: remuda cluster resume-deletion");
-    output::print(&format!("{}\n", backup.cluster))
+    output::print(&format!("{cluster}\n"))
 }
 
 /// Runs `remuda cluster resume-deletion`.

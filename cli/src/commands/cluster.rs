@@ -35,11 +35,16 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
         Cluster::Backup { place, verify, cluster_args, .. } => {
             backup::save_with_files(place, *verify, cluster_args)
         }
-        Cluster::Restore { place, new_machines, config } => backup::restore(
-            place,
-            *new_machines,
-            &launch::serve::load(config.as_deref(), &[])?.settings,
-        ),
+        Cluster::Restore { place, new_machines, copy, config } => {
+            let kind = if *copy {
+                master::RestoreKind::Copy
+            } else if *new_machines {
+                master::RestoreKind::NewMachines
+            } else {
+                master::RestoreKind::NewMasters
+            };
+            backup::restore(place, kind, &launch::serve::load(config.as_deref(), &[])?.settings)
+        }
         Cluster::Refill { place, cluster_args } => backup::refill(place, cluster_args),
         Cluster::Setting { setting, value, cluster_args } => {
             super::setting::run(*setting, *value, cluster_args)

@@ -76,13 +76,18 @@ pub(crate) enum Cluster {
     },
     /// Make the first new master from a backup, after a majority of the masters is lost for good
     ///
-    /// Stop all old masters first, and never start them again. Deletion of files starts paused.
+    /// Without --copy, stop all old masters first, and never start them again.
+    /// Deletion of files starts paused.
     Restore {
         #[command(flatten)]
         place: BackupPlace,
         /// Forget the storage nodes, balancers and workers, because they are lost too
         #[arg(long)]
         new_machines: bool,
+        /// Make a separate cluster with its own UUID and key, which may run beside the original.
+        /// Implies --new-machines
+        #[arg(long)]
+        copy: bool,
         /// Configuration file of the new master
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,

@@ -1,5 +1,8 @@
 //! Tests backups with files. See `recovery.rs` for those of the masters alone.
 
+use rustix::process::Signal;
+
+use crate::closed_site::Site;
 use crate::lab::{Equipment, Lab};
 
 const BACKUP: &str = "remuda cluster backup --files saved";
@@ -83,4 +86,31 @@ fn no_backup_replaces_the_last_copy_of_anything() {
     lab.site.restart("master-1");
     lab.site.says(BACKUP, 2, "a newer backup");
     lab.site.ok(&format!("remuda cluster backup older; remuda cluster backup older; remuda cluster resume-deletion; {BACKUP}"));
+}
+
+#[test]
+fn a_restored_copy_has_the_files_and_never_leads_to_the_original() {
+    let mut site = Site::closed();
+    site.ok(&format!(
+        "echo text >file; remuda put file kept; remuda submit --name open --resource absent -- true
+         {BACKUP} --cluster master-1; cp config/remuda/default.toml before"
+    ));
+    let restore = "remuda cluster restore saved --copy --config master-2.toml";
+    site.configure_master(2, &format!("masters = ['{}']", site.master_address(1)));
+    site.says(restore, 1, "a copy is a new cluster");
+    site.configure_master(2, "");
+    site.says(restore, 0, "choose it with --cluster");
+    site.serve("master-2", "remuda serve master --config master-2.toml");
+    let invitation = site.ok("remuda invite storage --cluster master-2");
+    site.serve("storage-2", &format!("REMUDA_NODE_DATA=storage-2 {invitation}"));
+    site.await_ok("remuda cluster refill saved --cluster master-2");
+    site.prints("remuda cat name:kept --cluster master-2", "text\n");
+    site.ok("remuda status open --cluster master-2 | grep held");
+    site.says(&format!("{BACKUP} --cluster master-2"), 2, "holds other data");
+
+    let by_address = "--cluster $(grep -o 'tcp://[0-9a-f.:#]*' master-2/key.toml)";
+    site.ok(&format!("remuda ls {by_address} || true; cmp config/remuda/default.toml before"));
+    site.stop("master-2", Signal::KILL);
+    site.ok(&format!("! timeout 3 remuda rm kept {by_address}"));
+    site.prints("remuda cat name:kept", "text\n");
 }

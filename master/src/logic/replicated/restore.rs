@@ -104,6 +104,12 @@ impl Cluster {
         }
     }
 
+    /// Keeps a refill from releasing the jobs of a copy. The original still runs them, and both would
+    /// write to the same shared folders and buckets.
+    pub fn keep_jobs_held(&mut self) {
+        self.backups.held_jobs.clear();
+    }
+
     /// Releases the jobs that a restore has held.
     pub(crate) fn release_restored_jobs(&mut self, log_time_us: u64) {
         for id in std::mem::take(&mut self.backups.held_jobs) {
