@@ -48,6 +48,8 @@ const FAILED_STARTS: u64 = 3;
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
+const GITIGNORE: &str = ".gitignore";
+
 /// Starts the cluster that the flags describe.
 pub fn start(flags: &DevStart) -> Result<(), Failure> {
     if flags.detach {
@@ -164,6 +166,7 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     refuse_running_copy(&folder)?;
     let (plan, listeners) = Plan::settle(before.as_ref(), flags)?;
     plan.write(&folder)?;
+    hide_from_git(&folder)?;
     for planned in &plan.processes {
         let path = Plan::folder_of(&folder, planned);
         std::fs::create_dir_all(&path).context(|| format!("make {}", path.display()))?;
@@ -176,6 +179,15 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
         keys::update_user_file(&folder, &plan)?;
     }
     Ok((PreparedCluster { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
+}
+
+/// Keeps `git add` from taking the cluster's keys and data. A file that the user has edited stays.
+fn hide_from_git(folder: &Path) -> Result<(), Failure> {
+    let path = folder.join(GITIGNORE);
+    if path.exists() {
+        return Ok(());
+    }
+    replace(&path, "# The keys and data of a local cluster. Written by `remuda dev`\n*\n")
 }
 
 /// Fails if a listed cluster has the same UUID. See `listeners.rs` for one that is not listed.
@@ -198,7 +210,8 @@ fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
     }
     let mut entries =
         std::fs::read_dir(folder).context(|| format!("read {}", folder.display()))?.flatten();
-    match entries.find(|entry| entry.file_name() != "lock") {
+    // `rm -r FOLDER/*` leaves the hidden file.
+    match entries.find(|entry| entry.file_name() != "lock" && entry.file_name() != GITIGNORE) {
         None => Ok(()),
         Some(found) => Err(Failure::usage(format!(
             "{} is not empty (it has {}) and holds no local cluster",

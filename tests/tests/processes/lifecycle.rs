@@ -190,3 +190,15 @@ fn a_local_cluster_starts_with_all_votes_or_without_a_damaged_master() {
     cluster.says(damage, 0, "the cluster runs without master-2");
     cluster.prints("remuda kv get word", "kept");
 }
+
+#[test]
+fn git_ignores_the_folder_of_a_local_cluster() {
+    let cluster = Cluster::start(SMALL);
+    let rules = "grep -v '^#' .remuda/.gitignore";
+    cluster.prints(rules, "*\n");
+    for removed in [".gitignore", "*"] {
+        cluster.shell(&format!("remuda dev stop; rm -rf .remuda/{removed}")).ok();
+        cluster.run(&[&["dev", "--detach"], SMALL].concat()).ok();
+        cluster.prints(rules, "*\n");
+    }
+}
