@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::disk::{Disk, DiskError, DiskLimits, Reader};
 use crate::disk_thread::DiskThread;
 use crate::edge::{Done, EffectRoute, Finished, Performer, ReadBuffers, Work, disk_event};
+use crate::logic::register_changes::ChangeError;
 use crate::logic::{Effect, Event, FolderState, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
 use crate::registers::thread::RegisterThread;
@@ -78,8 +79,15 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         recovery = ?disk.recovery(),
         "the blocks are recovered"
     );
+    let write_count = WriteCount::open(&path).map_err(system("start a thread"))?;
+    // Releases before 0.5.0 left no mark, but they made the log before their first write.
+    if write_count.durable() > 0 {
+        Store::expect_log(&RealFiles, &path);
+    }
     let registers = Store::open(Arc::new(RealFiles), &path, StoreLimits::default());
     let (registers, recovered) = registers.map_err(StorageError::Registers)?;
+    Store::expect_log(&RealFiles, &path);
+    let register_fault = recovered.is_damaged.then(|| ChangeError::Damaged.to_string());
     tracing::info!(
         count = recovered.registers.len(),
         cut_bytes = recovered.cut_bytes,
@@ -106,7 +114,6 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
     let limits = StorageLimits { upkeep: storage.upkeep(), ..StorageLimits::default() };
     let mut logic = Storage::new(registration, limits, daemon::generator()?);
     logic.recover_registers(recovered);
-    let write_count = WriteCount::open(&path).map_err(system("start a thread"))?;
     if disk.recovery().damaged_count > 0 {
         logic.distrust_stamps();
     }
@@ -135,6 +142,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         logic,
         disk,
         registers,
+        register_fault,
         pool,
         reader,
         performer,
@@ -152,6 +160,8 @@ struct Service {
     logic: Storage,
     disk: DiskThread,
     registers: RegisterThread,
+    /// The reason why the node serves no registers, for `remuda health`.
+    register_fault: Option<String>,
     pool: Pool<Done>,
     reader: Reader,
     performer: Performer,
@@ -222,7 +232,8 @@ impl Service {
             damaged: counters.damaged_count,
             unrepaired: Some(self.logic.unrepaired_count() as u64),
         };
-        let faults = self.logic.hindrance().into_iter().collect();
+        let faults =
+            self.logic.hindrance().into_iter().chain(self.register_fault.clone()).collect();
         self.daemon.publish(status, faults, serde_json::to_string);
     }
 

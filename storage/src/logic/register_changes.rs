@@ -70,8 +70,9 @@ pub enum ChangeError {
     Failed,
     /// The log has lost data that was durable.
     #[error(
-        "the log of the registers is damaged; remove this node from the ring and let it join \
-         again with an empty folder; keep the old one until `remuda check` finds nothing missing"
+        "the log of the registers is damaged or missing; put back the file that was moved out of \
+         `registers` and restart this node, or remove this node from the ring and let it join again \
+         with an empty folder; keep the old one until `remuda check` finds nothing missing"
     )]
     Damaged,
 }
@@ -85,6 +86,7 @@ pub struct Recovered {
     pub seals: Vec<(Part, RingVersion)>,
     /// The bytes of an unacknowledged write that were truncated.
     pub cut_bytes: u64,
-    /// True if synced records are damaged. The node must then not take part in any majority.
+    /// True if synced records are damaged or missing. The node must then not take part in any
+    /// majority.
     pub is_damaged: bool,
 }

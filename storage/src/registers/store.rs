@@ -22,6 +22,16 @@ use crate::logic::register_changes::{Change, ChangeError, Job, JobDone, Recovere
 /// The maximum bytes written per sync, which limits the torn tail that a crash can leave.
 const GROUP_BYTES: usize = 8 << 20;
 
+/// The subfolder of the data folder that holds the log.
+const FOLDER: &str = "registers";
+
+/// An empty file in the data folder, which says that a log was made. It lies outside [`FOLDER`], so
+/// that the loss of that whole folder shows too.
+const MARKER: &str = "has-registers";
+
+/// Stands in for a missing log. The next start removes it, and takes the real log if that is back.
+const PLACEHOLDER: &str = "missing.new";
+
 /// The limits on stored registers, and the settings for rewriting the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreLimits {
@@ -87,11 +97,20 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
+    /// Records that a data folder has had a log, so that [`Store::open`] notices its loss. The mark
+    /// need not be durable, because each start sets it.
+    pub(crate) fn expect_log(files: &dyn Files, data_folder: &Path) {
+        // A node must also start on a full disk.
+        if let Err(error) = files.open(&data_folder.join(MARKER), Open::Either) {
+            tracing::info!(%error, "the log of registers cannot be marked as present");
+        }
+    }
+
     /// Opens and recovers the `registers` subfolder of an existing data folder.
     ///
     /// Afterwards, every acknowledged change is present, and every present change is durable. If
-    /// synced records are damaged, [`Recovered::is_damaged`] is set and the store refuses all
-    /// changes.
+    /// synced records are damaged, or the log is missing, [`Recovered::is_damaged`] is set and the
+    /// store refuses all changes.
     ///
     /// # Errors
     /// Fails if the folder cannot be read or written.
@@ -100,7 +119,7 @@ impl Store {
         data_folder: &Path,
         limits: StoreLimits,
     ) -> Result<(Store, Recovered), StoreError> {
-        let folder = data_folder.join("registers");
+        let folder = data_folder.join(FOLDER);
         let failed = |operation| {
             let folder = folder.clone();
             move |source| StoreError { operation, folder, source }
@@ -109,14 +128,18 @@ impl Store {
         files.sync_dir(data_folder).map_err(failed("sync the data folder"))?;
         let numbers = list(&*files, &folder).map_err(failed("list the logs of registers"))?;
         let number = numbers.last().copied().unwrap_or(0);
-        let file = files.open(&folder.join(name_of(number)), Open::Either);
+        let entries = files.list(data_folder).map_err(failed("list the data folder"))?;
+        let is_missing = numbers.is_empty() && entries.contains(&PathBuf::from(MARKER));
+        let name = if is_missing { PathBuf::from(PLACEHOLDER) } else { name_of(number) };
+        let file = files.open(&folder.join(name), Open::Either);
         let file = file.map_err(failed("open the log of registers"))?;
         let mut live = Live::default();
         let scanned = scan(&*file, number, &mut |entry| live.read(&entry));
         let found = scanned.map_err(failed("read the log of registers"))?;
-        let mut recovered = Recovered { is_damaged: found.is_damaged, ..Recovered::default() };
+        let is_damaged = found.is_damaged || is_missing;
+        let mut recovered = Recovered { is_damaged, ..Recovered::default() };
         let mut trouble = None;
-        if found.is_damaged {
+        if is_damaged {
             tracing::error!(offset = found.end, "{}", ChangeError::Damaged);
             trouble = Some(ChangeError::Damaged);
         } else {

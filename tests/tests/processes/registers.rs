@@ -218,3 +218,20 @@ fn histories_through_changes_of_the_ring_are_linearizable() {
         moved(shared, RingOrder { is_forced: true, ..order });
     });
 }
+
+#[test]
+fn a_missing_log_is_reported_until_it_is_back() {
+    let mut lab = crate::lab::Lab::start(1, Default::default());
+    let site = &mut lab.site;
+    site.ok("remuda register set 7 kept");
+    for loss in ["mv storage-1/registers/00000000.log .", "rm -r storage-1/registers"] {
+        site.stop("storage-1", Signal::TERM);
+        site.ok(loss);
+        site.restart("storage-1");
+        site.await_ok("! remuda health >said 2>&1 && grep 'registers is damaged or missing' said");
+    }
+    site.ok("! timeout 2 remuda register get 7 2>&1 | grep 'never written'");
+    site.ok("mv 00000000.log storage-1/registers");
+    site.restart("storage-1");
+    site.await_ok("remuda health && test $(remuda register get 7) = kept");
+}
