@@ -10,6 +10,7 @@ fn remuda(folder: &Path, arguments: &[&str]) -> Output {
         .current_dir(folder)
         .env("XDG_RUNTIME_DIR", folder)
         .env("XDG_CONFIG_HOME", folder)
+        .env("REMUDA_SEARCH_ROOT", folder)
         .env_remove("REMUDA_CLUSTER")
         .stdin(Stdio::null())
         .output()

@@ -31,6 +31,9 @@ pub const LOCAL_FOLDER: &str = ".remuda";
 /// The environment variable that selects a cluster if the flag is absent.
 pub const VARIABLE: &str = "REMUDA_CLUSTER";
 
+/// The environment variable with the folder outside of which a local cluster must be named.
+const SEARCH_ROOT_VARIABLE: &str = "REMUDA_SEARCH_ROOT";
+
 const PLAN: &str = "dev.toml";
 const LOCK: &str = "lock";
 
@@ -127,7 +130,7 @@ impl ClusterLookup {
         if let Some(text) = said.filter(|text| !text.is_empty()) {
             return self.find_by_selector(text);
         }
-        for folder in self.folder.ancestors() {
+        for folder in self.folder.ancestors().filter(|folder| is_searched(folder)) {
             let local = folder.join(LOCAL_FOLDER);
             refuse_foreign(&local)?;
             if local.join(PLAN).is_file() {
@@ -135,6 +138,7 @@ impl ClusterLookup {
             }
         }
         let mut running = self.running_anywhere()?;
+        running.retain(|local| is_searched(&local.folder));
         match (running.pop(), running.is_empty()) {
             (None, _) => self.find_joined(),
             (Some(only), true) => find_local(&only.folder),
@@ -220,7 +224,8 @@ impl ClusterLookup {
     /// see clusters that were started with a different one.
     fn running_anywhere(&self) -> Result<Vec<Local>, FindError> {
         let (session, mut all) = (self.session(), self.running()?);
-        if !session.is_empty() {
+        // A caller that brings its own registry means only that one.
+        if !session.is_empty() && self.registry == ClusterLookup::of_process(None).registry {
             let common = ClusterLookup { registry: common_registry(), ..self.clone() }.running();
             let is_seen = |it: &Local| {
                 it.cluster.split('@').nth(1).is_none_or(|of| of.is_empty() || of == session)
@@ -264,6 +269,13 @@ impl ClusterLookup {
         running.sort_by(|one, other| one.cluster.cmp(&other.cluster));
         Ok(running)
     }
+}
+
+/// Returns true if a local cluster in this folder may be chosen without being named.
+fn is_searched(folder: &Path) -> bool {
+    let root = PathBuf::from(std::env::var_os(SEARCH_ROOT_VARIABLE).unwrap_or_default());
+    // The folders of clusters have no links in their paths. Every path starts with the empty one.
+    folder.starts_with(root.canonicalize().unwrap_or(root))
 }
 
 /// Returns the registry that all processes of this user share. Its links are named

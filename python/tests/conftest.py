@@ -27,6 +27,8 @@ def own_surroundings(tmp_path_factory):
     for name in ("XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"):
         os.environ[name] = str(tmp_path_factory.mktemp(name.lower()))
     os.environ.pop("REMUDA_CLUSTER", None)
+    # Each process of a parallel run has its own base folder.
+    os.environ["REMUDA_SEARCH_ROOT"] = str(tmp_path_factory.getbasetemp())
     # It would hide text that is lost in a buffer.
     os.environ.pop("PYTHONUNBUFFERED", None)
     os.environ["CUDA_VISIBLE_DEVICES"] = os.environ["ROCR_VISIBLE_DEVICES"] = "4,7"

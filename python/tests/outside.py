@@ -56,6 +56,7 @@ class Site(contextlib.ExitStack):
             "PATH": f"{self.folder}/bin:{os.path.dirname(sys.executable)}:{os.environ['PATH']}",
             "HOME": str(self.folder),
             "XDG_RUNTIME_DIR": str(self.folder),
+            "REMUDA_SEARCH_ROOT": str(self.folder),
             "REMUDA_CLUSTER": self.cluster,
             "SSL_CERT_FILE": str(self.folder / "certificate.pem"),
             "AWS_EC2_METADATA_DISABLED": "true",

@@ -33,6 +33,7 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
     env = {name: it for name, it in ENV.items() if name != "REMUDA_CLUSTER"}
     for name in ("XDG_RUNTIME_DIR", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME"):
         env[name] = str(tmp_path)
+    env["REMUDA_SEARCH_ROOT"] = str(tmp_path)
     command = ["timeout", "100", "bash", "-c", "\n".join(lines)]
     done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True)
     printed = [

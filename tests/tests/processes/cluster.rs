@@ -209,6 +209,7 @@ impl Cluster {
             .env("XDG_RUNTIME_DIR", self.home.path().join("run"))
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))
             .env("XDG_CACHE_HOME", self.home.path().join("cache"))
+            .env("REMUDA_SEARCH_ROOT", self.home.path())
             .env_remove("REMUDA_CLUSTER")
             .env_remove("COLUMNS")
             .stdin(Stdio::null());

@@ -24,6 +24,8 @@ fn the_demo_gives_the_same_result_as_a_plain_script() {
         .env("DEMO_TASKS", TASKS.0)
         .env("DEMO_PAUSE", TASKS.1)
         .env("XDG_RUNTIME_DIR", place.join("run"))
+        .env("REMUDA_SEARCH_ROOT", &space)
+        .env_remove("REMUDA_CLUSTER")
         .stdin(Stdio::null())
         .output()
         .unwrap();

@@ -202,3 +202,12 @@ fn git_ignores_the_folder_of_a_local_cluster() {
         cluster.prints(rules, "*\n");
     }
 }
+
+#[test]
+fn a_cluster_outside_the_search_root_must_be_named() {
+    let cluster = Cluster::start(SMALL);
+    // The cluster is both in a parent folder and the only one that runs.
+    let inside = "mkdir -p inner; cd inner; export REMUDA_SEARCH_ROOT=$PWD; remuda jobs";
+    assert!(cluster.shell(inside).stderr.contains("no cluster is named"));
+    cluster.shell(&format!("{inside} --cluster ..")).ok();
+}
