@@ -149,6 +149,25 @@ impl ClusterLookup {
         }
     }
 
+    /// Returns a note for the user if `found` was chosen only because no other local cluster runs.
+    #[must_use]
+    pub fn note(&self, found: &ClusterAddresses) -> Option<String> {
+        let folder = found.folder.as_ref()?;
+        let is_named = self.flag.iter().chain(&self.variable).any(|text| !text.is_empty());
+        let is_near = folder.ends_with(LOCAL_FOLDER)
+            && folder.parent().is_some_and(|parent| self.folder.starts_with(parent));
+        if is_named || is_near {
+            return None;
+        }
+        let mut note = format!("the cluster of {}", folder.display());
+        let joined = self.names.iter().flat_map(|names| joined_clusters(names));
+        for file in joined.filter_map(|credentials| credentials.file) {
+            let name = file.file_stem().unwrap_or_default().display();
+            note += &format!(", not the joined cluster {name} (--cluster {name})");
+        }
+        Some(note)
+    }
+
     /// Finds the only closed cluster that the user has joined.
     fn find_joined(&self) -> Result<ClusterAddresses, FindError> {
         let joined = self.names.iter().flat_map(|folder| joined_clusters(folder));

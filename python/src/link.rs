@@ -176,9 +176,13 @@ impl Connection {
         timeout: f64,
         replicas: u8,
     ) -> PyResult<Connection> {
-        let found = ClusterLookup::of_process(cluster).find();
-        let found =
-            found.map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
+        let lookup = ClusterLookup::of_process(cluster);
+        let found = lookup
+            .find()
+            .map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
+        if let Some(note) = lookup.note(&found) {
+            tell(py, NoteKind::Cluster, &FrontEnd::Python.spell(&note))?;
+        }
         let address = found.addresses.join(",");
         let mut client =
             Client::connect(found.addresses.clone()).map_err(|error| exception(py, error))?;

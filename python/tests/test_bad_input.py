@@ -165,6 +165,20 @@ def test_no_cluster(scripts, tmp_path):
     assert "ClusterNotFound" in stderr and "remuda.LocalCluster()" in stderr
 
 
+def test_a_note_names_the_cluster_of_another_folder(scripts, cli, tmp_path):
+    del scripts.env["REMUDA_CLUSTER"]
+    scripts.env["REMUDA_SEARCH_ROOT"] = str(tmp_path)
+    folder = tmp_path / "elsewhere"
+    cli("dev", "--detach", "--dir", folder, "--masters=1", "--storage=1", "--workers=0")
+    try:
+        scripts.run("client.jobs(), client.jobs()")
+        assert scripts.stderr == f"remuda: the cluster of {folder}\n"
+        scripts.run("remuda.Client('elsewhere').jobs()")
+        assert scripts.stderr == ""
+    finally:
+        cli("dev", "stop", "--dir", folder)
+
+
 def test_a_cluster_that_is_down(tmp_path, until):
     with remuda.LocalCluster(1) as cluster:
         client = remuda.Client(cluster.address, connect_timeout=1)

@@ -1,8 +1,6 @@
 //! Connects to the cluster that the user selected.
 
-use std::path::PathBuf;
-
-use client::find::{ClusterAddresses, ClusterLookup, LOCAL_FOLDER};
+use client::find::{ClusterAddresses, ClusterLookup};
 use client::{Client, ClientError};
 use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
@@ -25,23 +23,10 @@ pub fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
 
 /// Locates the selected cluster without contacting it.
 pub fn find(place: &ClusterArgs) -> remuda::Result<ClusterAddresses> {
-    let around = ClusterLookup::of_process(place.cluster.clone());
-    let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
-    let note_if_unnamed = |found: &ClusterAddresses| {
-        let is_near = |folder: &&PathBuf| {
-            folder.ends_with(LOCAL_FOLDER)
-                && folder.parent().is_some_and(|it| around.folder.starts_with(it))
-        };
-        if let Some(folder) = found.folder.as_ref().filter(|it| !is_named && !is_near(it)) {
-            let joined =
-                around.names.iter().flat_map(|it| client::credentials::joined_clusters(it));
-            let name = |file: PathBuf| Some(file.file_stem()?.to_string_lossy().into_owned());
-            let other = |name| format!(", not the joined cluster {name} (--cluster {name})");
-            let others: String = joined.filter_map(|it| name(it.file?)).map(other).collect();
-            output::note(&format!("the cluster of {}{others}", folder.display()));
-        }
-    };
-    Ok(around.find().inspect(note_if_unnamed)?)
+    let lookup = ClusterLookup::of_process(place.cluster.clone());
+    let found = lookup.find()?;
+    output::notes(lookup.note(&found));
+    Ok(found)
 }
 
 /// An extension trait that converts client errors to failures.
