@@ -12,6 +12,7 @@ class Summary(NamedTuple):
     failed: int
     running: int
     submitted_us: int
+    owner: str
 
     @property
     def is_active(self) -> bool:

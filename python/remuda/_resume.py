@@ -15,11 +15,11 @@ import uuid
 from collections.abc import Sequence
 from typing import Any, Callable, Literal, Union
 
-from . import _fingerprint, _released_digests
+from . import _fingerprint, _native, _released_digests
 from ._connection import Connection
 from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
-from ._native import LOOKED_AHEAD
+from ._native import LOOKED_AHEAD, Reuse
 from ._options import Options
 from ._parts import Part, joined, whole
 from ._stored import Stored, read_whole, store_bytes
@@ -112,13 +112,22 @@ class NamedMap:
     def __init__(self, connection: Connection, name: str, resume: Resume) -> None:
         self._connection, self._name, self._resume = connection, name, resume
         self._read = functools.cache(functools.partial(read_whole, connection))
-        # The newest job with this name, with any items, and its mark.
-        self._namesake, self._latest = "", Mark()
+        self._person = connection.library.key_owner()
+        # The job that the name means now, which may be that of a colleague.
+        self._named = ""
+        # The user's newest job with this name, with any items, and its mark.
+        self._namesake = ""
+        self._latest = Mark()
         try:
             found = connection.jobs.status(name)
             if found.name == name:
-                program, _ = connection.jobs.describe(found.id)
-                self._namesake, self._latest = found.id, _mark(program)
+                self._named = found.id
+                is_own = self._owns(found.id)
+                own = [found.id] if is_own else Reuse(connection.native).namesakes(name, "")
+                if own:
+                    program, _ = connection.jobs.describe(own[0])
+                    self._namesake = own[0]
+                    self._latest = _mark(program)
         except (JobNotFound, ValueError):
             pass
         # The parts that an earlier run has completed.
@@ -165,14 +174,10 @@ class NamedMap:
             mark["has_released"] = True
         # A user keeps their work when they log in to another machine.
         user = options.owner.partition("@")[0]
-        key, known = (
-            repr((user, self._name, fingerprint.of_items())),
-            self._latest.get("counter", 0),
-        )
-        history = _history(self._connection, key, known=known)
+        history = self._own_history(user, fingerprint.of_items())
         if looks_back and not history.parts:
             older = _history(self._connection, repr((user, self._name, released.digest())))
-            if older.parts:
+            if older.parts and self._owns(older.parts[0].job):
                 history = older
                 mark["function"] = _released_digests.of_function(function, options.modules)
         while not (parts := self._go_on(calls, history, mark, record, name_of(function))):
@@ -180,6 +185,33 @@ class NamedMap:
             history = _history(self._connection, history.key, known=history.counter)
         warn_of_newer_secrets(self._connection, parts[0].job, options)
         return parts, history.key
+
+    def _own_history(self, login: str, items: str) -> History:
+        """Finds the user's jobs with these items. In a closed cluster, people may share a login name."""
+
+        def history_of(user: object) -> History:
+            key = repr((user, self._name, items))
+            return _history(self._connection, key, known=self._latest.get("counter", 0))
+
+        if self._person is None:
+            return history_of(login)
+        # The tuple keeps a person apart from an equal login name.
+        history = history_of(("person", self._person))
+        if history.counter == 0:
+            # Releases before 0.5.0 used the login name in closed clusters too.
+            older = history_of(login)
+            if older.parts and self._owns(older.parts[0].job):
+                return older
+        return history
+
+    def _owns(self, job: str) -> bool:
+        """False if the job was submitted with the key of another person."""
+        if self._person is None:
+            return True
+        owner = self._connection.jobs.status(job).owner
+        login = _native.owner().partition("@")[0]
+        # A job from before the cluster was closed has the owner USER@HOST.
+        return owner == self._person or owner.startswith(login + "@")
 
     def _go_on(
         self, calls: Calls, history: History, mark: Mark, record: Record, function: str
@@ -215,10 +247,10 @@ class NamedMap:
                 return []
             if not parts:
                 return [Part.of(job, [(0, len(calls))])]
-        elif all(part.job != self._namesake for part in parts):
+        elif all(part.job != self._named for part in parts):
             if not connection.jobs.record_reuse(parts[0].job, self._name):
                 warn(
-                    f"the name {self._name!r} stays with job {self._namesake} until the masters are upgraded"
+                    f"the name {self._name!r} stays with job {self._named} until the masters are upgraded"
                 )
         summary, _, active = whole(connection, parts[0].job)
         self.ended = [part.job for part in parts if part.job not in active]

@@ -74,6 +74,7 @@ fn summary(job: JobSummary) -> Summary {
         failed: job.failed_count,
         running: job.running_count,
         submitted_us: job.submitted.0,
+        owner: job.owner,
     }
 }
 

@@ -83,6 +83,13 @@ impl Library {
         self.of_job(py, job, move |job| job.refuse_if_shared(&name))
     }
 
+    /// Returns the person to whom the connection's key belongs, or `None` in an open cluster.
+    fn key_owner(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        self.0.call(py, |cluster| {
+            cluster.client().credentials().map(|_| cluster.own_name()).transpose()
+        })
+    }
+
     fn part_note(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
         self.of_job(py, job, Job::part_note)
     }

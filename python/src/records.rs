@@ -36,6 +36,7 @@ record!(Summary {
     failed: u64,
     running: u64,
     submitted_us: u64,
+    owner: String,
 });
 
 record!(Outcome { start: u64, end: u64, state: &'static str, cause: &'static str, exit_code: i32 });

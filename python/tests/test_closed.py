@@ -111,3 +111,21 @@ def test_an_admin_destroys_no_job_by_a_shared_name(shell):
         refused = shell(f"{sys.executable} -c '{code}'", check=False)
         assert f"and of job {other} of anna" in refused.stderr
     shell(f"remuda status {other}")
+
+
+RESUMED = """
+import os, remuda
+print(*remuda.Client().map(lambda _: os.urandom(8).hex(), [1], name="draw", resume=True))
+"""
+
+
+def test_people_with_one_login_name_resume_their_own_maps(shell, tmp_path):
+    (tmp_path / "script.py").write_text(RESUMED)
+    shell("remuda invite anna | XDG_CONFIG_HOME=$PWD/anna remuda join")
+    lines = [
+        f"XDG_CONFIG_HOME=$PWD/{home} {sys.executable} script.py" for home in ("anna", "admin")
+    ]
+    first = [shell(line) for line in lines]
+    assert first[0].stdout != first[1].stdout
+    assert "starts anew" not in first[1].stderr
+    assert [shell(line).stdout for line in lines] == [run.stdout for run in first]
