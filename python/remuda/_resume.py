@@ -22,6 +22,7 @@ from ._fingerprint import Record
 from ._native import LOOKED_AHEAD, Reuse
 from ._options import Options
 from ._parts import Part, joined, whole
+from ._sent_packages import SentPackages
 from ._stored import Stored, read_whole, store_bytes
 from ._submission import Arguments, Calls, name_of, prepare_map
 
@@ -163,6 +164,11 @@ class NamedMap:
         if not calls:
             return [], None
         record = fingerprint.record(function, options, calls.code)
+        self._package_changes = functools.cache(
+            SentPackages(self._connection, calls.code).changes_since
+        )
+        # "mine" is a whole environment, most of which has nothing to do with the map.
+        self._has_chosen_packages = options.packages != "mine"
         if self._resume in (True, "auto") and (doubts := fingerprint.doubts()):
             warn(
                 f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each time, "
@@ -309,7 +315,11 @@ class NamedMap:
     def _changes(self, history: History, mark: Mark, record: Record, function: str) -> str:
         last = history.marks[-1]
         if "record" in last:
-            return listed(record.changes(self._record(last)), function)
+            changes = record.changes(self._record(last))
+            if self._has_chosen_packages:
+                # A package that is only added, as for calls that failed without it, keeps the results.
+                changes += self._package_changes(history.parts[-1].job).replaced
+            return listed(changes, function)
         is_same = last.get("function") == mark.get("function")
         return "" if is_same else f"the function {function}, or a value that it uses"
 
@@ -317,7 +327,8 @@ class NamedMap:
         """Returns the last part, if its checkpoints are from the same code and files."""
         last = history.marks[-1]
         is_same = "record" in last and not record.changes_for_reuse(self._record(last))[0]
-        return history.parts[-1].job if is_same else None
+        job = history.parts[-1].job
+        return job if is_same and not self._package_changes(job).replaced else None
 
     def _start_anew(self, history: History, reason: str) -> list[Part]:
         say(f"{self._name!r} starts anew, because {reason}")
@@ -337,6 +348,9 @@ class NamedMap:
         for mark in {it["record"]: it for it in marks if "record" in it}.values():
             before = self._record(mark)
             changes += record.changes(before) + record.other_changes(before)
+        for part in history.parts:
+            if part.pieces:
+                changes += self._package_changes(part.job).all()
         if changes:
             warn(
                 f"the map {self._name!r} keeps results from before a change of: "

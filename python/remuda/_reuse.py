@@ -20,6 +20,7 @@ from ._fingerprint import Fingerprint, Record
 from ._options import Options
 from ._parts import Part, whole
 from ._resume import Mark, listed, warn_of_newer_secrets
+from ._sent_packages import SentPackages
 from ._stored import Stored, read_whole, store_bytes
 from ._submission import Arguments, Calls, name_of, prepare_map
 
@@ -98,7 +99,8 @@ class ReusingMap:
         contents = {"record": json.dumps(vars(record)).encode(), "prints": prints}
         mark: Mark = {name: self._store(calls, it) for name, it in contents.items()}
         mark["after"] = list(calls.after)
-        old, changes, edits = self._earlier(record, name_of(function))
+        packages = SentPackages(connection, calls.code)
+        old, changes, edits = self._earlier(record, packages, name_of(function))
         if old and (url := taken.fingerprint.url):
             say(
                 f"{self._name}: the content behind URLs such as {url.partition('?')[0]} is not compared"
@@ -109,7 +111,9 @@ class ReusingMap:
         calls.files.append(Stored.by(self._connection, store_bytes(content)))
         return calls.files[-1].pointer
 
-    def _earlier(self, record: Record, function: str) -> tuple[dict[str, Mark], str, str]:
+    def _earlier(
+        self, record: Record, packages: SentPackages, function: str
+    ) -> tuple[dict[str, Mark], str, str]:
         """Returns the jobs with equal code, the changes since the newest, and edits that do not count."""
         equal, changes, edits = {}, "", []
         for job in self._namesakes:
@@ -123,6 +127,7 @@ class ReusingMap:
                 break
             before = Record(**json.loads(read_whole(self._connection, mark["record"])))
             differences, others = record.changes_for_reuse(before)
+            differences = differences or packages.changes_since(job).all()
             if not differences:
                 equal[job] = mark
                 edits += others

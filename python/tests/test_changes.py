@@ -2,6 +2,7 @@
 
 import collections
 import os
+import zipfile
 
 import numpy as np
 import pandas as pd
@@ -242,3 +243,34 @@ def test_items_that_calls_can_tell_apart_start_anew(client):
     lists = ([1, 2], [2, 1], [1, 1], [1, 2, 4], [1, 2, 3], [1, 2, 3, 3], [1, 3], [2])
     jobs += [client.map(id, it, name="unequal", resume=True) for it in lists]
     assert len({job.id for job in jobs}) == len(jobs)
+
+
+def test_reuse_and_resume_notice_another_package_behind_the_same_requirements(scripts):
+    def run(version, value, comment=""):
+        name = f"scorer-{version}"
+        with zipfile.ZipFile(scripts.folder / f"{name}-py3-none-any.whl", "w") as wheel:
+            files = {
+                "METADATA": f"Metadata-Version: 2.1\nName: scorer\nVersion: {version}\n",
+                "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n",
+                "RECORD": f"scorer.py,sha256={value},9\n",
+            }
+            for file, text in files.items():
+                wheel.writestr(f"{name}.dist-info/{file}", text)
+            wheel.writestr("scorer.py", f"VALUE = {value}")
+        scripts.write({"requirements.txt": f"--no-index\n./{name}-py3-none-any.whl\n{comment}"})
+        return scripts.run("""
+            def score(_):
+                import scorer
+                return scorer.VALUE
+            client = client.options(packages="requirements.txt")
+            print(*client.options(reuse="rows").map(score, [1], name=HERE + "-reused"))
+            print(*client.map(score, [1], name=HERE, resume="auto"))
+        """).split()
+
+    assert run(version=1, value=1) == ["1", "1"]
+    assert run(version=2, value=2) == ["2", "2"]
+    assert run(version=2, value=3) == ["3", "3"]
+    assert scripts.stderr.count("this has changed: the package scorer") == 2
+    assert run(version=2, value=3, comment="# installs the same again") == ["3", "3"]
+    assert "1 of 1 calls reused" in scripts.stderr and "took up" in scripts.stderr
+    assert "Warning" not in scripts.stderr
