@@ -19,6 +19,7 @@ from ._connection import Connection, Connector, HasConnector, find_program
 from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound, say, tell, warn
 from ._future import Future, gather
+from ._generation import generation
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
 from ._options import OptionArguments, Options, StrPath
@@ -419,6 +420,7 @@ class Client:
             file = File(connection, stored, inside)
             found, _ = connection.files.look(stored.pointer, inside)
             named = (found.uuid, found.length, False)
+        generation.note_upload(path, stored.pointer)
         if name is not None:
             try:
                 connection.files.set_name(name, named, stored.round or 0, None)

@@ -7,6 +7,7 @@ compares the generator before and after the call.
 from __future__ import annotations
 
 import contextlib
+import importlib
 import pickle
 import sys
 from collections.abc import Iterator
@@ -101,6 +102,9 @@ class Watch:
     def __init__(self, is_seeded: bool = False) -> None:
         self._pickles: list[tuple[Any, bytes]] = []
         self._checks = 0
+        if is_seeded and "numpy" in sys.modules:
+            # numpy imports this at its first use, which a new interpreter has yet to make.
+            importlib.import_module("numpy.random")
         # The global generators, if the script seeds them and the calls do not.
         self._globals = (
             [(it, pickle.dumps(it)) for it in _global_generators().values()] if is_seeded else []

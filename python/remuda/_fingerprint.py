@@ -438,6 +438,10 @@ class Fingerprint:
                 around[_INPUT + path] = stamp
         return Record(parts, around)
 
+    def local_files(self) -> set[str]:
+        """Returns the local files that the items and the recorded code name."""
+        return self._stamps.local_files
+
     def may_use_index(self) -> bool:
         """True if the recorded code seems to read the position of its call."""
         return {"current_task", "index"} <= self._walk.words

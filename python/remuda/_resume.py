@@ -19,6 +19,7 @@ from . import _fingerprint, _native, _released_digests
 from ._connection import Connection
 from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
+from ._generation import generation
 from ._native import LOOKED_AHEAD, Reuse
 from ._options import Options
 from ._parts import Part, joined, whole
@@ -164,6 +165,7 @@ class NamedMap:
         if not calls:
             return [], None
         record = fingerprint.record(function, options, calls.code)
+        generation.check_named_map(self._name, record, fingerprint.local_files())
         self._package_changes = functools.cache(
             SentPackages(self._connection, calls.code).changes_since
         )

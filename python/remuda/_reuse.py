@@ -17,6 +17,7 @@ from . import _native
 from ._connection import Connection
 from ._errors import ClusterError, JobNotFound, say, warn
 from ._fingerprint import Fingerprint, Record
+from ._generation import generation
 from ._options import Options
 from ._parts import Part, whole
 from ._resume import Mark, listed, warn_of_newer_secrets
@@ -89,6 +90,7 @@ class ReusingMap:
         record = taken.fingerprint.record(function, self._options, calls.code)
         if positions := [it.position for it in arguments.sources]:
             record.fingerprint["the order of the arguments"] = repr((arguments.form, positions))
+        generation.check_named_map(self._name, record, taken.fingerprint.local_files())
         if doubts := taken.fingerprint.doubts():
             warn(
                 f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each "

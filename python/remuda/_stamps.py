@@ -16,13 +16,17 @@ _FOLDER_FILES = 20_000
 class Stamps:
     def __init__(self, connection: Connection) -> None:
         self._files = connection.files
+        # The local files that have got a stamp.
+        self.local_files: set[str] = set()
         # For each stored folder, the UUID of each file, and an empty text for each other entry.
         self._listed: dict[str, dict[str, str]] = {}
 
     def of(self, path: str) -> str | None:
         """Returns None if the path names no file."""
         if not path.startswith(STORED):
-            return _essence.stamp(path)
+            if stamp := _essence.stamp(path):
+                self.local_files.add(path)
+            return stamp
         folder, _, name = path[len(STORED) :].rpartition("/")
         return self._entries(folder).get(name) or None
 

@@ -19,6 +19,7 @@ from . import _code, _fingerprint, _native, _setup, _task
 from ._connection import Connection
 from ._constant import ATOMS
 from ._errors import ClusterError, warn
+from ._generation import VARIABLE, generation
 from ._options import Options
 from ._parcels import Pointer
 from ._pickler import CallPickler, named_function
@@ -129,6 +130,11 @@ class Calls:
     after_each: Sequence[str] = ()
     form: Form = "map"
 
+    @functools.cached_property
+    def _generation(self) -> str:
+        """A repeated submission must be equal to the first."""
+        return generation.use()
+
     def __len__(self) -> int:
         return self.items.count if self.numbers is None else len(self.numbers)
 
@@ -180,7 +186,7 @@ class Calls:
                 id=job,
                 name=name,
                 count=sum(end - start for start, end in retry[1]) if retry else len(self),
-                options=_with_own_interpreters(options),
+                options=_with_own_interpreters(options, self._generation),
                 program=pickle.dumps(header, 4),
                 code=[it.pointer for it in trees],
                 files=self._named_files(),
@@ -239,13 +245,15 @@ def _below(
     return dataclasses.replace(options.changed({"priority": priority}), owner=owner)
 
 
-def _with_own_interpreters(options: Options) -> Options:
+def _with_own_interpreters(options: Options, token: str) -> Options:
     """Adds variables that keep other jobs out of the interpreters. The agent reads the first."""
     own = {
         "_REMUDA_MAX_CALLS": options.max_calls,
         "_REMUDA_INITIALIZER": options.initializer and options.initializer.token,
         # A module may read files when it is imported.
         "_REMUDA_FOLDER": options.in_place or options.workdir,
+        # A call with checkpoints has its own interpreter, and goes on only with equal variables.
+        VARIABLE: "checkpoint" not in options.plain and token,
     }
     variables = [(name, str(value)) for name, value in own.items() if value]
     return dataclasses.replace(options, env=(*options.env, *variables)) if variables else options
@@ -317,6 +325,7 @@ def prepare_map(
     is_fixed = all(type(it) in (list, tuple, range, itertools.repeat) for it in iterables)
     packer = Packer(connection, KnownArrays() if is_fixed else None)
     (parcel, role), items = pack_function(packer, function), Items(connection)
+    of_function = set(packer.stored)
     if not isinstance(rows := arguments.rows(), range):
         is_sized = bool(arguments.sources) or any(isinstance(it, Sized) for it in iterables)
         with _unchanged(function, iterables):
@@ -328,8 +337,11 @@ def prepare_map(
     else:
         for add in digests:
             add(rows)
+    of_items = packer.stored.keys() - of_function
     # Pickling and generators may have imported more modules.
     setup, code = _setup.pack(packer, options, role, rescan=True)
+    # A loop may upload each batch of items from one path, and must keep its model meanwhile.
+    generation.check_uploads(packer.stored.keys() - of_items)
     sources = arguments.sources and packer.wrap(pickle.dumps(arguments.sources, 5), 1 << 10)
     return Calls(
         connection,

@@ -375,3 +375,52 @@ def test_a_variable_that_calls_lack_is_named(scripts):
     """)
     assert printed == "default full"
     assert scripts.stderr.count("options(env=['TRIAL_MODE'])") == 1
+
+
+LOADS_ONCE = """
+    import os
+    _weights = _load = None
+    def load(path):
+        global _weights, _load
+        with open(path) as file:
+            _weights = file.read()
+        _load = os.urandom(8)
+    def predict(_, path=None):
+        if _weights is None:
+            load(path)
+        return _weights
+    def which_load(_, path):
+        predict(0, path)
+        return _load
+"""
+
+
+def test_a_new_run_of_a_script_loads_its_model_anew(scripts):
+    for weights in ("old", "new"):
+        scripts.write({"model.py": LOADS_ONCE, "weights": weights})
+        script = "import model; print(client.submit(model.predict, 0, HERE + '/weights').result())"
+        assert scripts.run(script) == weights
+
+
+def test_one_run_loads_its_model_anew_only_after_a_change(scripts):
+    scripts.write({"model.py": LOADS_ONCE})
+    scripts.run("""
+        import model, pathlib
+        path = pathlib.Path(HERE, "weights")
+        client = client.options(cpus="all")
+        reusing = client.options(reuse="rows")
+        prepared = reusing.options(initializer=model.load, initargs=(path,))
+        for number, start in enumerate([
+            lambda: client.map(model.predict, [0], path=client.upload(path)),
+            lambda: reusing.map(model.predict, [0], [path], name=HERE + "-item"),
+            lambda: prepared.map(model.predict, [0], name=HERE + "-initializer"),
+        ]):
+            for weights in (f"old {number}", f"new {number}"):
+                path.write_text(weights)
+                assert list(start()) == [weights]
+        loads = set()
+        for number in range(3):
+            pathlib.Path("batch").write_text(str(number))
+            loads.update(reusing.map(model.which_load, [client.upload("batch")], path=path, name=HERE))
+        assert len(loads) == 1
+    """)

@@ -17,6 +17,9 @@ use crate::logic::files::FilePlanner;
 use crate::logic::whole::Lineage;
 use crate::source::plan_file;
 
+/// Keeps the calls of two runs of a Python script out of each other's interpreters.
+const GENERATION_VARIABLE: &str = "_REMUDA_GENERATION";
+
 /// All that a retry can repair.
 #[derive(PartialEq)]
 struct Version {
@@ -126,7 +129,7 @@ impl Version {
         let variables =
             all.environment.into_iter().filter(|it| (&*it.0, &*it.1) != (THREADS_VARIABLE, "1"));
         let variables = variables
-            .filter(|it| it.0 != PROGRAM_VARIABLE)
+            .filter(|(name, _)| name != PROGRAM_VARIABLE && name != GENERATION_VARIABLE)
             .map(|(name, value)| (name, value.into_bytes()));
         let mut variables: Vec<_> = variables.chain(options.byte_variables).collect();
         variables.sort();
