@@ -68,6 +68,9 @@ pub struct WorkerConfig {
     pub idle_timeout: String,
     /// True if the worker runs no tasks of users. It only merges results and finds unused files.
     pub upkeep_only: bool,
+    /// True if the worker offers no GPUs or other devices, because another worker on its machine
+    /// does. A task that requests no GPU sees the same ones as without this setting.
+    pub no_devices: bool,
     /// True if transfers without a secret use this machine's rights in S3: its variables, or the role
     /// that a cloud's metadata address gives.
     pub machine_credentials: bool,

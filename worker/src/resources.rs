@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::config::WorkerConfig;
 use crate::logic::Tenure;
 use crate::logic::capacity::{GPU, Offer, Resource};
 
@@ -11,8 +12,13 @@ const AMD: &str = "ROCR_VISIBLE_DEVICES";
 
 /// Returns the resources of this machine. A `gpu` entry in the configuration turns off GPU
 /// detection. The worker never offers a GPU that it was not given.
-pub(crate) fn find(configured: &BTreeMap<String, Resource>, tenure: Tenure) -> Offer {
-    find_in(configured, tenure, Path::new("/dev"), |name| std::env::var(name).ok())
+pub(crate) fn find(config: &WorkerConfig, tenure: Tenure) -> Offer {
+    let variable = |name: &str| std::env::var(name).ok();
+    let mut offer = find_in(&config.resources, tenure, Path::new("/dev"), variable);
+    if config.no_devices {
+        offer.resources.retain(|_, resource| !matches!(resource, Resource::Devices(_)));
+    }
+    offer
 }
 
 fn find_in(

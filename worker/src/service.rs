@@ -263,7 +263,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
             0 => crate::machine::total_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
             bytes => bytes,
         },
-        offer: crate::resources::find(&worker.resources, allocation.tenure),
+        offer: crate::resources::find(worker, allocation.tenure),
         tenure: allocation.tenure,
         is_for_upkeep: worker.upkeep_only,
         zone: worker.zone.clone(),

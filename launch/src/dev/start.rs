@@ -310,6 +310,10 @@ fn write_config(
         // Tasks run as the user who starts the local cluster, even if that is root.
         let user = rustix::process::geteuid().as_raw();
         worker.insert("user".into(), user.to_string().into());
+        // The first worker has all devices. If they were divided, a task that needs all would never run.
+        if planned.number > 1 {
+            worker.insert("no_devices".into(), true.into());
+        }
         if plan.is_head {
             worker.insert("upkeep_only".into(), true.into());
         }
