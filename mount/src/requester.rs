@@ -107,7 +107,9 @@ impl Requester {
                 true
             }
             Owner::Gone => true,
-            Owner::ThisProcess | Owner::Unknown => false,
+            // The worker sees the error itself, while it prepares one task. The others go on.
+            Owner::ThisProcess => failed.lasting == 0,
+            Owner::Unknown => false,
         }
     }
 

@@ -30,6 +30,7 @@ mod jobs;
 mod kv;
 mod lock;
 mod logs;
+mod lookout;
 mod masters;
 mod mount;
 mod names;

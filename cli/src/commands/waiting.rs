@@ -1,13 +1,14 @@
 //! Waits for jobs to finish, with a progress bar and an eye on Ctrl-C.
 
+use super::lookout::Lookout;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
 use client::{Client, Interest, JobUpdate, Lineage};
 use node::clock::Clock;
 use node::stop::Stop;
-use proto::status::Reason;
+
 use proto::time::Duration;
-use proto::time::Instant;
+
 use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
 use terminal::connect::OrFail;
@@ -23,12 +24,6 @@ const BAR_PAUSE: Duration = Duration::from_millis(50);
 
 /// The interval between checks of a job's dependencies.
 const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The interval between questions whether workers lose attempts.
-const TROUBLE_INTERVAL: Duration = Duration::from_secs(15);
-
-/// The time before the first such question.
-const FIRST_LOOK: Duration = Duration::from_secs(5);
 
 /// Waits for each job in turn, with a progress bar on a terminal. Fails if one does not succeed or
 /// depends on a failed job.
@@ -114,7 +109,7 @@ fn await_end(
                 Err(_) => {}
             }
         }
-        lookout.look(clock.now(), client, &shown);
+        lookout.look(clock.now(), client, shown.job);
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;
             if !update.is_last && shown.done_count + shown.failed_count > count {
@@ -128,40 +123,4 @@ fn await_end(
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
 pub(super) fn summary(client: &Client, news: &JobUpdate) -> Result<JobSummary, Failure> {
     news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).or_fail(), Ok)
-}
-
-/// Says once why a job has lost an attempt, and once what its outputs wait for.
-struct Lookout {
-    due: Instant,
-    has_told_loss: bool,
-    has_told_wait: bool,
-}
-
-impl Lookout {
-    fn new(now: Instant) -> Lookout {
-        Lookout { due: now + FIRST_LOOK, has_told_loss: false, has_told_wait: false }
-    }
-
-    fn look(&mut self, now: Instant, client: &Client, job: &JobSummary) {
-        if now < self.due {
-            return;
-        }
-        self.due = now + TROUBLE_INTERVAL;
-        // An outage of the masters must not delay Ctrl-C for long.
-        let mut hasty = client.with_replicas(0);
-        hasty.set_timeout(AWAITED_INTERVAL);
-        if !self.has_told_loss
-            && let Ok(Some(trouble)) = hasty.trouble(job.job)
-        {
-            self.has_told_loss = true;
-            output::note(&format!("an attempt was lost: {trouble}"));
-        }
-        if !self.has_told_wait
-            && let Ok(explained) = hasty.explain(JobSelector::Id(job.job), None)
-            && let Some(wait) = explained.told.iter().find(|told| told.reason == Reason::Storage)
-        {
-            self.has_told_wait = true;
-            output::note(&format!("outputs of finished tasks wait for storage: {}", wait.text));
-        }
-    }
 }

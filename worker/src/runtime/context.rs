@@ -124,10 +124,12 @@ impl RuntimeContext {
         }
     }
 
-    /// Returns true if an attempt was cancelled, and the worker has the time to store its outputs.
+    /// Returns true if an attempt was cancelled, and the worker has the time to store its outputs. Nobody
+    /// reads the half of a transfer.
     pub(super) fn stores_remains(&self, ending: &Ending, task: &Task<'_>, cancel: &Cancel) -> bool {
         let is_soon = |end| end <= self.clock.now() + task.spec.options.warning_time();
         ending.cause == Cause::Cancelled
+            && !task.spec.options.is_transfer
             && !cancel.is_stopping()
             && !self.leaves_at.is_some_and(is_soon)
     }
