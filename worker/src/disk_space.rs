@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use mount::CacheAccess;
+use node::clock::time_of_day;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
 
@@ -33,6 +34,9 @@ const NOTHING_FILES: u64 = 16;
 
 /// A task that takes this many times the size of the cache would not have been saved by its room.
 const CACHE_FACTOR: u64 = 16;
+
+/// A task that has filled the disk has written within so many seconds before that is noticed.
+const RECENT_S: u64 = 2;
 
 /// The maximum number of entries visited to measure a folder.
 const ENTRIES: usize = 100_000;
@@ -160,26 +164,41 @@ fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
     own.into_iter().map(blocks_in).sum::<u64>() >= others
 }
 
-/// Returns the disk blocks used by the first [`ENTRIES`] entries below a folder. Does not follow
-/// links.
+/// Returns true if something below these folders has changed within the last seconds.
+pub(crate) fn are_being_written(folders: [&Path; 2]) -> bool {
+    let since = (time_of_day().as_micros() / 1_000_000).saturating_sub(RECENT_S);
+    let mut newest = 0;
+    for folder in folders {
+        visit_below(folder, |entry| newest = newest.max(entry.ctime()));
+    }
+    newest >= since.cast_signed()
+}
+
 fn blocks_in(folder: &Path) -> u64 {
-    let (mut folders, mut blocks, mut count) = (vec![folder.to_owned()], 0u64, 0);
+    let mut blocks = 0u64;
+    visit_below(folder, |entry| blocks = blocks.saturating_add(entry.blocks()));
+    blocks
+}
+
+/// Visits the first [`ENTRIES`] entries below a folder. Does not follow links.
+fn visit_below(folder: &Path, mut visit: impl FnMut(&fs::Metadata)) {
+    let mut folders = vec![folder.to_owned()];
+    let mut count = 0;
     let device = fs::metadata(folder).map(|it| it.dev()).ok();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             count += 1;
             if count > ENTRIES {
-                return blocks;
+                return;
             }
             let Ok(metadata) = entry.metadata() else { continue };
-            blocks = blocks.saturating_add(metadata.blocks());
+            visit(&metadata);
             // Skip overlays of inputs, which are on another device.
             if metadata.is_dir() && Some(metadata.dev()) == device {
                 folders.push(entry.path());
             }
         }
     }
-    blocks
 }
 
 #[cfg(test)]

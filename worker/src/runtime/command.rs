@@ -137,9 +137,8 @@ impl CommandRuntime {
         }
         around.reads = reads();
         if let Some(saver) = saver {
-            let is_sound = ended.as_ref().is_ok_and(|ended| ended.kept_limits)
-                && around.reads == Reads::Complete
-                && !disk_space::is_full(folder.path());
+            let is_sound = ended.as_ref().is_ok_and(|ended| ended.has_whole_files)
+                && around.reads == Reads::Complete;
             let failures = saver.finish(cancel, || is_sound);
             around.save_met_outage = failures.last_met_outage;
             notes.extend(failures.notice());

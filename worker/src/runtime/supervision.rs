@@ -17,7 +17,7 @@ use super::memory::{Excess, Memory};
 use super::task::Task;
 use crate::cgroup::Cgroup;
 use crate::disk_space;
-use crate::logic::verdict::{End, Reads};
+use crate::logic::verdict::{Disk, End, Reads};
 use crate::spawn::{Answer, Blame, Running};
 
 /// The interval between checks of a task's memory and output size.
@@ -42,8 +42,8 @@ pub(super) struct Ended {
     pub(super) left_no_processes: bool,
     /// True if the disk was found full while the task ran.
     pub(super) was_full: bool,
-    /// True if the task has exceeded no limit on its memory, processes or standard output.
-    pub(super) kept_limits: bool,
+    /// False if a limit or a full disk may have damaged the task's files.
+    pub(super) has_whole_files: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +75,10 @@ pub(super) struct Supervision<'a> {
     /// True if the disk has no room for more standard output.
     has_outgrown_disk: bool,
     was_full: bool,
+    /// True if the disk was full at the last look.
+    is_full: bool,
+    /// True if the task has filled the disk itself, so that its own writes have failed.
+    has_filled_disk: bool,
     /// True if a failed read keeps the attempt from counting, however it ends.
     is_doomed: bool,
 }
@@ -101,6 +105,8 @@ impl<'a> Supervision<'a> {
             hit_process_limit: false,
             has_outgrown_disk: false,
             was_full: false,
+            is_full: false,
+            has_filled_disk: false,
             is_doomed: false,
         }
     }
@@ -155,14 +161,14 @@ impl<'a> Supervision<'a> {
                     let cpu = Duration::from_micros(cpu_us);
                     let end = self.end(exit_code);
                     let was_full = self.was_full || self.has_outgrown_disk;
-                    let kept_limits = self.excess().is_none();
+                    let has_whole_files = self.has_whole_files();
                     return Ok(Ended {
                         end,
                         cpu,
                         peak_memory_bytes,
                         left_no_processes,
                         was_full,
-                        kept_limits,
+                        has_whole_files,
                     });
                 }
                 None => {
@@ -173,9 +179,8 @@ impl<'a> Supervision<'a> {
                     if let Some(saver) = &mut saver {
                         saver.attend(self.cancel, || {
                             self.measure(None);
-                            self.excess().is_none()
-                                && !disk_space::is_full(folder.path())
-                                && reads() == Reads::Complete
+                            self.look_at_disk(folder);
+                            self.has_whole_files() && reads() == Reads::Complete
                         });
                     }
                     self.is_doomed = reads() == Reads::Interrupted;
@@ -218,12 +223,28 @@ impl<'a> Supervision<'a> {
         }
         self.measure(Some(self.running.helper_pid()));
         self.has_outgrown_disk |= disk_space::is_outgrown_by(&folder.stdout());
-        self.was_full |= disk_space::is_full(folder.path());
+        self.look_at_disk(folder);
         if self.running.resume_helper() {
             Ok(())
         } else {
             self.kill_helper("is stopped again and again")
         }
+    }
+
+    fn look_at_disk(&mut self, folder: &TaskFolder) {
+        let is_full = disk_space::is_full(folder.path());
+        if is_full && !self.is_full && folder.has_checkpoints {
+            self.has_filled_disk |=
+                disk_space::are_being_written([folder.path(), folder.temporary()])
+                    && folder.examine_disk(self.task, true, None) == Disk::FilledByTask;
+        }
+        self.is_full = is_full;
+        self.was_full |= is_full;
+    }
+
+    /// Returns false if a limit or a full disk may have damaged the task's files.
+    fn has_whole_files(&self) -> bool {
+        self.excess().is_none() && !self.is_full && !self.has_filled_disk
     }
 
     /// Returns the limit that the task has exceeded, other than its time.

@@ -241,7 +241,7 @@ impl Server {
         self.tell(News::Stored(approval));
         if answer.recv() != Ok(true) {
             return Err(io::Error::other(
-                "the task has reached a limit or could not read an input, or the disk is full",
+                "the task has reached a limit, met a full disk, or could not read an input",
             ));
         }
         let tree_uuid = tree.to_wire();
