@@ -465,10 +465,17 @@ def _hashed(path: str, version: object) -> str:
     return digest.hexdigest()
 
 
+# Stored results must outlive an upgrade of Remuda. The other is a hook that setuptools loads into
+# every interpreter.
+_NOT_COMPARED = ("remuda", "_distutils_hack")
+
+
 def _versions() -> dict[str, str]:
     """Returns the version of each imported package that is installed."""
     found = {}
     for name in [it for it in list(sys.modules) if "." not in it and not _modules.is_carried(it)]:
+        if name in _NOT_COMPARED:
+            continue
         own = _modules.attributes(sys.modules.get(name))
         path = own.get("__file__")
         if isinstance(path, str) and any(map(_modules.is_site, path.split(os.sep))):
