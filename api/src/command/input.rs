@@ -165,7 +165,6 @@ impl Input {
                     Root::Name(name) => (InputFrom::Name { name: name.clone(), path }, entry),
                     Root::File(file) => (InputFrom::File { file: *file, path }, entry),
                     Root::Job(job) => {
-                        source.refuse_attempt()?;
                         return results(name.clone(), job, text(source.path.clone())?);
                     }
                 }
@@ -268,6 +267,7 @@ fn check_task(job: &str, path: &str) -> Result<()> {
     if task.is_empty() || task.contains('{') || task.parse::<u64>().is_ok() {
         return Ok(());
     }
+    Source { root: Root::Job(job.into()), path: path.into() }.refuse_attempt()?;
     Err(Error::invalid(format!("the input \"job:{job}/{path}\" names no task")).with_hint(format!(
         "write job:{job} for all tasks, or job:{job}/{{task}}/{path} for the task of the same index"
     )))
