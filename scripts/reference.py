@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import os
 import re
 import subprocess
 import sys
@@ -44,8 +45,15 @@ def code(word: object) -> str:
 
 
 def help_of(*command: str) -> str:
+    # The pages must not depend on the caller's terminal.
+    env = {**os.environ, "COLUMNS": "100"}
     done = subprocess.run(
-        ["remuda", *command, "--help"], capture_output=True, text=True, timeout=30
+        ["remuda", *command, "--help"],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        env=env,
+        timeout=30,
     )
     return re.sub(r"(?m) +$", "", done.stdout).strip()
 
