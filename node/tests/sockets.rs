@@ -373,7 +373,7 @@ fn malformed_frames_get_typed_errors_and_do_not_affect_other_peers() {
     let mut truncated = question(1);
     truncated[25..33].copy_from_slice(&5_000u64.to_le_bytes());
     let mut unknown = question(1);
-    unknown[0] = 0xee;
+    unknown[0] = 0xff;
     let mut too_large = question(1);
     too_large[25..33].copy_from_slice(&u64::MAX.to_le_bytes());
     for (frame, code) in [

@@ -123,7 +123,7 @@ def test_a_disk_that_others_fill_fails_no_call(client, small_disk, start_worker,
     with pytest.raises(OSError, match="No space"):
         (small_disk / "filler").write_bytes(bytes(200 << 20))
     (tmp_path / "go").touch()
-    wait_until(lambda: client._connection.jobs.trouble(str(job.id)))
+    wait_until(lambda: client._connection().jobs.trouble(str(job.id)))
     (small_disk / "filler").unlink()
     assert list(job) == [2_000_000]
 

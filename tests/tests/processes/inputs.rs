@@ -371,14 +371,13 @@ fn killing_a_worker_during_a_fetch_retries_the_task_and_cleans_up() {
 }
 
 #[test]
-fn a_task_that_cannot_read_a_mounted_input_is_retried() {
+fn a_task_that_cannot_read_a_mounted_input_waits() {
     if !has(Need::Fuse) {
         return;
     }
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     // The task uses a direct read so that it reads only once. EROFS does not support direct reads.
     let fixture = Fixture::start(&[&shape[..], &["--inputs", "plain"]].concat());
-    fixture.cluster.allow_warning("inputs could not be read while a task ran");
     fixture.cluster.allow_warning("a block cannot be read");
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     let mut description = shell(
@@ -393,16 +392,16 @@ fn a_task_that_cannot_read_a_mounted_input_is_retried() {
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
     let job = fixture.submit(description, 1, b"");
     until("the task", LONG, || (fixture.reported("begun") == "begun\n").then_some(()));
-    // A storage timeout causes an I/O error, which does not count against the task.
+
     kill_process(storage, Signal::STOP).unwrap();
     std::fs::write(fixture.reported.join("go"), "").unwrap();
-    // The kernel would try a cached read twice, and each try takes half a minute.
-    until("a lost attempt", Duration::from_secs(120), || {
-        let status = fixture.client.status(JobSelector::Id(job)).unwrap();
-        (status.lost_attempts > 0).then_some(())
+    until("a failed try", Duration::from_secs(120), || {
+        fixture.cluster.log("worker-1").contains("a block cannot be read").then_some(())
     });
     kill_process(storage, Signal::CONT).unwrap();
     assert_eq!(fixture.wait(job), JobState::Done, "{}", fixture.complaints(job));
+    assert_eq!(fixture.reported("begun"), "begun\n");
+    assert_eq!(std::fs::read(fixture.reported.join("head")).unwrap(), large[..4096]);
 }
 
 /// A worker that is started separately from the local cluster, as an operator would start it.

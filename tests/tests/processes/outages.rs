@@ -44,8 +44,7 @@ fn outputs_and_reads_wait_for_storage_that_is_away_and_a_failed_save_fails_no_ta
     lab.site.await_ok("remuda explain one | grep 'outputs wait on .* for storage'");
     lab.site
         .await_ok("remuda health 2>&1 | grep 'wait for storage'; test $(grep -c saver runs) -gt 1");
-    // The kernel asks a second time by itself, so only a third try shows the read's patience.
-    lab.site.await_ok("test $(grep -c 'a block cannot be read' worker-1.log) -ge 2");
+    lab.site.await_log("worker-1", "a block cannot be read");
     lab.site.restart("storage-1");
     lab.site.ok("for job in one many reader saver; do remuda wait $job; done; remuda check");
     lab.site.ok("remuda cat job:one/0/file | cmp - <(seq 200000); remuda cat job:many/0/70 | cmp - <(seq 70 20000)");
@@ -58,8 +57,8 @@ fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
         return;
     }
     let lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
-    lab.shrink_disks(5 << 20);
-    for (name, size) in [("large", "24M"), ("small", "7M"), ("needless", "24M"), ("useless", "7M")]
+    lab.shrink_disks(15 << 19);
+    for (name, size) in [("large", "24M"), ("small", "8M"), ("needless", "24M"), ("useless", "8M")]
     {
         submit_gated(
             &lab,
@@ -85,7 +84,7 @@ fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
     );
     lab.site.await_ok("remuda health");
     lab.site.prints("cat runs", "large\nsmall\nneedless\nuseless\n");
-    assert!(lab.used_bytes() < 36 << 20, "the cancelled outputs have gone");
+    assert!(lab.used_bytes() < 37 << 20, "the cancelled outputs have gone");
 }
 
 #[test]

@@ -453,7 +453,7 @@ fn a_peer_that_does_not_know_its_cluster_is_accepted() {
 #[test]
 fn each_malformed_record_gets_its_error_code_and_is_counted() {
     let mut unknown = record(1);
-    unknown[0] = 0xee;
+    unknown[0] = 0xff;
     let mut header_length = record(1);
     header_length[17..25].copy_from_slice(&40u64.to_le_bytes());
     let mut too_long = record(1);
@@ -464,7 +464,7 @@ fn each_malformed_record_gets_its_error_code_and_is_counted() {
     role[size_of::<proto::record::GenericMessage>() + 32 + 4] = 200;
     let expected = [
         (vec![1, 2, 3], ErrorCode::Malformed, 0),
-        (unknown, ErrorCode::UnknownType, 0xee),
+        (unknown, ErrorCode::UnknownType, 0xff),
         (header_length, ErrorCode::Malformed, JobQuery::TYPE),
         (too_long, ErrorCode::TooLarge, JobQuery::TYPE),
         (body, ErrorCode::Malformed, JobQuery::TYPE),
@@ -494,7 +494,7 @@ fn records_after_an_unknown_one_are_read_and_error_replies_are_bounded() {
     pair.server_receives(&hello(1, 5, 1, Role::Worker));
     pair.errors_of_server();
     let mut unknown = stamped(1, 5, 2);
-    unknown[0] = 0xee;
+    unknown[0] = 0xff;
     let mut frame = unknown.clone();
     frame.extend(stamped(1, 5, 3));
     pair.server_receives(&frame);

@@ -139,6 +139,8 @@ fn streams_are_bounded_and_waiting_for_storage_can_be_cancelled() {
     cancel.cancel();
     let end = thread.join().unwrap();
     assert_eq!((end.state, end.cause), (TaskState::Lost, Cause::Cancelled));
+    // The folder of a cancelled attempt is put away after its slot is free.
+    line_of(&fixture.kept(0).join("stderr"));
     let stdout = fs::read(fixture.kept(0).join("stdout")).unwrap();
     assert!(stdout.starts_with(&[0; 4096]) && stdout.ends_with(&[0; 4096]));
     let space = fs::metadata(fixture.kept(0).join("stdout")).unwrap();
