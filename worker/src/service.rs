@@ -484,7 +484,8 @@ impl Service {
     }
 
     fn publish(&mut self, faults: Vec<String>) -> String {
-        let (inputs, now) = (self.inputs.status(), self.daemon.clock.now());
+        let inputs = self.inputs.status();
+        let now = self.daemon.clock.now();
         self.record_contact();
         let status = WorkerStatus {
             slots: self.slot_count.into(),

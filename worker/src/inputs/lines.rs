@@ -7,8 +7,7 @@ use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
+use std::task::{Context, Poll};
 use std::time::Duration as StdDuration;
 
 use client::{Client, ClientError, PendingResult};
@@ -19,6 +18,7 @@ use proto::status::Cause;
 
 use super::error::{InputError, missing};
 use crate::runtime::Cancel;
+use crate::unpark::thread_waker;
 
 /// The maximum length of a line: the longest argument plus a line feed.
 const LINE_BYTES: u64 = proto::limits::ARGUMENT_BYTES as u64 + 1;
@@ -232,17 +232,9 @@ fn blocks_of(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
     })
 }
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
 /// Blocks the slot's thread until `begun` finishes. Returns `None` if the task is cancelled first.
 fn wait<T>(mut begun: PendingResult<T>, cancel: &Cancel) -> Option<Result<T, ClientError>> {
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let waker = thread_waker();
     let mut context = Context::from_waker(&waker);
     loop {
         match Pin::new(&mut begun).poll(&mut context) {

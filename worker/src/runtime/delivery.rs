@@ -10,8 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker, ready};
-use std::thread::Thread;
+use std::task::{Context, Poll, Waker, ready};
 
 use client::logic::files::FilePlan;
 use client::logic::transfer::{PutReport, TransferError};
@@ -25,6 +24,7 @@ use super::listing::{open_inside, shown};
 use super::storage_view::StorageView;
 use crate::logic::AttemptId;
 use crate::logic::patience::{Obstacle, Patience};
+use crate::unpark::thread_waker;
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
 const UNDER_WAY: usize = 64;
@@ -322,7 +322,7 @@ impl Delivery {
     /// Waits until at most `left` uploads are under way.
     fn await_uploads(&mut self, left: usize, cancel: &Cancel) -> Result<(), OutputError> {
         // Both the client and a cancellation wake a parked thread.
-        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        let waker = thread_waker();
         while self.poll_uploads(left, &waker).is_pending() {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
@@ -358,13 +358,5 @@ impl Drop for Delivery {
         if self.has_waited {
             self.storage.waits().remove(&self.attempt);
         }
-    }
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
     }
 }

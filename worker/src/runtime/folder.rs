@@ -19,7 +19,6 @@ use super::removal::{PRIVATE, remove_folder};
 use super::streams::{MASKED, Stream};
 use super::task::Task;
 use crate::disk_space::{DiskUse, FoundCache};
-use crate::logic::AttemptId;
 use crate::logic::verdict::Disk;
 use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
@@ -332,8 +331,7 @@ impl TaskFolder {
 
 /// Returns the path of a task's folder below `tasks`.
 fn path_of(tasks: &Path, task: &Task<'_>) -> PathBuf {
-    let (job, attempt) = (task.spec.job, task.attempt);
-    tasks.join(name_of(&AttemptId { job, task: task.index, attempt }))
+    tasks.join(name_of(&task.id()))
 }
 
 #[cfg(test)]
@@ -341,6 +339,7 @@ mod tests {
     use proto::ids::JobId;
 
     use super::*;
+    use crate::logic::AttemptId;
     use crate::runtime::folder_names::task_of;
     use crate::runtime::removal::open_folder;
     use proto::ids::TaskIndex;
