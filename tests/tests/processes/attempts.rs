@@ -5,11 +5,10 @@ use crate::cluster::Cluster;
 #[test]
 fn a_cancelled_attempt_keeps_its_outputs_under_its_own_address() {
     let cluster = Cluster::small();
-    cluster.allow_warning("they stay until the next round agrees");
     let script = "remuda submit --name md --output traj --env HERE=$PWD -- sh -c 'seq 300000 >traj; echo a >$REMUDA_OUTPUTS/small
           head -c 20M /dev/zero; touch $HERE/started; sleep 100'
         until test -e started; do sleep 0.1; done; remuda cancel md
-        until remuda ls job:md/0@1; do sleep 0.2; done; remuda ring sweep --wait
+        until remuda ls job:md/0@1; do sleep 0.2; done; remuda ring sweep --wait; remuda ring sweep --wait
         remuda get job:md/0@1 kept; seq 300000 | cmp - kept/traj";
     cluster.shell(script).ok();
     cluster.prints("remuda cat job:md/0@last/small; wc -c <kept/stdout", "a\n20971520\n");
