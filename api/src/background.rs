@@ -2,12 +2,11 @@
 
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use node::clock::Clock;
+use node::unpark::thread_waker;
 
 use crate::error::{Error, Result};
 
@@ -23,17 +22,10 @@ pub(crate) async fn unblock<T: Send + 'static>(
 
 /// Blocks this thread until a future is ready, or until `longest` has passed.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>, longest: Duration) -> Option<T> {
-    struct Unpark(Thread);
-
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-
     // Inside a runtime, tokio would otherwise make the future yield to a scheduler that is blocked.
     let mut future = pin!(tokio::task::coop::unconstrained(future));
-    let (waker, clock) = (Waker::from(Arc::new(Unpark(std::thread::current()))), Clock::start());
+    let waker = thread_waker();
+    let clock = Clock::start();
     loop {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Some(value);

@@ -6,11 +6,11 @@ mod install;
 mod joining;
 mod moving;
 
-use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use client::credentials::resolve;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
+use node::descriptors::path_of;
 use node::logic::network::Dismissal;
 use node::stop::Stop;
 use remuda::flags::ClusterArgs;
@@ -89,7 +89,7 @@ fn serve<C: DeserializeOwned + Serialize>(
     let copy = flags.config.as_deref().filter(|it| it.exists() && !it.is_file() && !it.is_dir());
     let copy = copy.map(|pipe| crate::child::input(&std::fs::read(pipe)?));
     let copy = copy.transpose().context(|| "read the configuration".into())?;
-    let copied = copy.as_ref().map(|it| PathBuf::from(format!("/proc/self/fd/{}", it.as_raw_fd())));
+    let copied = copy.as_ref().map(path_of);
     let file = copied.as_deref().or(flags.config.as_deref());
     let (loaded, entrance): (Loaded<C>, _) = with_retries(flags, || settings(flags, file, node))?;
     if flags.show_config {

@@ -3,11 +3,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use node::descriptors::path_of;
 use rustix::fd::AsFd;
 use rustix::fs::CWD;
 use rustix::mount::{
@@ -40,7 +40,7 @@ impl Overlay {
             let folder = open_folder(folder)?;
             // Pass a descriptor's path: options have a length limit and escapes, which real paths
             // could violate.
-            let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
+            let path = path_of(&folder);
             fsconfig_set_string(context.as_fd(), option, path)?;
             open.push(folder);
         }

@@ -1,6 +1,8 @@
 //! Raises a daemon's limit on open file descriptors and remembers the original limit for child
-//! processes.
+//! processes. Also gives descriptors a path.
 
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use rustix::io;
@@ -9,6 +11,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The cap on the raised limit, more than any daemon needs. Some systems allow a thousand times as
 /// many, and programs that iterate over all possible descriptors then take seconds.
 const MOST: u64 = 1 << 20;
+
+/// Returns a path to an open file, whose own path may lead elsewhere by now.
+pub fn path_of(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
 
 /// The soft limit that this process was started with.
 static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();

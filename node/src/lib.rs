@@ -36,4 +36,5 @@ pub mod status;
 pub mod stop;
 pub mod text;
 pub mod units;
+pub mod unpark;
 pub mod waker;

@@ -4,10 +4,10 @@
 //! two words or the reason of a failure. `python/remuda/_checkpoint.py` does the same.
 
 use std::io::{self, Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use node::descriptors::path_of;
 use rustix::fs::{Mode, OFlags};
 
 /// The variable with the path of the socket. It is empty under `remuda debug`, which saves nothing.
@@ -44,6 +44,6 @@ pub(crate) fn by_short_path<T>(
 ) -> io::Result<T> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let folder = rustix::fs::open(socket.parent().unwrap_or(socket), flags, Mode::empty())?;
-    let short = format!("/proc/self/fd/{}", folder.as_raw_fd());
-    open(&Path::new(&short).join(socket.file_name().unwrap_or_default()))
+    let short = path_of(&folder);
+    open(&short.join(socket.file_name().unwrap_or_default()))
 }

@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use mount::CacheAccess;
-use node::clock::time_of_day;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
+use proto::time::Duration;
 
 use crate::logic::verdict::Disk;
 
@@ -34,9 +34,6 @@ const NOTHING_FILES: u64 = 16;
 
 /// A task that takes this many times the size of the cache would not have been saved by its room.
 const CACHE_FACTOR: u64 = 16;
-
-/// A task that has filled the disk has written within so many seconds before that is noticed.
-const RECENT_S: u64 = 2;
 
 /// The maximum number of entries visited to measure a folder.
 const ENTRIES: usize = 100_000;
@@ -73,6 +70,11 @@ pub(crate) fn is_short(folder: &Path, was_short: bool) -> bool {
 /// Returns true if the disk of `folder` has almost no free space.
 pub(crate) fn is_full(folder: &Path) -> bool {
     FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
+}
+
+/// Returns 0 if the free space is unknown.
+pub(crate) fn free_bytes(folder: &Path) -> u64 {
+    FreeSpace::on_disk_of(folder).map_or(0, |left| left.bytes)
 }
 
 /// Returns true if a cache of this size leaves tasks too little of its disk.
@@ -150,7 +152,7 @@ impl DiskUse<'_> {
     fn is_too_small(&self) -> bool {
         let lacks_bytes =
             FreeSpace::on_disk_of(self.all).is_some_and(|left| left.bytes < NOTHING_BYTES);
-        let own_bytes = || self.own.into_iter().map(blocks_in).sum::<u64>() * 512;
+        let own_bytes = || Usage::of(self.own).bytes;
         lacks_bytes && !self.writes_elsewhere && own_bytes() < FEW_BYTES / 2
     }
 }
@@ -159,32 +161,42 @@ impl DiskUse<'_> {
 /// far more than the `cached_bytes` that it could have had too.
 fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
     let others = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
-    let others = others.filter(|path| !own.contains(&&**path)).map(|path| blocks_in(&path));
-    let others = others.fold(0, u64::saturating_add).max(cached_bytes / 512 * CACHE_FACTOR);
-    own.into_iter().map(blocks_in).sum::<u64>() >= others
+    let others =
+        others.filter(|path| !own.contains(&&**path)).map(|path| Usage::of([&*path]).bytes);
+    let others = others.fold(0, u64::saturating_add).max(cached_bytes * CACHE_FACTOR);
+    Usage::of(own).bytes >= others
 }
 
-/// Returns true if something below these folders has changed within the last seconds.
-pub(crate) fn are_being_written(folders: [&Path; 2]) -> bool {
-    let since = (time_of_day().as_micros() / 1_000_000).saturating_sub(RECENT_S);
-    let mut newest = 0;
-    for folder in folders {
-        visit_below(folder, |entry| newest = newest.max(entry.ctime()));
+/// What some folders hold.
+#[derive(Default)]
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
+    /// The time of day of the last write.
+    pub(crate) last_change: Duration,
+}
+
+impl Usage {
+    pub(crate) fn of<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Usage {
+        let mut usage = Usage::default();
+        for folder in folders {
+            visit(folder, |entry| {
+                // Some file systems cut off the fraction of a second.
+                let nanos = if entry.ctime_nsec() == 0 { 999_999_999 } else { entry.ctime_nsec() };
+                let micros = entry.ctime() * 1_000_000 + nanos / 1_000;
+                usage.last_change = usage.last_change.max(Duration(micros.cast_unsigned()));
+                usage.bytes = usage.bytes.saturating_add(entry.blocks() * 512);
+            });
+        }
+        usage
     }
-    newest >= since.cast_signed()
 }
 
-fn blocks_in(folder: &Path) -> u64 {
-    let mut blocks = 0u64;
-    visit_below(folder, |entry| blocks = blocks.saturating_add(entry.blocks()));
-    blocks
-}
-
-/// Visits the first [`ENTRIES`] entries below a folder. Does not follow links.
-fn visit_below(folder: &Path, mut visit: impl FnMut(&fs::Metadata)) {
+/// Visits a folder and the first [`ENTRIES`] entries below it. Does not follow links.
+fn visit(folder: &Path, mut visit: impl FnMut(&fs::Metadata)) {
     let mut folders = vec![folder.to_owned()];
     let mut count = 0;
-    let device = fs::metadata(folder).map(|it| it.dev()).ok();
+    let Ok(top) = fs::metadata(folder) else { return };
+    visit(&top);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             count += 1;
@@ -194,7 +206,7 @@ fn visit_below(folder: &Path, mut visit: impl FnMut(&fs::Metadata)) {
             let Ok(metadata) = entry.metadata() else { continue };
             visit(&metadata);
             // Skip overlays of inputs, which are on another device.
-            if metadata.is_dir() && Some(metadata.dev()) == device {
+            if metadata.is_dir() && metadata.dev() == top.dev() {
                 folders.push(entry.path());
             }
         }

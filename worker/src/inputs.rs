@@ -45,12 +45,13 @@ use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::time::{Duration, Instant};
 
-pub(crate) use self::error::{InputError, is_link, missing};
+pub(crate) use self::error::{InputError, is_link, is_outage, missing};
 use self::fetch::{Fetch, PASSABLE};
 pub(crate) use self::lines::LineReader;
 use self::lines::POLL_INTERVAL;
 pub use self::mounted::clean;
 use self::mounted::{Mounted, SHOWN};
+pub(crate) use self::results::TaskResults;
 pub(crate) use self::shown::Shown;
 pub(crate) use self::view::JobInputs;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
@@ -631,7 +632,7 @@ impl Drop for FetchGuard {
                 let known = match why {
                     InputError::Job(..) => MISSING_KNOWN,
                     InputError::Trouble(_) => TROUBLE_KNOWN,
-                    InputError::Cancelled => Duration::ZERO,
+                    InputError::Outage(_) | InputError::Cancelled => Duration::ZERO,
                 };
                 Phase::Missing { why, until: self.shared.clock.now() + known }
             }

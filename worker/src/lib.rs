@@ -35,6 +35,5 @@ mod service;
 pub mod slots;
 pub mod spawn;
 pub mod stand_ins;
-mod unpark;
 
 pub use service::{FolderLifetime, WorkerError, remove_data, run, run_as};

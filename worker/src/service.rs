@@ -41,7 +41,7 @@ use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::machine::Meter;
 use crate::running::Running;
-use crate::runtime::{RuntimeContext, Uploads, task_of};
+use crate::runtime::{CutOffWatch, RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, program_copy};
@@ -200,7 +200,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         leaves_at,
         idle_timeout: node::units::duration(&worker.idle_timeout).ok(),
         last_busy: (status_due, 0),
-        had_balancer_at: status_due,
+        started: status_due,
+        cut_off: CutOffWatch::default(),
     };
     if let Some(left) = left {
         tracing::info!(%left, slot_count, "the worker leaves before its time ends");
@@ -311,8 +312,8 @@ struct Service {
     idle_timeout: Option<Duration>,
     /// The last time that the worker was seen busy, and the number of ended tasks at that time.
     last_busy: (Instant, u64),
-    /// The last time that the worker was seen with a balancer, or else its start.
-    had_balancer_at: Instant,
+    started: Instant,
+    cut_off: CutOffWatch,
 }
 
 impl Service {
@@ -469,6 +470,14 @@ impl Service {
         let waits = self.context.storage.waits().clone();
         let stamps = self.context.uploads.stamps();
         self.logic.handle(now, Event::Deliveries { waits, stamps }, effects);
+        if self.logic.segment_trouble().is_none() {
+            self.cut_off = CutOffWatch::default();
+        } else if self.cut_off.gives_up(now, &self.context.storage) {
+            tracing::warn!(
+                "this worker alone cannot reach storage: its finished tasks run elsewhere"
+            );
+            self.logic.handle(now, Event::CutOff, effects);
+        }
         if let Some(why) = self.logic.storage_trouble() {
             faults.push(format!("outputs of finished tasks wait for storage: {why}"));
         }
@@ -476,10 +485,9 @@ impl Service {
         self.logic.handle(now, Event::Published(status), effects);
     }
 
-    fn record_contact(&mut self) {
+    fn record_contact(&self) {
         if self.logic.has_balancer() {
-            self.had_balancer_at = self.daemon.clock.now();
-            self.context.contact.record(self.had_balancer_at);
+            self.context.contact.record(self.daemon.clock.now());
         }
     }
 
@@ -501,7 +509,7 @@ impl Service {
             resources: Some(self.logic.resources()),
             memory_limits: self.memory_limits.to_owned(),
             drained: self.logic.is_drained(),
-            cut_off: self.had_balancer_at + CUT_OFF_AFTER < now,
+            cut_off: self.context.contact.last().unwrap_or(self.started) + CUT_OFF_AFTER < now,
             explanation: self.logic.explain(),
             machine: self.meter.read(now),
             version: Some(env!("CARGO_PKG_VERSION").into()),

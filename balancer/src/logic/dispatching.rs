@@ -260,7 +260,8 @@ impl Balancer {
         let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
         let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
         // The mark of a possible overlap holds for a whole run.
-        let longest_run = if job.may_overlap.is_empty() { u64::MAX } else { 1 };
+        let has_marked = job.may_overlap.iter().any(|tasks| !job.waiting.within(&tasks).is_empty());
+        let longest_run = if has_marked { 1 } else { u64::MAX };
         let shunned = Some(dispatch.worker).filter(|worker| {
             job.trials.failed_on.contains_key(worker)
                 && self.has_other_taker(now, job, *worker, &self.avoided(now, job, size))

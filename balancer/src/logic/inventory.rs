@@ -240,9 +240,13 @@ impl Balancer {
                 others.extend(rest.twins.iter().map(|tasks| run_of(job, tasks, attempt)));
             }
             // Do not kill ended tasks: the masters decide which outcome came first. But if the
-            // job has ended, the worker may drop outputs that find no room on storage.
-            let is_needless = stage == DispatchState::Busy || self.tasks.job(job).is_none();
-            if may_order && is_needless && orders.len() < ORDERS {
+            // job has ended or they are cancelled, the worker may drop outputs that wait for storage.
+            if stage != DispatchState::Busy
+                && let Some(job) = self.tasks.job(job)
+            {
+                superseded = job.cancelled.within(&tasks);
+            }
+            if may_order && orders.len() < ORDERS {
                 orders.extend(superseded.iter().map(|piece| TaskRun {
                     state: Order::Kill.to_wire(),
                     ..run_of(job, piece, run.attempt)

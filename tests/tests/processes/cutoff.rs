@@ -151,6 +151,26 @@ fn many_readers_of_one_file_on_slow_links_get_it_about_once() {
 }
 
 #[test]
+fn another_worker_does_the_task_of_one_that_alone_is_cut_off_from_storage() {
+    let Some(mut islands) = NamespacedCluster::start("") else { return };
+    islands.kill("worker-2");
+    islands.network.cut("worker-1", &islands.all(&["storage"]));
+    // The first output is packed into a segment, and the second is a file of its own.
+    let jobs = ["10", "100000"].map(|count| {
+        let mark = islands.place().join(count);
+        let script = format!("seq {count}; touch {}", mark.display());
+        let job = islands.run(&["submit", "--", "sh", "-c", &script]).ok();
+        until("the first attempt", LONG, || mark.exists().then_some(()));
+        (job, count)
+    });
+    islands.begin("worker-2");
+    for (job, count) in jobs {
+        islands.run(&["wait", "--timeout", "200s", job.trim()]).ok();
+        assert_eq!(islands.run(&["logs", job.trim(), "--stdout"]).ok().lines().last(), Some(count));
+    }
+}
+
+#[test]
 fn slow_and_lossy_links_lose_nothing() {
     let Some(islands) = NamespacedCluster::start("") else { return };
     islands.network.lose(2);

@@ -1,14 +1,16 @@
 //! Tests that scripts can do with `job:` inputs and their streams what they could in release 0.3.0.
 
 use cluster_tests::needs::{Need, has};
+use rustix::process::Signal;
 
 use crate::cluster::Cluster;
+use crate::lab::{Equipment, Lab};
 
 fn with_results() -> Cluster {
     let cluster = Cluster::small();
     let script =
         "submit --name made --array 0-1 -- sh -c 'cd $REMUDA_OUTPUTS; mkdir small; echo a >small/a
-        seq 200000 >data; seq 100000 | gzip >packed.gz'";
+        seq 400000 >data; seq 100000 | gzip >packed.gz'";
     cluster.shell(script).ok();
     cluster
 }
@@ -29,7 +31,7 @@ fn a_task_of_root_changes_its_job_inputs_privately() {
     for input in ["job:made/0/data", "job:made/{task}/data"] {
         cluster.prints(
             &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'echo >>$REMUDA_INPUTS/p; wc -l <$REMUDA_INPUTS/p'"),
-            "200001\n200001\n",
+            "400001\n400001\n",
         );
     }
     cluster.prints("grep -c \"$PWD/.*/tasks/\" /proc/mounts || true", "0\n");
@@ -49,6 +51,48 @@ fn find_and_tar_see_the_files_of_input_folders() {
                     cd $REMUDA_INPUTS; find local p -type f -name a; tar -c p | tar -t | grep /a$' | sed s,small/,,
                     remuda cat job:last/0/a"),
                 "local/a\np/a\np/a\nlocal/a\np/a\np/a\nb\n",
+            );
+        }
+    }
+}
+
+#[test]
+fn a_task_makes_hard_links_to_small_job_inputs() {
+    let cluster = with_results();
+    let steps = "ln -L $REMUDA_INPUTS/p x.gz; zcat <x.gz | wc -l";
+    for input in ["job:made/0/packed.gz", "job:made/{task}/packed.gz"] {
+        cluster.prints(
+            &format!("run --array 0-1 --input p={input} -- sh -ec '{steps}'"),
+            "100000\n100000\n",
+        );
+    }
+}
+
+#[test]
+fn job_inputs_are_folders_on_a_worker_that_is_not_root() {
+    if !has(Need::Root) || !has(Need::Fuse) {
+        return;
+    }
+    for way in ["mount", "materialise"] {
+        let mut lab = Lab::start(1, Equipment::default());
+        lab.site.stop("worker-1", Signal::TERM);
+        // In this namespace the worker has another user's ID, and keeps the right to mount.
+        lab.serve(
+            "worker-2",
+            &format!(
+                "REMUDA_WORKER_INPUTS={way} REMUDA_WORKER_MOUNT_WAY=plain \
+            unshare --map-user 1000 --map-group 1000 --mount --keep-caps"
+            ),
+        );
+        lab.site.ok("echo b >local
+            submit --name made --array 0-1 -- sh -c 'echo printed; seq 400000 >$REMUDA_OUTPUTS/data'");
+        for input in ["job:made", "job:made/0", "job:made/{task}"] {
+            lab.site.prints(
+                &format!("run --array 0-1 --input local --input in/p={input} -- sh -ec 'cd $REMUDA_INPUTS
+                    ln -s $PWD/local $(find $PWD/in/p -type f -name data | head -n 1) $REMUDA_OUTPUTS
+                    cat local $(find in/p -type f -name stdout) | uniq; test $(tar -c in/p | wc -c) -gt 2000000'
+                    remuda cat job:last/0/local; remuda cat job:last/0/data | wc -l"),
+                "b\nprinted\nb\nprinted\nb\n400000\n",
             );
         }
     }

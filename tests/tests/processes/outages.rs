@@ -64,7 +64,7 @@ fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
             &lab,
             name,
             "",
-            &format!("head -c {size} /dev/urandom | tee $HERE/{name} >out"),
+            &format!("head -c {size} /dev/urandom | tee $HERE/{name} >out; echo printed"),
         );
     }
     lab.site.ok("touch go");
@@ -73,6 +73,7 @@ fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
     );
     lab.site.await_ok("timeout 8 remuda wait large 2>&1 | grep 'wait for storage.*no room'");
     lab.site.ok("remuda cancel needless; remuda cancel useless; remuda ring sweep --wait");
+    lab.site.await_ok("for job in needless useless; do remuda cat job:$job/0@1/stdout | grep printed; remuda cat job:$job/0@1/stderr | grep 'not kept'; done");
     assert!(lab.used_bytes() < 1 << 20, "{}", lab.used_bytes());
     lab.site.prints(
         "run -- sh -c 'head -c 40M /dev/zero >$REMUDA_OUTPUTS/one-block; echo fits'",
@@ -110,6 +111,50 @@ fn a_disk_that_others_fill_fails_no_task_and_prevents_no_later_save() {
     std::fs::remove_file(filler).unwrap();
     lab.site.ok("touch room; remuda wait sleeper; remuda wait writer");
     lab.site.prints("grep -c sleeper runs; remuda logs sleeper 2>&1", "1\n");
+}
+
+#[test]
+fn a_task_that_has_written_to_a_disk_that_others_filled_goes_back_to_its_last_save() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut lab = start(Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    let disk = SmallDisk::mount(lab.site.home.place().join("worker-2"), "100m");
+    lab.serve("worker-2", "");
+    lab.site.ok("remuda submit --name careless --checkpoint 0 --env HERE=$PWD -- sh -c '
+        await() { until test -e $HERE/$1; do sleep 0.1; done; }
+        test -e state || { echo first >state; echo began; remuda checkpoint; touch $HERE/saved; }
+        await full; seq 100000 >>state; touch $HERE/written
+        await room; remuda checkpoint; wc -l <state'");
+    lab.site.await_ok("test -e saved");
+    let filler = disk.fill();
+    lab.site.ok("touch full");
+    lab.site.await_ok("test -e written");
+    lab.site.await_log("worker-2", "no tasks are begun until there is room");
+    std::fs::remove_file(filler).unwrap();
+    lab.site.prints(
+        "touch room; remuda wait careless >&2; remuda logs careless --stdout",
+        "began\n100001\n",
+    );
+}
+
+#[test]
+fn tasks_wait_for_storage_before_their_start_without_losing_an_attempt() {
+    let mut lab = start(Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.ok("mkdir in; seq 50000 >in/0; echo 50000 >list
+        remuda submit --name shared --input f=in/0 -- sh -c 'wc -l <$REMUDA_INPUTS/f'
+        remuda put in in; remuda submit --name own --input f=name:in/{index} -- sh -c 'wc -l <$REMUDA_INPUTS/f'
+        remuda submit --name line --each-line list -- echo {line}");
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.serve("worker-2", "REMUDA_WORKER_SLOTS=3 REMUDA_WORKER_INPUTS=materialise");
+    lab.site.await_ok("test $(grep -c 'a task waits for storage' worker-2.log) -ge 3");
+    lab.site.restart("storage-1");
+    for job in ["shared", "own", "line"] {
+        lab.site.prints(&format!("remuda wait {job} >&2; remuda logs {job}"), "50000\n");
+        assert_eq!(lab.site.home.run(&["status", job, "--json"]).json()["lost_attempts"], 0);
+    }
 }
 
 #[test]

@@ -11,10 +11,22 @@ use proto::status::{Cause, ErrorCode};
 pub(crate) enum InputError {
     /// The job is at fault and would fail on any worker. Carries a message for the user.
     Job(Cause, String),
+    /// Storage or the masters do not answer.
+    Outage(String),
     /// Storage or this machine failed. Another attempt may succeed.
     Trouble(String),
     /// The task was cancelled.
     Cancelled,
+}
+
+impl InputError {
+    /// Classifies an error of a path that may lie in the mount, which reports an outage as `EIO`.
+    pub(crate) fn of_path(error: &std::io::Error, text: String) -> InputError {
+        match error.raw_os_error() {
+            Some(libc::EIO) => InputError::Outage(text),
+            _ => InputError::Trouble(text),
+        }
+    }
 }
 
 /// Returns the error for a per-task entry that does not exist in its tree.
@@ -39,8 +51,24 @@ pub(crate) fn missing(whose: &str, error: &ClientError) -> InputError {
     let text = format!("{whose} cannot be fetched: {}", node::log::chain(error));
     if is_final(error) {
         InputError::Job(Cause::InputFailed, text)
+    } else if is_outage(error) {
+        InputError::Outage(text)
     } else {
         InputError::Trouble(text)
+    }
+}
+
+/// Returns true if storage or the masters have not answered.
+pub(crate) fn is_outage(error: &ClientError) -> bool {
+    match error {
+        ClientError::At { source, .. } => is_outage(source),
+        ClientError::Transfer(error) => {
+            matches!(error, TransferError::Unavailable { .. } | TransferError::TooMany)
+        }
+        ClientError::Call(_) => {
+            error.code().is_none_or(|code| code.is_retryable()) || error.is_lapsed()
+        }
+        _ => false,
     }
 }
 

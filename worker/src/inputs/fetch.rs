@@ -77,7 +77,7 @@ impl Fetch<'_> {
         let (mut results, parts) = JobOutputsInput::prepare(&spec, self, &mut dates)?;
         let (inputs, trees) = match self.show {
             Some(show) => self.shown(&spec, &mut results, show)?,
-            None => (self.materialised(&spec)?, Trees::Stored(self.client.clone())),
+            None => (self.materialised(&spec, &mut results)?, Trees::Stored(self.client.clone())),
         };
         let program = self.program(&spec)?;
         dates.backdate(&self.folder).map_err(|error| self.trouble(&error))?;
@@ -95,6 +95,9 @@ impl Fetch<'_> {
         results: &mut [JobOutputsInput],
         show: Show<'_>,
     ) -> Result<(PathBuf, Trees), InputError> {
+        if has_results_among_common(spec) {
+            results.iter_mut().for_each(|input| input.show_among(COMMON));
+        }
         let inputs = &Vec::from_iter(spec.data_inputs());
         let mut shown = NamedInputs::from_iter(results.iter().filter_map(|it| it.to_mount()));
         let has_own = !shown.is_empty() || spec.per_task_inputs().next().is_some();
@@ -128,8 +131,7 @@ impl Fetch<'_> {
             let folder = if input.entry.is_empty() { COMMON } else { TREES };
             shown.push((within(folder, input.name.clone()), seen));
         }
-        let has_common =
-            inputs.iter().any(|input| input.entry.is_empty()) || !unnamed(spec).is_empty();
+        let has_common = shown.iter().any(|(name, _)| Path::new(name).starts_with(COMMON));
         let trees = Vec::from_iter(results.iter().filter_map(|it| Some(it.tree.clone()?.1)));
         let at = show(shown, &trees).map_err(InputError::Trouble)?;
         results.iter_mut().for_each(|it| it.mounted_at(&at));
@@ -154,7 +156,11 @@ impl Fetch<'_> {
     }
 
     /// Writes the inputs to local files. Skips per-task inputs, which are fetched for each task.
-    fn materialised(&self, spec: &JobSpec) -> Result<PathBuf, InputError> {
+    fn materialised(
+        &self,
+        spec: &JobSpec,
+        results: &mut [JobOutputsInput],
+    ) -> Result<PathBuf, InputError> {
         let inputs = self.folder.join("inputs");
         fs::create_dir_all(&inputs).map_err(|error| self.trouble(&error))?;
         for file in unnamed(spec) {
@@ -164,6 +170,11 @@ impl Fetch<'_> {
         let common = || spec.data_inputs().filter(|input| input.entry.is_empty());
         for input in common() {
             self.input(&inputs, &input.name, &input.source)?;
+        }
+        if has_results_among_common(spec) {
+            for input in results {
+                input.move_into(&inputs).map_err(|error| self.trouble(&error))?;
+            }
         }
         // The inputs already have their modes. Set those of their parent folders.
         let names = common().map(|input| Path::new(&input.name));
@@ -356,6 +367,12 @@ impl Fetch<'_> {
     }
 }
 
+/// Returns true if shared results go beside the other common inputs. Only root can show a folder at a
+/// second place later, and `find` and `tar` follow no link.
+fn has_results_among_common(spec: &JobSpec) -> bool {
+    !rustix::process::geteuid().is_root() && !spec.description.writable_inputs
+}
+
 #[derive(Default)]
 struct Size {
     entries: u64,
@@ -492,7 +509,7 @@ mod tests {
         let not_found = ClientError::Transfer(TransferError::NotFound { block });
         let why = "nobody answers".to_owned();
         let unavailable = ClientError::Transfer(TransferError::Unavailable { block, why });
-        assert!(matches!(missing("it", &unavailable), InputError::Trouble(_)));
+        assert!(matches!(missing("it", &unavailable), InputError::Outage(_)));
         let deep = ClientError::At { path: "a/b".into(), source: Box::new(not_found) };
         let InputError::Job(Cause::InputFailed, text) = missing("the input \"x\"", &deep) else {
             panic!("what nobody has may come");

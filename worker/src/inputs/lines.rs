@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration as StdDuration;
 
 use client::{Client, ClientError, PendingResult};
+use node::unpark::thread_waker;
 use proto::description::Lines;
 use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
@@ -18,7 +19,6 @@ use proto::status::Cause;
 
 use super::error::{InputError, missing};
 use crate::runtime::Cancel;
-use crate::unpark::thread_waker;
 
 /// The maximum length of a line: the longest argument plus a line feed.
 const LINE_BYTES: u64 = proto::limits::ARGUMENT_BYTES as u64 + 1;

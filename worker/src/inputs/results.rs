@@ -31,6 +31,14 @@ const MOUNTED_TASKS: u64 = 2_000_000;
 /// The task that supplies a reader's index and line, and the values of its placeholders.
 type Reader<'a> = (TaskIndex, &'a PlaceholderValues);
 
+/// A `job:` input of one task.
+pub(crate) struct TaskResults {
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+    /// The content, if it is a folder that other tasks do not share.
+    pub(crate) own_folder: Option<Selection>,
+}
+
 impl JobOutputsInput {
     /// Resolves all such inputs of a job, and lists or fetches the shared ones. Also returns the folder
     /// with the ordered lists of their parts.
@@ -137,6 +145,31 @@ impl JobOutputsInput {
         Ok(names.iter().filter_map(|it| it.file_name().to_str()?.parse().ok()).collect())
     }
 
+    /// Lets the job's mount show a shared folder under its name in `common`.
+    pub(super) fn show_among(&mut self, common: &str) {
+        if let (Some((name, _)), Some((at, _))) = (&mut self.tree, &mut self.shared)
+            && at == Path::new(name)
+        {
+            *name = format!("{common}/{}", self.input.name);
+            *at = name.as_str().into();
+        }
+    }
+
+    /// Moves a shared copy to its name in the folder `common`.
+    pub(super) fn move_into(&mut self, common: &Path) -> io::Result<()> {
+        let Some((at, _)) = &mut self.shared else { return Ok(()) };
+        let to = common.join(&self.input.name);
+        to.parent().map(make_folders).transpose()?;
+        let permissions = fs::metadata(&*at)?.permissions();
+        // A move changes the folder around it, and a folder's entry for its parent.
+        for changed in at.ancestors().take(2) {
+            fs::set_permissions(changed, Permissions::from_mode(0o755))?;
+        }
+        fs::rename(&*at, &to)?;
+        *at = to;
+        fs::set_permissions(at, permissions)
+    }
+
     /// Returns what the job's mount must show for this input.
     pub(super) fn to_mount(&self) -> Option<(String, ResolvedInput)> {
         self.tree.as_ref().map(|(name, tree)| (name.clone(), input_of(tree)))
@@ -148,7 +181,7 @@ impl JobOutputsInput {
         }
     }
 
-    /// Returns the name and path of the input for one task. Unless the input is shared, adds it to `shown`
+    /// Returns the input for one task. Unless the input is shared, adds it to `shown`
     /// or fetches it into the folder `to`. Fails if it is a standard output that lacks its middle, and adds
     /// a remark to `notes` for any other such stream.
     pub(crate) fn for_task(
@@ -158,7 +191,8 @@ impl JobOutputsInput {
         modified: ModificationTime,
         notes: &mut Vec<String>,
         (provider, shown): (&Inputs, &mut Vec<Shown>),
-    ) -> Result<(String, PathBuf), InputError> {
+    ) -> Result<TaskResults, InputError> {
+        let mut own_folder = None;
         let (at, cut) = match self.shared.clone() {
             Some(shared) => shared,
             None => {
@@ -167,7 +201,9 @@ impl JobOutputsInput {
                 let mounted = self.provide(&selection, to, modified, provider)?;
                 let folder = mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.clone());
                 shown.extend(mounted);
-                (selection.path_in(&folder), cut.note())
+                let at = selection.path_in(&folder);
+                own_folder = Some(selection).filter(Selection::is_folder);
+                (at, cut.note())
             }
         };
         let name = self.input.name.clone();
@@ -177,7 +213,7 @@ impl JobOutputsInput {
             }
             note => notes.extend(note.into_iter().chain(self.gap.clone())),
         }
-        Ok((name, at))
+        Ok(TaskResults { name, path: at, own_folder })
     }
 
     /// Returns what one task reads of an input that is not shared.

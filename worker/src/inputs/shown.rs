@@ -43,7 +43,7 @@ impl Inputs {
     }
 
     /// Shows a folder with a selection. Returns `None` if inputs are not mounted.
-    pub(super) fn show_alone(
+    pub(crate) fn show_alone(
         &self,
         selection: &Selection,
         modified: ModificationTime,

@@ -57,7 +57,10 @@ impl Trees {
 fn shown(tree: &Path, name: &str, path: &[u8]) -> Result<PathBuf, InputError> {
     let trouble = |error: Errno| {
         let path = String::from_utf8_lossy(path);
-        InputError::Trouble(format!("{path:?} of the input {name:?} cannot be looked at: {error}"))
+        InputError::of_path(
+            &error.into(),
+            format!("{path:?} of the input {name:?} cannot be looked at: {error}"),
+        )
     };
     // Keep the root open: while a broken mount is recreated, its path is an empty folder.
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;

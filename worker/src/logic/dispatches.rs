@@ -166,22 +166,24 @@ impl Worker {
             })
         };
         let is_stuck = |outcome: &Outcome| self.waits.contains_key(&outcome.first_attempt());
-        for outcome in self.packing.drop_uploads(|outcome| is_stuck(outcome) && is_killed(outcome))
-        {
-            self.results.add(outcome);
-        }
+        self.packing.drop_uploads(|outcome| is_stuck(outcome) && is_killed(outcome));
         if self.storing.trouble().is_some() && !orders.is_empty() {
-            let dropped = self.packing.drop_outputs(is_killed);
-            dropped.into_iter().for_each(|outcome| self.results.add(outcome));
-            if !self.packing.is_storing() {
-                self.storing.abandon(SegmentKind::Outputs);
-            }
+            self.drop_outputs(Cause::Cancelled, is_killed);
         }
         for run in kills {
             let (job, tasks) = (run.job_uuid.into(), tasks_of(run));
             self.held.recall(job, &tasks, run.attempt);
             let slots = self.held.kill(job, &tasks, run.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));
+        }
+    }
+
+    /// Reports some tasks that wait for a segment as lost.
+    pub(super) fn drop_outputs(&mut self, cause: Cause, is_selected: impl Fn(&Outcome) -> bool) {
+        let dropped = self.packing.drop_outputs(cause, is_selected);
+        dropped.into_iter().for_each(|outcome| self.results.add(outcome));
+        if !self.packing.is_storing() {
+            self.storing.abandon(SegmentKind::Outputs);
         }
     }
 

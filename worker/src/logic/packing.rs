@@ -24,9 +24,10 @@ use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::limits::SEGMENT_BYTES;
 use proto::segment::{
-    self, AccountingEntry, MAGIC, NewSection, Output, SegmentSection, TAIL_BYTES, TaskOutputs,
+    self, AccountingEntry, MAGIC, NOTICE_PREFIX, NewSection, Output, OutputContent, SegmentSection,
+    TAIL_BYTES, TaskOutputs,
 };
-use proto::status::{BlockKind, Cause, TaskState};
+use proto::status::{BlockKind, Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};
 
 use super::results::{AttemptId, Outcome};
@@ -51,6 +52,9 @@ const ENOUGH: usize = 1 << 20;
 
 /// The bytes of buffered outputs at which the worker stops accepting and starting tasks.
 pub const OUTPUT_BYTES: usize = 32 << 20;
+
+const NOT_KEPT: &str =
+    "the large outputs of this cancelled attempt are not kept: storage was away or full";
 
 /// A finished task with outputs.
 #[derive(Clone, Debug)]
@@ -77,6 +81,23 @@ impl Written {
 
 fn lost(outcome: Outcome, cause: Cause) -> Outcome {
     Outcome { state: TaskState::Lost, cause, exit_code: 0, segment: FileId(0), ..outcome }
+}
+
+/// Appends a line to the standard error among some packed outputs.
+fn add_notice(outputs: &mut Vec<Output>, notice: &str) {
+    let kind = OutputKind::Stderr;
+    let mut text = match outputs.extract_if(.., |output| output.kind == kind).next() {
+        Some(Output { content: OutputContent::Packed(text), .. }) => text,
+        _ => Vec::new(),
+    };
+    if text.last().is_some_and(|last| *last != b'\n') {
+        text.push(b'\n');
+    }
+    text.extend(format!("{NOTICE_PREFIX}{notice}\n").bytes());
+    // The streams come first.
+    let at = outputs.partition_point(|output| output.name.is_empty());
+    let content = OutputContent::Packed(text);
+    outputs.insert(at, Output { kind, name: Vec::new(), mode: 0, is_cut: false, content });
 }
 
 /// The tasks that wait for a segment, and those in the segment being stored.
@@ -153,21 +174,30 @@ impl OutputPacker {
         self.storing.iter().chain(self.waiting.iter().map(|written| &written.outcome))
     }
 
-    /// Stops waiting for the uploads of the selected tasks, and returns their attempts as lost.
-    pub(super) fn drop_uploads(&mut self, is_selected: impl Fn(&Outcome) -> bool) -> Vec<Outcome> {
+    /// Stops waiting for the uploads of the selected tasks. Their attempts are lost, and keep the outputs
+    /// that are packed.
+    pub(super) fn drop_uploads(&mut self, is_selected: impl Fn(&Outcome) -> bool) {
         let dropped = self.uploading.extract_if(.., |_, written| is_selected(&written.outcome));
-        dropped.map(|(_, written)| lost(written.outcome, Cause::Cancelled)).collect()
+        for (_, mut written) in Vec::from_iter(dropped) {
+            written.outputs.retain(|output| matches!(output.content, OutputContent::Packed(_)));
+            add_notice(&mut written.outputs, NOT_KEPT);
+            self.add(Written { outcome: lost(written.outcome, Cause::Cancelled), ..written });
+        }
     }
 
     /// Drops the outputs of the selected tasks, and returns their attempts as lost. The segment that
     /// is being stored goes only if all its tasks are selected.
-    pub fn drop_outputs(&mut self, is_selected: impl Fn(&Outcome) -> bool) -> Vec<Outcome> {
+    pub fn drop_outputs(
+        &mut self,
+        cause: Cause,
+        is_selected: impl Fn(&Outcome) -> bool,
+    ) -> Vec<Outcome> {
         let dropped: VecDeque<Written>;
         (dropped, self.waiting) = self.waiting.drain(..).partition(|it| is_selected(&it.outcome));
         self.waiting_bytes -= dropped.iter().map(Written::bytes).sum::<usize>();
         let count = if self.storing.iter().all(is_selected) { self.storing.len() } else { 0 };
         let outcomes = self.storing.drain(..count).chain(dropped.into_iter().map(|it| it.outcome));
-        outcomes.map(|it| lost(it, Cause::Cancelled)).collect()
+        outcomes.map(|it| lost(it, cause)).collect()
     }
 
     /// Returns true while a segment is being stored.
@@ -320,7 +350,6 @@ impl OutputPacker {
 mod tests {
     use proto::ids::TaskIndex;
     use proto::segment::{OutputContent, Segment};
-    use proto::status::OutputKind;
 
     use super::*;
 

@@ -130,6 +130,8 @@ pub enum Event<'a> {
         /// The stamps of durable outputs, which rise with each round of garbage collection.
         stamps: BTreeMap<AttemptId, u64>,
     },
+    /// Only this worker cannot reach storage, so others must do the tasks that wait for a segment.
+    CutOff,
     /// A task is running much longer than its predecessors, so the rest of its piece was taken back
     /// from the slot.
     TakenBack {
@@ -350,6 +352,7 @@ impl Worker {
             Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
             Event::Space { is_short } => self.on_space(is_short, effects, &mut network),
+            Event::CutOff => self.drop_outputs(Cause::OutputFailed, |_| true),
             Event::Leaves { at } => self.leaves_at = Some(at),
             Event::Published(status) => self.balancers.status = status,
             // The reply to a registration in flight may be older than the change.
@@ -423,8 +426,13 @@ impl Worker {
     /// Returns the reason why outputs of finished tasks wait for storage, if any do.
     #[must_use]
     pub fn storage_trouble(&self) -> Option<&str> {
-        let of_segment = self.storing.trouble().filter(|_| self.packing.is_storing());
-        self.waits.values().next().map(String::as_str).or(of_segment)
+        self.waits.values().next().map(String::as_str).or(self.segment_trouble())
+    }
+
+    /// The same for the small outputs alone.
+    #[must_use]
+    pub fn segment_trouble(&self) -> Option<&str> {
+        self.storing.trouble().filter(|_| self.packing.is_storing())
     }
 
     /// Returns the worker's named resources.

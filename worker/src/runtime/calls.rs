@@ -31,6 +31,7 @@ use super::cancel::Cancel;
 use super::conclusion::{Conclusion, conclude, stderr_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
+use super::read_wait::ReadWait;
 use super::remains::Remains;
 use super::software::Wish;
 use super::stage::{Stage, folder_in_place};
@@ -63,7 +64,7 @@ pub(super) fn execute(
             folder_in_place(path, context.spawner.user())?;
         }
         let mut interpreter =
-            warm_interpreter(context, (task, calls), &environment, cancel, &wake)?;
+            ready_interpreter(context, calls, &mut run, &environment, cancel, &wake)?;
         loop {
             let is_fresh = calls.is_fresh || environment.has_checkpoints;
             let ending = run.calls(&mut interpreter, is_fresh, &wake);
@@ -76,6 +77,7 @@ pub(super) fn execute(
                 && matches!(ending.cause, Cause::MemoryLimit | Cause::ProcessLimit)
             {
                 interpreter = Interpreter::start(context, &interpreter.environment, cancel, &wake)?;
+                run.resume(&mut interpreter, &wake)?;
                 continue;
             }
             if context.stores_remains(&ending, task, cancel)
@@ -96,6 +98,27 @@ pub(super) fn execute(
         Ending { outputs: Vec::from_iter(stderr_of(&notes)), ..ending }
     });
     run.finish(ending)
+}
+
+/// Returns an interpreter with the job's software and the call's checkpoint. Waits for storage if
+/// that is away.
+fn ready_interpreter(
+    context: &RuntimeContext,
+    calls: &Calls,
+    run: &mut Run<'_>,
+    environment: &Environment,
+    cancel: &Cancel,
+    wake: &OwnedFd,
+) -> Result<Interpreter, RunError> {
+    let mut wait = ReadWait::default();
+    loop {
+        let ready = warm_interpreter(context, (&run.task, calls), environment, cancel, wake)
+            .and_then(|mut interpreter| run.resume(&mut interpreter, wake).map(|()| interpreter));
+        match ready {
+            Err(RunError::Outage(_)) if wait.goes_on(context, cancel) => {}
+            ready => return ready,
+        }
+    }
 }
 
 /// Returns an idle interpreter with the job's environment, or starts a new one.

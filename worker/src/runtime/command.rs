@@ -26,6 +26,7 @@ use super::invocation::progress;
 use super::listing::Private;
 use super::outputs;
 use super::program_watch::ProgramWatch;
+use super::read_wait::ReadWait;
 use super::remains::Remains;
 use super::setup::Setup;
 use super::stage::Stage;
@@ -37,6 +38,7 @@ use crate::disk_space::{self, FoundCache};
 use crate::inputs::{InputError, Prepared, Shown};
 use crate::logic::RunningStage;
 use crate::logic::verdict::{Circumstances, End, Reads};
+use crate::running::RunningGuard;
 use crate::running::RunningTask;
 use crate::spawn::ReportStart;
 
@@ -50,6 +52,13 @@ pub(super) struct CommandRuntime {
     startup: Arc<Startup>,
     program: ProgramWatch,
     wake: Wake,
+}
+
+/// The places where a run leaves news.
+struct Observed<'a> {
+    /// It counts also if the run fails.
+    around: &'a mut Circumstances,
+    listed: &'a RunningGuard,
 }
 
 impl CommandRuntime {
@@ -77,14 +86,14 @@ impl CommandRuntime {
         TaskFolder::make(spawner, task)
     }
 
-    /// Runs the program. What happens `around` it counts also if this fails.
+    /// Runs the program.
     fn run(
         &mut self,
         task: &Task<'_>,
         folder: &mut TaskFolder,
         prepared: &Prepared,
         stage: &mut Stage,
-        around: &mut Circumstances,
+        Observed { around, listed }: Observed<'_>,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         let wake = self.wake.register_with(cancel)?;
@@ -93,6 +102,7 @@ impl CommandRuntime {
         let (view, context) = (prepared.view(), &self.context);
         let mut setup =
             Setup::make((context, task), folder, prepared, stage, &mut self.startup, cancel)?;
+        listed.is_at(RunningStage::Executed);
         let (mut notes, old) =
             (std::mem::take(&mut setup.notes), || stage.sources.old.clone().unwrap_or_default());
         let saver =
@@ -200,6 +210,13 @@ fn explain(folder: &mut TaskFolder, reason: &str) {
 
 impl Runtime for CommandRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
+        self.execute_after(ReadWait::default(), task, cancel)
+    }
+}
+
+impl CommandRuntime {
+    /// Executes a task. If an outage keeps it from starting, begins again in a new folder.
+    fn execute_after(&mut self, mut wait: ReadWait, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let mut folder = match self.folder(task) {
             Ok(folder) => folder,
             Err(error) => {
@@ -226,8 +243,9 @@ impl Runtime for CommandRuntime {
             secrets: folder.secrets.clone(),
         });
         let prepared = self.context.inputs.prepare(task.spec, cancel).map(Arc::new);
-        listed.is_at(RunningStage::Executed);
+
         let view = prepared.as_deref().ok().and_then(Prepared::view);
+        let dispatched = task;
         // From here on, use the job merged with its stored description.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let mut stage = Stage::new(&task.spec.description.outputs);
@@ -239,10 +257,24 @@ impl Runtime for CommandRuntime {
                 Err(InputError::Trouble("the job's description came late".to_owned()).into())
             }
             Ok(prepared) => admitted.and_then(|()| {
-                self.run(task, &mut folder, prepared, &mut stage, &mut around, cancel)
+                self.run(
+                    task,
+                    &mut folder,
+                    prepared,
+                    &mut stage,
+                    Observed { around: &mut around, listed: &listed },
+                    cancel,
+                )
             }),
             Err(missing) => Err(missing.clone().into()),
         };
+        if matches!(ended, Err(RunError::Outage(_))) && wait.goes_on(&self.context, cancel) {
+            drop((stage, listed));
+            if let Err(error) = folder.remove() {
+                tracing::warn!(%error, "the folder of a task cannot be cleared");
+            }
+            return self.execute_after(wait, dispatched, cancel);
+        }
         let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
         let has_run = ended.is_ok();
         if !has_run {

@@ -54,6 +54,11 @@ pub(super) fn conclude(
             trouble = Some(error.to_string());
             End::Broken(cause)
         }
+        RunError::Outage(error) => {
+            tracing::warn!(%job, task = %task.index, error, "a task cannot be executed here");
+            trouble = Some(error);
+            End::Broken(Cause::InputFailed)
+        }
         RunError::HelperDied => End::Broken(Cause::CutOff),
     });
     if matches!(around.reads, Reads::DataLost | Reads::OwnDataLost) {

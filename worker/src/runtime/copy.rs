@@ -14,6 +14,30 @@ pub(super) const OWN_FOLDER: u32 = 0o700;
 /// The permissions that the owner of a copy always gets on its files.
 const OWN_FILE: u32 = 0o600;
 
+/// Up to these sizes, a copy costs about as much as a mount.
+const SMALL_BYTES: u64 = 2 << 20;
+const SMALL_ENTRIES: usize = 16;
+
+/// Returns true if a file or folder is cheap to copy for each task.
+pub(super) fn is_small(path: &Path) -> bool {
+    let mut paths = vec![path.to_owned()];
+    let mut bytes = 0;
+    for at in 0..=SMALL_ENTRIES {
+        let Some(path) = paths.get(at) else { return true };
+        let Ok(found) = fs::symlink_metadata(path) else { return false };
+        bytes += found.len();
+        if found.is_dir()
+            && let Ok(entries) = fs::read_dir(path)
+        {
+            paths.extend(entries.take(SMALL_ENTRIES).flatten().map(|entry| entry.path()));
+        }
+        if bytes > SMALL_BYTES || paths.len() > SMALL_ENTRIES {
+            break;
+        }
+    }
+    false
+}
+
 pub(super) fn give(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
     user.map_or(Ok(()), |user| lchown(path, Some(user.uid), Some(user.gid)))
 }

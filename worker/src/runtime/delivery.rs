@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::PathBuf;
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -15,6 +14,8 @@ use std::task::{Context, Poll, Waker, ready};
 use client::logic::files::FilePlan;
 use client::logic::transfer::{PutReport, TransferError};
 use client::{Client, ClientError, PendingResult};
+use node::descriptors::path_of;
+use node::unpark::thread_waker;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
 use rustix::fs::OFlags;
@@ -22,9 +23,9 @@ use rustix::fs::OFlags;
 use super::cancel::Cancel;
 use super::listing::{open_inside, shown};
 use super::storage_view::StorageView;
+use crate::inputs::is_outage;
 use crate::logic::AttemptId;
 use crate::logic::patience::{Obstacle, Patience};
-use crate::unpark::thread_waker;
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
 const UNDER_WAY: usize = 64;
@@ -67,19 +68,6 @@ impl OutputError {
     }
 }
 
-/// Returns true if storage or the masters have not answered.
-pub(super) fn is_outage(error: &ClientError) -> bool {
-    match error {
-        ClientError::Transfer(error) => {
-            matches!(error, TransferError::Unavailable { .. } | TransferError::TooMany)
-        }
-        ClientError::Call(_) => {
-            error.code().is_none_or(|code| code.is_retryable()) || error.is_lapsed()
-        }
-        _ => false,
-    }
-}
-
 impl From<io::Error> for OutputError {
     fn from(error: io::Error) -> OutputError {
         match error.kind() {
@@ -107,11 +95,6 @@ impl OutputFile {
     pub(super) fn open(&self) -> io::Result<File> {
         open_inside(self.root.as_fd(), &self.path, OFlags::empty()).map(File::from)
     }
-}
-
-/// Returns a path to an open file, whose own path may lead elsewhere by now.
-pub(super) fn path_of(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 #[derive(Debug)]

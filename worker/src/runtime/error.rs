@@ -18,6 +18,8 @@ pub(super) enum RunError {
     Unfit(String),
     /// The machine or storage failed. Another attempt may succeed.
     Machine(Cause, io::Error),
+    /// Storage or the masters did not answer a read for the task.
+    Outage(String),
     /// The task was cancelled before it started.
     Cancelled,
     /// This worker cannot see the folder of `--in-place`.
@@ -55,6 +57,7 @@ impl From<InputError> for RunError {
             InputError::Trouble(reason) => {
                 RunError::Machine(Cause::InputFailed, io::Error::other(reason))
             }
+            InputError::Outage(reason) => RunError::Outage(reason),
             InputError::Cancelled => RunError::Cancelled,
         }
     }

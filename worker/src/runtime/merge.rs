@@ -7,7 +7,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use client::logic::answers::Answer;
 use client::logic::jobs::{JobSelector, Request};
 use client::logic::session::CallFailure;
 use client::{Client, ClientError, PendingResult};
+use node::descriptors::path_of;
 use proto::description::Runtime as RuntimeKind;
 use proto::ids::{FileId, Incarnation, JobId, NodeId};
 use proto::status::{Cause, ErrorCode, TaskState};
@@ -90,10 +90,10 @@ impl MergeRuntime {
         } else {
             let file = gathered.merge(unnamed_file(&self.place)?, || cancel.is_cancelled())?;
             // The file is unnamed, so this is its only path.
-            let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+            let path = path_of(&file);
             let description = self.client.describe(JobSelector::Id(job))?.description;
             let client = self.client.with_replicas(description.output_replicas());
-            let (segment, _, begun) = client.begin_put_file(Path::new(&path))?;
+            let (segment, _, begun) = client.begin_put_file(&path)?;
             (segment, wait(begun, cancel)?.stamp)
         };
         let request = self.request(job, merge, segment, segment_count, stored_round);

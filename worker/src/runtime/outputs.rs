@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use node::descriptors::path_of;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
 use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
@@ -18,7 +19,7 @@ use rustix::fs::{FileType, fstat};
 use super::cancel::Cancel;
 use super::conclusion::FAILURE_PAUSE;
 use super::context::RuntimeContext;
-use super::delivery::{Delivered, Delivery, OutputError, OutputFile, path_of};
+use super::delivery::{Delivered, Delivery, OutputError, OutputFile};
 use super::folder::TaskFolder;
 use super::listing::{Kind, Listed, Listing, Private, STREAMS, Sources, open_root, shown};
 use super::task::{Ending, Task};

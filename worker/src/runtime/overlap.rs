@@ -45,6 +45,10 @@ impl Contact {
         *times = times.with_contact(now);
     }
 
+    pub(crate) fn last(&self) -> Option<Instant> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).last_contact
+    }
+
     /// Returns the notice for an attempt that ends now, if an overlap cannot be ruled out.
     pub(super) fn notice(&self, clock: Clock, task: &Task<'_>) -> Option<String> {
         if !matches!(task.spec.options.start, Start::InPlace(_)) {

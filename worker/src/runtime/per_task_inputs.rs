@@ -10,6 +10,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use client::Selection;
 use proto::description::{Input, PlaceholderValues, STDIN_INPUT, WORKDIR_INPUT, input_placeholder};
 use proto::ids::TaskIndex;
 use proto::tree::ModificationTime;
@@ -17,12 +18,12 @@ use rustix::process::geteuid;
 
 use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
-use super::copy::{copy, give, make_folder};
+use super::copy::{copy, give, is_small, make_folder};
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
-use crate::inputs::{InputError, Inputs, JobInputs, Shown, is_link};
+use crate::inputs::{InputError, Inputs, JobInputs, Shown, TaskResults, is_link};
 use crate::logic::job::JobSpec;
 
 /// The mode of a folder that all may read and none may write.
@@ -42,6 +43,8 @@ struct Own {
     is_writable: bool,
     /// True if it is a copy in the task's folder.
     is_copy: bool,
+    /// See [`TaskResults`].
+    own_folder: Option<Selection>,
 }
 
 impl PerTaskInputs {
@@ -73,31 +76,35 @@ impl PerTaskInputs {
                     path,
                     shown,
                     is_writable: false,
+                    own_folder: None,
                 });
             }
         }
-        let results = view.results.iter().enumerate().map(|(number, results)| {
+        for (number, results) in view.results.iter().enumerate() {
             let own = folder.path().join(format!("results-{number}"));
-            let (name, at) =
+            let TaskResults { name, mut path, own_folder } =
                 results.for_task((origin, places), &own, modified, notes, (provider, mounted))?;
-
-            if !results.is_exposed || !runs_as_root(folder) || view.spec.description.writable_inputs
-            {
-                return Ok((name, at));
+            let needs_copy = match results.is_exposed {
+                true => runs_as_root(folder),
+                false => name != STDIN_INPUT && is_copied_for_links(&path, view, folder),
+            };
+            if needs_copy && !view.spec.description.writable_inputs {
+                let private = own.join(path.file_name().unwrap_or_default());
+                // An index must not look older than its file.
+                let one_time = Dates::of_copy();
+                make_folder(&own)
+                    .and_then(|()| copy(&path, &private, None, cancel))
+                    .and_then(|()| one_time.backdate(&private))
+                    .map_err(|error| cannot_copy(&name, &error, cancel))?;
+                path = private;
             }
-            let private = own.join(at.file_name().unwrap_or_default());
-            let copied = make_folder(&own).and_then(|()| copy(&at, &private, None, cancel));
-            copied.map_err(|it| cannot_copy(&name, &it, cancel))?;
-            Ok::<_, InputError>((name, private))
-        });
-        for result in results {
-            let (name, path) = result?;
             found.push(Own {
                 name,
                 shown: path.clone(),
                 is_copy: path.starts_with(folder.path()),
                 path,
                 is_writable: false,
+                own_folder,
             });
         }
         if view.spec.description.writable_inputs && view.spec.options.fills_inputs {
@@ -175,8 +182,34 @@ impl PerTaskInputs {
             .map(|it| (Path::new(&it.name), it.shown.as_path()))
     }
 
-    /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
-    /// this is the common folder, and otherwise a new one. There, files are links, and folders are real
+    /// Shows all inputs in one folder of the mount, if the worker could otherwise give only a link to a
+    /// folder of the task's own. Shared inputs stay links there, so that tasks share their cached pages.
+    pub(super) fn in_mount(
+        &self,
+        provider: &Inputs,
+        view: &JobInputs,
+        dates: Dates,
+    ) -> Result<Option<Shown>, InputError> {
+        let has_mounted_folder = self.0.iter().any(|own| own.own_folder.is_some() && !own.is_copy);
+        // A checkpoint's links into that folder would not find it again.
+        if !has_mounted_folder || geteuid().is_root() || view.spec.options.checkpoint.is_some() {
+            return Ok(None);
+        }
+        let common = view.common_names();
+        let mut links =
+            Vec::from_iter(common.iter().map(|name| (name.as_str(), view.inputs.join(name))));
+        let mut folders = Vec::new();
+        for own in &self.0 {
+            match &own.own_folder {
+                Some(content) => folders.push((own.name.as_str(), content)),
+                None => links.push((&own.name, own.path.clone())),
+            }
+        }
+        provider.show_alone(&Selection::of_entries(&folders, &links), dates.now())
+    }
+
+    /// Returns the folder with both the common and the per-task inputs. If the common folder
+    /// lacks some, this is a new one. There, files are links, and folders are real
     /// if possible, because `find` and `tar` follow no link.
     pub(super) fn beside(
         &mut self,
@@ -186,7 +219,7 @@ impl PerTaskInputs {
         dates: Dates,
         cancel: &Cancel,
     ) -> io::Result<PathBuf> {
-        if self.0.is_empty() {
+        if self.0.iter().all(|own| own.path == view.inputs.join(&own.name)) {
             return Ok(view.inputs.clone());
         }
         // The worker owns this folder, so that no other task can redirect the links.
@@ -238,7 +271,8 @@ fn entry(
     cancel: &Cancel,
     mounted: &mut Vec<Shown>,
 ) -> Result<Option<(PathBuf, PathBuf)>, InputError> {
-    let trouble = |error| InputError::Trouble(format!("the input {:?}: {error}", input.name));
+    let trouble =
+        |error| InputError::of_path(&error, format!("the input {:?}: {error}", input.name));
     if view.spec.options.row_inputs.contains(&input.name) {
         let only = fs::read_dir(view.entry(input, path, at, cancel)?).map_err(trouble)?.next();
         let Some(only) = only.transpose().map_err(trouble)? else { return Ok(None) };
@@ -270,6 +304,14 @@ fn entry(
     Ok(Some((found, at)))
 }
 
+/// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
+/// do not cross mounts, and Linux refuses them to the files of another user.
+fn is_copied_for_links(input: &Path, view: &JobInputs, folder: &TaskFolder) -> bool {
+    let is_in_its_place = input.starts_with(folder.path()) || input.starts_with(&view.inputs);
+    let may_link = folder.user().is_none() || runs_as_root(folder);
+    may_link && !is_in_its_place && view.spec.options.checkpoint.is_none() && is_small(input)
+}
+
 fn runs_as_root(folder: &TaskFolder) -> bool {
     folder.user().map_or(geteuid().is_root(), |user| user.uid == 0)
 }
@@ -277,7 +319,7 @@ fn runs_as_root(folder: &TaskFolder) -> bool {
 fn cannot_copy(name: &str, error: &io::Error, cancel: &Cancel) -> InputError {
     match cancel.is_cancelled() {
         true => InputError::Cancelled,
-        false => InputError::Trouble(format!("cannot copy the input {name:?}: {error}")),
+        false => InputError::of_path(error, format!("cannot copy the input {name:?}: {error}")),
     }
 }
 

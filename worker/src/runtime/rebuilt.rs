@@ -195,7 +195,9 @@ fn move_links(path: &Path, moves: &[(&Path, &Path)]) -> io::Result<()> {
 fn described(error: RunError) -> io::Error {
     match error {
         RunError::Machine(_, error) => error,
-        RunError::Task(_, text) | RunError::Unfit(text) => io::Error::other(text),
+        RunError::Task(_, text) | RunError::Unfit(text) | RunError::Outage(text) => {
+            io::Error::other(text)
+        }
         RunError::NoFolder(path) => io::Error::other(format!(
             "this machine lacks {}, the folder of --in-place",
             path.display()

@@ -2,10 +2,11 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use node::descriptors::path_of;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, fstat, openat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::path::Arg;
@@ -98,7 +99,7 @@ pub(super) fn open_folder(above: impl AsFd, name: impl Arg) -> io::Result<OwnedF
     let folder = openat(above, name, flags, Mode::empty())?;
     if fstat(&folder)?.st_mode & PRIVATE != PRIVATE {
         // Refer to the open folder, because its path may lead elsewhere by now.
-        let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
+        let path = path_of(&folder);
         fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
     }
     Ok(folder)

@@ -15,6 +15,7 @@ use super::context::RuntimeContext;
 use super::live_set::LiveSetRuntime;
 use super::merge::MergeRuntime;
 use super::noop::NoopRuntime;
+use super::read_wait::patiently;
 use super::task::{RemainingTasks, Runtime, Task};
 use crate::inputs::Prepared;
 use crate::logic::TaskEnd;
@@ -93,8 +94,8 @@ impl Runtimes {
         }
         // If the description is stored, only its file names the runtime.
         let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
-        let prepared =
-            is_stored.then(|| self.context.inputs.prepare(task.spec, cancel).ok()).flatten();
+        let prepare = || self.context.inputs.prepare(task.spec, cancel);
+        let prepared = is_stored.then(|| patiently(&self.context, cancel, prepare).ok()).flatten();
         let spec = prepared.as_ref().and_then(Prepared::view).map_or(task.spec, |view| &view.spec);
         let RuntimeKind::Calls(calls) = &spec.description.runtime else {
             return self.execute(slot, task, epoch, cancel);

@@ -67,7 +67,14 @@ impl Setup {
             PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
         });
         let mut own = own.transpose()?.unwrap_or_default();
-        let inputs = stage.set_inputs(task.spec, view, &mut own, dates, folder, cancel)?;
+        let inputs = stage.set_inputs(
+            task.spec,
+            (&context.inputs, view),
+            &mut own,
+            dates,
+            folder,
+            cancel,
+        )?;
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }

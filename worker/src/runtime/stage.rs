@@ -18,7 +18,7 @@ use super::listing::{Listing, Sources};
 use super::per_task_inputs::PerTaskInputs;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::dates::Dates;
-use crate::inputs::{JobInputs, Shown};
+use crate::inputs::{Inputs, JobInputs, Shown};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
@@ -72,7 +72,7 @@ impl Stage {
     pub(super) fn set_inputs(
         &mut self,
         spec: &JobSpec,
-        view: Option<&JobInputs>,
+        (provider, view): (&Inputs, Option<&JobInputs>),
         own: &mut PerTaskInputs,
         dates: Dates,
         folder: &TaskFolder,
@@ -88,9 +88,14 @@ impl Stage {
             }
             Some(view) => {
                 own.allow_changes(view, folder, &mut self.mounts)?;
-                inputs = own
-                    .beside(view, folder, &mut self.mounts, dates, cancel)
-                    .map_err(interrupted)?;
+                let in_mount = own.in_mount(provider, view, dates)?;
+                inputs = match &in_mount {
+                    Some(shown) => shown.path.clone(),
+                    None => own
+                        .beside(view, folder, &mut self.mounts, dates, cancel)
+                        .map_err(interrupted)?,
+                };
+                self.shown.extend(in_mount);
                 self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
                 self.sources.inputs.extend(own.paths().map(PathBuf::from));
             }

@@ -11,13 +11,14 @@ use rustix::process::Pid;
 use super::cancel::Cancel;
 use super::checkpoints::Saver;
 use super::context::RuntimeContext;
+use super::disk_watch::DiskWatch;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::memory::{Excess, Memory};
 use super::task::Task;
 use crate::cgroup::Cgroup;
 use crate::disk_space;
-use crate::logic::verdict::{Disk, End, Reads};
+use crate::logic::verdict::{End, Reads};
 use crate::spawn::{Answer, Blame, Running};
 
 /// The interval between checks of a task's memory and output size.
@@ -74,11 +75,7 @@ pub(super) struct Supervision<'a> {
     hit_process_limit: bool,
     /// True if the disk has no room for more standard output.
     has_outgrown_disk: bool,
-    was_full: bool,
-    /// True if the disk was full at the last look.
-    is_full: bool,
-    /// True if the task has filled the disk itself, so that its own writes have failed.
-    has_filled_disk: bool,
+    disk: DiskWatch,
     /// True if a failed read keeps the attempt from counting, however it ends.
     is_doomed: bool,
 }
@@ -104,9 +101,7 @@ impl<'a> Supervision<'a> {
             memory: Memory::new(task.memory_bytes, cgroup),
             hit_process_limit: false,
             has_outgrown_disk: false,
-            was_full: false,
-            is_full: false,
-            has_filled_disk: false,
+            disk: DiskWatch::default(),
             is_doomed: false,
         }
     }
@@ -160,8 +155,8 @@ impl<'a> Supervision<'a> {
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
                     let end = self.end(exit_code);
-                    let was_full = self.was_full || self.has_outgrown_disk;
-                    let has_whole_files = self.has_whole_files();
+                    let was_full = self.disk.was_full || self.has_outgrown_disk;
+                    let has_whole_files = self.excess().is_none() && self.disk.has_whole_files();
                     return Ok(Ended {
                         end,
                         cpu,
@@ -179,8 +174,9 @@ impl<'a> Supervision<'a> {
                     if let Some(saver) = &mut saver {
                         saver.attend(self.cancel, || {
                             self.measure(None);
-                            self.look_at_disk(folder);
-                            self.has_whole_files() && reads() == Reads::Complete
+                            self.excess().is_none()
+                                && self.disk.allows_save(folder)
+                                && reads() == Reads::Complete
                         });
                     }
                     self.is_doomed = reads() == Reads::Interrupted;
@@ -223,28 +219,12 @@ impl<'a> Supervision<'a> {
         }
         self.measure(Some(self.running.helper_pid()));
         self.has_outgrown_disk |= disk_space::is_outgrown_by(&folder.stdout());
-        self.look_at_disk(folder);
+        self.disk.look(folder);
         if self.running.resume_helper() {
             Ok(())
         } else {
             self.kill_helper("is stopped again and again")
         }
-    }
-
-    fn look_at_disk(&mut self, folder: &TaskFolder) {
-        let is_full = disk_space::is_full(folder.path());
-        if is_full && !self.is_full && folder.has_checkpoints {
-            self.has_filled_disk |=
-                disk_space::are_being_written([folder.path(), folder.temporary()])
-                    && folder.examine_disk(self.task, true, None) == Disk::FilledByTask;
-        }
-        self.is_full = is_full;
-        self.was_full |= is_full;
-    }
-
-    /// Returns false if a limit or a full disk may have damaged the task's files.
-    fn has_whole_files(&self) -> bool {
-        self.excess().is_none() && !self.is_full && !self.has_filled_disk
     }
 
     /// Returns the limit that the task has exceeded, other than its time.
@@ -258,7 +238,10 @@ impl<'a> Supervision<'a> {
 
     /// Moves on to the next phase if that is due.
     fn advance(&mut self, now: Instant, saver: Option<&Saver>) -> Result<(), RunError> {
-        let excess = self.excess().or(self.is_doomed.then_some(Cause::InputFailed));
+        let excess = self
+            .excess()
+            .or(self.is_doomed.then_some(Cause::InputFailed))
+            .or(self.disk.must_restart.then_some(Cause::DiskFull));
         let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let grace = if excess.is_some() { Duration::ZERO } else { grace };
         let (cause, kill_at) = match self.phase {
@@ -304,6 +287,7 @@ impl<'a> Supervision<'a> {
             Some(Cause::Cancelled) => End::Cancelled { exit_code },
             Some(Cause::InputFailed) => End::Broken(Cause::InputFailed),
             _ if self.has_outgrown_disk => failed(EXIT_KILLED, Cause::DiskFull),
+            Some(Cause::DiskFull) => End::Broken(Cause::DiskFull),
             // The task may have exited just before the worker's signal.
             Some(cause @ (Cause::MemoryLimit | Cause::ProcessLimit)) if exit_code >= 0 => {
                 failed(EXIT_KILLED, cause)

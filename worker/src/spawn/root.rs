@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
+use node::descriptors::path_of;
 use proto::description::CONDA_PREFIX;
 use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
@@ -160,8 +160,7 @@ impl Entrance {
             Vec::from(TEMPORARY.map(|it| (it.into(), Content::Bound(self.temporary.clone()))));
         let shared = SHARED.iter().map(PathBuf::from).chain(self.root.folders.iter().cloned());
         all.extend(shared.filter(|it| it.exists()).map(|it| (it.clone(), Content::Bound(it))));
-        let opened =
-            |file: &File| Content::Bound(format!("/proc/self/fd/{}", file.as_raw_fd()).into());
+        let opened = |file: &File| Content::Bound(path_of(file));
         // Of two libraries with one name, the first counts.
         all.extend(host.iter().rev().map(|(file, to)| (to.clone(), opened(file))));
         let script = Content::Written { text: self.host.script.clone(), mode: 0o555 };

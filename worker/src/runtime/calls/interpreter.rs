@@ -23,6 +23,7 @@ use super::wire::{self, Garbled, Report};
 use crate::cgroup::Cgroup;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
+use crate::runtime::disk_watch::DiskWatch;
 use crate::runtime::error::RunError;
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::invocation::{command_in, shared_environment};
@@ -351,11 +352,12 @@ impl Interpreter {
         Ok(())
     }
 
-    /// Returns true if the interpreter has kept its limits, and has read all its inputs.
-    pub(super) fn is_sound(&mut self, context: &RuntimeContext) -> bool {
+    /// Returns true if the interpreter has kept its limits, and none of its reads and writes has failed.
+    pub(super) fn is_sound(&mut self, context: &RuntimeContext, disk: &mut DiskWatch) -> bool {
         context.inputs.remount_if_broken();
         matches!(self.exceeded_limit(context.clock.now(), true), Ok(None))
             && !self.failed_reads().spoil(true)
+            && disk.allows_save(self.folder())
     }
 
     fn await_exit(

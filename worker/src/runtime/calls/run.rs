@@ -23,7 +23,7 @@ use super::interpreter::START;
 use super::state::{Interpreter, Loaded};
 use super::upstream;
 use super::wire::{self, Batch, Report, Usage};
-use crate::disk_space::{self, FoundCache};
+use crate::disk_space::FoundCache;
 use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
 use crate::logic::verdict::{Circumstances, Disk, End};
@@ -33,9 +33,11 @@ use crate::runtime::cancel::Cancel;
 use crate::runtime::checkpoints::{Resumed, Saver, Surroundings};
 use crate::runtime::conclusion::{Conclusion, conclude, reads_of, stderr_of};
 use crate::runtime::context::RuntimeContext;
+use crate::runtime::disk_watch::DiskWatch;
 use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
 use crate::runtime::listing::{Private, Sources};
+use crate::runtime::read_wait::patiently;
 use crate::runtime::supervision::{EXIT_KILLED, SAMPLE};
 use crate::runtime::task::{Ending, RemainingTasks, Task};
 use crate::runtime::{name_of, outputs};
@@ -102,8 +104,8 @@ pub(super) struct Run<'a> {
     long_call: Option<LongCall>,
     /// For a job with checkpoints: the saver of the current call, and why that has started fresh.
     saver: Option<(Saver, Option<String>)>,
-    /// True if the disk was found full during the current call.
-    was_full: bool,
+    /// The disk during the current call.
+    disk: DiskWatch,
     cache: Option<FoundCache>,
 }
 
@@ -132,7 +134,7 @@ impl<'a> Run<'a> {
             is_fresh: false,
             long_call: None,
             saver: None,
-            was_full: false,
+            disk: DiskWatch::default(),
             cache: context.inputs.cache().map(FoundCache::new),
         }
     }
@@ -142,6 +144,22 @@ impl<'a> Run<'a> {
         self.tell();
         self.give_back();
         self.end_of(ending)
+    }
+
+    /// Restores the current call's checkpoint and lets it save further ones, if its job has any.
+    pub(super) fn resume(
+        &mut self,
+        interpreter: &mut Interpreter,
+        wake: &OwnedFd,
+    ) -> Result<(), RunError> {
+        if interpreter.environment.has_checkpoints {
+            let (folder, of) = (interpreter.folder(), (self.context, &self.task));
+            let fresh = Resumed::fresh(of.1, Surroundings::new(folder.places()))?;
+            let mut resumed = fresh.restore(&of.0.client, folder, self.cancel)?;
+            let note = resumed.note.take();
+            self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
+        }
+        Ok(())
     }
 
     /// Runs calls until none is claimed, and returns the ending of the last.
@@ -154,13 +172,6 @@ impl<'a> Run<'a> {
         wake: &OwnedFd,
     ) -> Result<Ending, RunError> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
-        if interpreter.environment.has_checkpoints {
-            let (folder, of) = (interpreter.folder(), (self.context, &self.task));
-            let fresh = Resumed::fresh(of.1, Surroundings::new(folder.places()))?;
-            let mut resumed = fresh.restore(&of.0.client, folder, self.cancel)?;
-            let note = resumed.note.take();
-            self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
-        }
         self.load(interpreter);
         self.send_batch(interpreter, !is_fresh)?;
         let ending = self.follow(interpreter, wake)?;
@@ -199,7 +210,9 @@ impl<'a> Run<'a> {
             count = count.min(run.end - first);
         }
         let (offsets, text) = match interpreter.loaded.as_ref().and_then(|it| it.items.as_ref()) {
-            Some(items) => items.items(first..first + count, BATCH_BYTES, self.cancel)?,
+            Some(items) => patiently(self.context, self.cancel, || {
+                items.items(first..first + count, BATCH_BYTES, self.cancel)
+            })?,
             None => (vec![0; count as usize + 1], Vec::new()),
         };
         let batch = Batch { first, offsets, text };
@@ -257,13 +270,17 @@ impl<'a> Run<'a> {
                 self.list(interpreter);
             }
             if let Some((saver, _)) = &mut self.saver {
-                saver.attend(self.cancel, || interpreter.is_sound(self.context));
+                saver.attend(self.cancel, || interpreter.is_sound(self.context, &mut self.disk));
             }
             if self.cancel.is_cancelled() {
                 self.await_last_checkpoint(interpreter, wake)?;
                 self.finish_saving(interpreter);
                 interpreter.end(self.context, false, wake)?;
                 return Ok(self.judge(interpreter, End::Cancelled { exit_code: 0 }));
+            }
+            if self.disk.must_restart {
+                interpreter.end(self.context, false, wake)?;
+                return Ok(self.judge(interpreter, End::Broken(Cause::DiskFull)));
             }
             let now = self.context.clock.now();
             let imports = if self.is_preparing { START } else { Duration::ZERO };
@@ -272,7 +289,7 @@ impl<'a> Run<'a> {
             interpreter.sampled_bytes = 0;
             let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;
             if let Some(call) = &mut self.long_call {
-                self.was_full |= disk_space::is_full(interpreter.folder().path());
+                self.disk.look(interpreter.folder());
                 call.peak_bytes = call.peak_bytes.max(interpreter.sampled_bytes);
             }
             let cause = cause.or(exit_code.map(|_| Cause::Signal));
@@ -309,7 +326,7 @@ impl<'a> Run<'a> {
             until = until.min(clock.now() + self.cancel.grace(grace));
             interpreter.wait(SAMPLE, wake)?;
             interpreter.receive();
-            saver.attend(self.cancel, || interpreter.is_sound(self.context));
+            saver.attend(self.cancel, || interpreter.is_sound(self.context, &mut self.disk));
         }
         Ok(())
     }
@@ -318,7 +335,8 @@ impl<'a> Run<'a> {
     /// the last save met an outage.
     fn finish_saving(&mut self, interpreter: &mut Interpreter) -> bool {
         let Some((saver, note)) = self.saver.take() else { return false };
-        let failures = saver.finish(self.cancel, || interpreter.is_sound(self.context));
+        let failures =
+            saver.finish(self.cancel, || interpreter.is_sound(self.context, &mut self.disk));
         // The call may have replaced the file.
         note.into_iter()
             .chain(failures.notice())
@@ -419,7 +437,7 @@ impl<'a> Run<'a> {
 
     fn end_of(&mut self, mut ending: Ending) -> TaskEnd {
         self.following.reclaim();
-        self.was_full = false;
+        self.disk = DiskWatch::default();
         if let Some(call) = self.long_call.take() {
             ending.peak_memory_bytes = ending.peak_memory_bytes.max(call.peak_bytes);
         }
@@ -490,18 +508,20 @@ impl<'a> Run<'a> {
         job: JobId,
         tasks: Range<u64>,
     ) -> Result<(), RunError> {
-        self.answer(interpreter, |run, _| upstream::fetch(run.context, job, tasks, run.cancel))
+        self.answer(interpreter, |run, _| {
+            upstream::fetch(run.context, job, tasks.clone(), run.cancel)
+        })
     }
 
     /// Sends the interpreter what `fetch` returns. The time limit does not count the fetching.
     fn answer(
         &mut self,
         interpreter: &mut Interpreter,
-        fetch: impl FnOnce(&Self, &mut Interpreter) -> Result<Vec<u8>, InputError>,
+        fetch: impl Fn(&Self, &mut Interpreter) -> Result<Vec<u8>, InputError>,
     ) -> Result<(), RunError> {
         self.tell();
         let began = self.context.clock.now();
-        match fetch(self, interpreter) {
+        match patiently(self.context, self.cancel, || fetch(self, interpreter)) {
             Ok(body) => interpreter.send(&wire::reply(Ok(&body))),
             Err(InputError::Job(_, reason)) => interpreter.send(&wire::reply(Err(&reason))),
             Err(other) => return Err(other.into()),
@@ -516,7 +536,7 @@ impl<'a> Run<'a> {
         let mut disk = Disk::HadRoom;
         if let End::Failed { cause, .. } = end {
             self.context.inputs.remount_if_broken();
-            let was_full = self.was_full || cause == Cause::DiskFull;
+            let was_full = self.disk.was_full || cause == Cause::DiskFull;
             disk = interpreter.folder().examine_disk(&self.task, was_full, self.cache.as_ref());
         }
         let reads = reads_of(interpreter.failed_reads(), Default::default());

@@ -6,20 +6,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use client::logic::transfer::PutReport;
 use client::{Client, ClientError, PendingResult};
 use node::clock::time_of_day;
+use node::descriptors::path_of;
 use proto::ids::FileId;
 use proto::limits::TREE_DEPTH;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::layout::{FACTS, FOLDERS, Facts, Surroundings, saved_target};
-use crate::runtime::delivery::is_outage;
+use crate::inputs::is_outage;
 use crate::runtime::folder::WORK;
 use crate::runtime::listing::{STREAMS, below, open_inside, open_root, shown};
 use crate::runtime::stamp::Stamp;
@@ -240,7 +241,7 @@ impl Storing<'_> {
     }
 
     fn file(&mut self, open: fs::File) -> io::Result<Node> {
-        let path = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        let path = path_of(&open);
         let (file, length, begun) =
             self.client.begin_put_file(&path).map_err(|it| unstored(&it))?;
         self.size_bytes += length;

@@ -13,6 +13,7 @@ impl Wake for Unpark {
 }
 
 /// Returns a waker that unparks the calling thread.
-pub(crate) fn thread_waker() -> Waker {
+#[must_use]
+pub fn thread_waker() -> Waker {
     Waker::from(Arc::new(Unpark(std::thread::current())))
 }
