@@ -30,7 +30,7 @@ use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
 use crate::logic::whole::Lineage;
 use crate::modes::Modes;
-use crate::protection::Protection;
+use crate::protection::{LiveStamp, Protection};
 use crate::rehearsal::Rehearsal;
 use crate::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
@@ -210,11 +210,14 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn renewed(&self, stamp: u64) -> u64 {
-        match &self.protection {
-            // A stamp of 0 says that a request names no new data.
-            Some(protection) if stamp != 0 => stamp.max(protection.stamp()),
-            _ => stamp,
-        }
+        self.live_stamp(stamp).round()
+    }
+
+    /// Internal. Lets the protection of this client's data outlast it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn live_stamp(&self, stamp: u64) -> LiveStamp {
+        LiveStamp { first: stamp, protection: self.protection.clone() }
     }
 
     /// Returns false for a client that only [rehearses](Client::rehearsing).

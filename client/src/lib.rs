@@ -129,6 +129,7 @@ pub use crate::outputs::{
 };
 pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
+pub use crate::protection::LiveStamp;
 pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};

@@ -53,6 +53,32 @@ impl Protection {
     }
 }
 
+/// Internal. The stamp of some new data. Garbage collection spares that data while this value and
+/// its client live.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LiveStamp {
+    pub(crate) first: u64,
+    pub(crate) protection: Option<Arc<Protection>>,
+}
+
+impl LiveStamp {
+    /// Returns today's stamp.
+    #[must_use]
+    pub fn round(&self) -> u64 {
+        match &self.protection {
+            // A stamp of 0 says that a request names no new data.
+            Some(protection) if self.first != 0 => self.first.max(protection.stamp()),
+            _ => self.first,
+        }
+    }
+
+    /// Ends the protection. The stamp stays as it is now.
+    pub fn release(&mut self) {
+        *self = LiveStamp { first: self.round(), protection: None };
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum HoldState {
     #[default]

@@ -10,6 +10,7 @@ use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::logic::files::{FilePlan, FilePlanner};
 use crate::logic::transfer::PutReport;
+use crate::protection::LiveStamp;
 use crate::source::Memory;
 
 /// The maximum number of blocks in flight while the next one fills.
@@ -71,6 +72,17 @@ impl FileWriter {
         }
         self.report.stamp = client.renewed(self.report.stamp);
         Ok((pointer, self.report))
+    }
+
+    /// Internal. Like [`FileWriter::finish`], but the file stays protected.
+    #[doc(hidden)]
+    pub fn finish_protected(
+        mut self,
+        client: &Client,
+    ) -> Result<(Pointer, LiveStamp), ClientError> {
+        let client = self.protecting.get_or_insert_with(|| client.protecting()).protecting();
+        let (pointer, report) = self.finish_with_report(&client)?;
+        Ok((pointer, client.live_stamp(report.stamp)))
     }
 
     /// Stores the current block as if it were a single-block file.

@@ -25,7 +25,7 @@ from ._lock import Lock
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
 from ._parts import Part, pieces_of, whole
-from ._stored import File, Ref, Stored, read_pieces
+from ._stored import File, Ref, Stored, lowest_round, read_pieces
 from ._stream import Stream
 from ._submission import Arguments, name_of, nested, prepare_map
 from ._upstream import Source
@@ -423,12 +423,14 @@ class Client:
         generation.note_upload(path, stored.pointer)
         if name is not None:
             try:
-                connection.files.set_name(name, named, stored.round or 0, None)
+                connection.files.set_name(name, named, lowest_round([stored.stamp]), None)
             except ClusterError as error:
                 if error.code != "lapsed":
                     raise
                 stored.renew(connection)
-                connection.files.set_name(name, named, stored.round or 0, None)
+                connection.files.set_name(name, named, lowest_round([stored.stamp]), None)
+            file._stored().release()
+            stored.release()
         return file
 
     def download(

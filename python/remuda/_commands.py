@@ -150,6 +150,8 @@ class Request:
         """Takes the image and the conda environment that this connection has stored before."""
         for name, tree in _remote.software(connection, self.options, rescan=True).items():
             tree.renew(connection)
+            # The connection's cache must not keep it for ever. The submission protects it by itself.
+            tree.release()
             self.options = self.options.changed({name[1:]: f"file:{tree.pointer[0]}"})
         return self
 

@@ -24,7 +24,7 @@ __all__ = [
 ]
 
 _Pointer = tuple[str, int, bool]
-_Stored = tuple[_Pointer, int]
+_Stored = tuple[_Pointer, Stamp]
 _Stream = tuple[str, int, str]
 _Entry = bytes | list[tuple[str, str, bytes | _Pointer, bool]]
 _Earlier = tuple[str, str | None, str | None]
@@ -49,6 +49,11 @@ class Claim:
     def __new__(cls, connection: Connection, name: str, shared: bool) -> Claim: ...
     def wait(self, longest: float) -> str: ...
     def token(self) -> int | None: ...
+    def release(self) -> None: ...
+
+@final
+class Stamp:
+    def round(self) -> int: ...
     def release(self) -> None: ...
 
 @final

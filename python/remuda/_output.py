@@ -62,7 +62,7 @@ class TaskOutput:
         self.returncode = returncode
         self.files = {
             path: File(
-                connection, it if isinstance(it, bytes) else Stored(connection.address, it, 0)
+                connection, it if isinstance(it, bytes) else Stored(connection.address, it, None)
             )
             for path, kind, it, _ in outputs
             if kind == "file" and not (has_calls and _OWN.fullmatch(path))

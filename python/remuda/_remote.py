@@ -33,9 +33,12 @@ def file_of(connection: Connection, url: str, imported: Stored) -> File:
     if is_tree or name in ("", ".", "..") or "\0" in name or len(os.fsencode(name)) > 255:
         return File(connection, imported)
 
-    def store(files: _native.Files) -> tuple[Pointer, int]:
+    def store(files: _native.Files) -> tuple[Pointer, _native.Stamp]:
         imported.renew(connection)
-        return files.edit(None, [(name, imported.pointer)])[0], imported.round or 0
+        folder, _protected = files.edit(None, [(name, imported.pointer)])
+        kept = files.keep(folder)
+        imported.release()
+        return kept
 
     return File(connection, Stored.by(connection, store), name)
 

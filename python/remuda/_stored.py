@@ -18,7 +18,7 @@ from ._parcels import STORED, Pointer
 from ._pickler import ArgumentsPickler, Needs, Pickler, ScatterPickler
 
 T = TypeVar("T")
-Store = Callable[[_native.Files], tuple[Pointer, int]]
+Store = Callable[[_native.Files], tuple[Pointer, _native.Stamp]]
 
 # A buffer or pickle of this size is a file of its own.
 LARGE_BYTES = 1 << 20
@@ -31,15 +31,19 @@ _GLOBAL = pickle.STACK_GLOBAL + pickle.MEMOIZE
 
 
 class Stored:
-    """A file or tree on storage. Sweeps delete it some time after `round` unless a job names it."""
+    """A file or tree on storage. Sweeps spare it until `release`, and while a job names it."""
 
     def __init__(
-        self, address: str, pointer: Pointer, round: int | None, again: Store | None = None
+        self,
+        address: str,
+        pointer: Pointer,
+        stamp: _native.Stamp | None,
+        again: Store | None = None,
     ) -> None:
         self.address = address
         self.pointer = pointer
         # None if the masters refer to it already.
-        self.round = round
+        self.stamp = stamp
         self._again = again
 
     @classmethod
@@ -61,7 +65,18 @@ class Stored:
                 "scatter or upload it again",
                 "deleted",
             )
-        self.address, self.round = connection.address, renewed[1]
+        self.address = connection.address
+        self.stamp = renewed[1]
+
+    def release(self) -> None:
+        """Leaves it to the job or the name that refers to it now."""
+        if self.stamp:
+            self.stamp.release()
+
+
+def lowest_round(stamps: Iterable[_native.Stamp | None]) -> int:
+    """Returns the round for a request that names data with these stamps."""
+    return min((stamp.round() for stamp in stamps if stamp), default=0)
 
 
 def cached(connection: Connection, key: Any, make: Callable[[], T]) -> T:
@@ -77,7 +92,7 @@ def cached(connection: Connection, key: Any, make: Callable[[], T]) -> T:
 def store_bytes(data: bytes | memoryview) -> Store:
     """Returns a function that stores the data without a second copy in memory."""
 
-    def store(files: _native.Files) -> tuple[Pointer, int]:
+    def store(files: _native.Files) -> tuple[Pointer, _native.Stamp]:
         writer, view = files.writer(), memoryview(data)
         for start in range(0, len(view), _BLOCK_BYTES):
             writer.write(view[start : start + _BLOCK_BYTES].tobytes())

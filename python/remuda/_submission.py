@@ -23,7 +23,7 @@ from ._generation import VARIABLE, generation
 from ._options import Options
 from ._parcels import Pointer
 from ._pickler import CallPickler, named_function
-from ._stored import LARGE_BYTES, KnownArrays, Packer, Stored
+from ._stored import LARGE_BYTES, KnownArrays, Packer, Stored, lowest_round
 from ._upstream import Source
 
 Form = Literal["map", "starmap", "reduce"]
@@ -198,17 +198,20 @@ class Calls:
                 after=self.after,
                 after_each=self.after_each,
                 reused=reuse and reuse[1],
-                round=min((it.round for it in stored if it.round is not None), default=0),
+                round=lowest_round(it.stamp for it in stored),
                 interpreter=options.python,
                 fresh=options.fresh,
             )
             try:
-                return connection.jobs.submit_calls(submission)
+                connection.jobs.submit_calls(submission)
+                break
             except ClusterError as error:
                 # After the files, the reused results have to be stored again too.
                 if error.code != "lapsed" or (reuse and stale is stored):
                     raise
             stale = stored
+        for it in stored:
+            it.release()
 
     def _named_files(self) -> list[Pointer]:
         pointers = [it.pointer for it in self.files]

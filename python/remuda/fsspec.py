@@ -25,12 +25,12 @@ from ._client import Client
 from ._errors import warn
 from ._parcels import Pointer
 from ._records import Listed
-from ._stored import read_whole
+from ._stored import lowest_round, read_whole
 
 __all__ = ["RemudaFileSystem"]
 
-# A path, its new content (a file, True for a folder, False for nothing), and the content's round.
-_Change = tuple[str, Union[Pointer, bool], Union[int, None]]
+# A path, its new content (a file, True for a folder, False for nothing), and the content's stamp.
+_Change = tuple[str, Union[Pointer, bool], Union[_native.Stamp, None]]
 
 # Options that ask for what happens anyway, or that libraries pass to every file system.
 _HARMLESS = {
@@ -294,12 +294,15 @@ class RemudaFileSystem(AbstractFileSystem):
 
     def _apply(self, changes: list[_Change], exclusive: list[str] | None = None) -> None:
         by_name: dict[str, list[_Change]] = {}
-        for path, content, round in changes:
+        for path, content, stamp in changes:
             name, _, inside = self._strip_protocol(path).partition("/")
-            by_name.setdefault(name, []).append((inside, content, round))
+            by_name.setdefault(name, []).append((inside, content, stamp))
         for name, own in by_name.items():
             while not self._move(name, own, exclusive or []):
                 pass
+        for _, _, stamp in changes:
+            if stamp:
+                stamp.release()
 
     def _move(self, name: str, changes: list[_Change], exclusive: list[str]) -> bool:
         """Makes a new version and moves the name to it. Returns false if the name moved meanwhile."""
@@ -312,7 +315,7 @@ class RemudaFileSystem(AbstractFileSystem):
         for path in exclusive:
             if path.partition("/")[0] == name and self.exists(path):
                 raise _error(errno.EEXIST, path)
-        rounds = [round for _, _, round in changes if round is not None]
+        stamps = [stamp for _, _, stamp in changes]
         edits = []
         for inside, content, _ in changes:
             if inside or content is True:
@@ -323,11 +326,11 @@ class RemudaFileSystem(AbstractFileSystem):
             try:
                 if root and not root[2]:
                     raise FileNotFoundError
-                root, round = files.edit(root, edits)
+                root, stamp = files.edit(root, edits)
             except FileNotFoundError:
                 raise _error(errno.ENOTDIR, f"{name}/{edits[0][0]}") from None
-            rounds.append(round)
-        return files.set_name(name, root, min(rounds, default=0), version)
+            stamps.append(stamp)
+        return files.set_name(name, root, lowest_round(stamps), version)
 
     def mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
         if not create_parents and not self.isdir(self._parent(path)):

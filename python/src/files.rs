@@ -1,6 +1,6 @@
 //! Python access to stored files, trees and names.
 //!
-//! Each method that stores data returns the pointer and its garbage collection round.
+//! Each method that stores data returns the pointer and its [`Stamp`].
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use client::logic::answers::Answer;
 use client::logic::jobs::{Compare, Request, Write};
-use client::{Client, ClientError, FileWriter, FolderOptions, Resolved, TreeEdit};
+use client::{Client, ClientError, FileWriter, FolderOptions, LiveStamp, Resolved, TreeEdit};
 use proto::ids::LogIndex;
 use proto::name::{self, Pointer};
 use proto::tree::Node;
@@ -33,6 +33,22 @@ pub(crate) fn plain(pointer: Pointer) -> PointerTuple {
     (pointer.file.to_string(), pointer.length, pointer.is_tree)
 }
 
+/// Protects new data from garbage collection until it is released or deleted.
+#[pyclass(module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Stamp(LiveStamp);
+
+#[pymethods]
+impl Stamp {
+    fn round(&self) -> u64 {
+        self.0.round()
+    }
+
+    fn release(&mut self) {
+        self.0.release();
+    }
+}
+
 /// The storage of a cluster.
 #[pyclass(frozen, module = "remuda._native")]
 #[derive(Debug)]
@@ -43,12 +59,12 @@ impl Files {
         &self,
         py: Python<'_>,
         work: impl FnOnce(&Client) -> Result<Pointer, ClientError> + Send + 'static,
-    ) -> PyResult<(PointerTuple, u64)> {
+    ) -> PyResult<(PointerTuple, Stamp)> {
         self.0.run(py, |client| {
             let client = client.protecting();
             let round = client.sweep_round()?;
             let stored = work(&client)?;
-            Ok((plain(stored), client.renewed(round)))
+            Ok((plain(stored), Stamp(client.live_stamp(round))))
         })
     }
 }
@@ -70,7 +86,7 @@ impl Files {
         path: PathBuf,
         with_times: bool,
         skips_clusters: bool,
-    ) -> PyResult<(PointerTuple, u64)> {
+    ) -> PyResult<(PointerTuple, Stamp)> {
         let mut options = FolderOptions::default();
         options.skips_clusters = skips_clusters;
         options.keeps_times = with_times;
@@ -86,7 +102,7 @@ impl Files {
         py: Python<'_>,
         files: Vec<(OsString, PathBuf)>,
         must_be_complete: bool,
-    ) -> PyResult<(PointerTuple, u64)> {
+    ) -> PyResult<(PointerTuple, Stamp)> {
         self.store(py, move |client| {
             let mut edits = Vec::new();
             for group in files.chunks(IN_FLIGHT) {
@@ -119,7 +135,7 @@ impl Files {
         py: Python<'_>,
         tree: Option<PointerTuple>,
         edits: Vec<(OsString, Bound<'_, PyAny>)>,
-    ) -> PyResult<(PointerTuple, u64)> {
+    ) -> PyResult<(PointerTuple, Stamp)> {
         let tree = tree.map(|it| pointer(&it)).transpose()?;
         let read = |(path, edit): (OsString, Bound<'_, PyAny>)| {
             let edit = match edit.extract::<bool>() {
@@ -138,7 +154,7 @@ impl Files {
 
     /// Renews the garbage collection stamp of stored data, as if it were stored now.
     #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
-    fn keep(&self, py: Python<'_>, stored: PointerTuple) -> PyResult<(PointerTuple, u64)> {
+    fn keep(&self, py: Python<'_>, stored: PointerTuple) -> PyResult<(PointerTuple, Stamp)> {
         let stored = pointer(&stored)?;
         self.store(py, move |client| client.keep(&stored.into()).map(|()| stored))
     }
@@ -244,10 +260,10 @@ impl Writer {
         })
     }
 
-    fn finish(&self, py: Python<'_>) -> PyResult<(PointerTuple, u64)> {
+    fn finish(&self, py: Python<'_>) -> PyResult<(PointerTuple, Stamp)> {
         let file = std::mem::take(&mut *self.file.lock().unwrap_or_else(PoisonError::into_inner));
-        let (stored, report) = self.link.run(py, |client| file.finish_with_report(client))?;
-        Ok((plain(stored), report.stamp))
+        let (stored, stamp) = self.link.run(py, |client| file.finish_protected(client))?;
+        Ok((plain(stored), Stamp(stamp)))
     }
 }
 

@@ -32,6 +32,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("LOOKED_AHEAD", client::Client::LOOKED_AHEAD)?;
     module.add_class::<link::Connection>()?;
     module.add_class::<files::Files>()?;
+    module.add_class::<files::Stamp>()?;
     module.add_class::<files::Writer>()?;
     module.add_class::<jobs::Jobs>()?;
     module.add_class::<library::Library>()?;

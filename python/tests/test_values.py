@@ -87,6 +87,24 @@ def test_the_files_of_one_call_are_arguments_of_the_next(client, tmp_path):
     assert sorted(os.listdir(tmp_path / "out")) == ["large", "small"]
 
 
+def test_sweeps_spare_uploads_and_items_on_their_way_to_a_job(tmp_path):
+    with remuda.LocalCluster(slots=1) as cluster:
+        sweep = [find_program(), "ring", "sweep", "--wait", "--cluster", cluster.address]
+        path = tmp_path / "data"
+        path.write_text("text")
+        file = cluster.client.upload(path)
+        path.unlink()
+
+        def items():
+            yield os.urandom(2_000_000)
+            for _ in range(2):
+                subprocess.run(sweep, check=True, timeout=60)
+            yield b""
+
+        job = cluster.client.map(lambda item: len(item) + file.stat().st_size, items())
+        assert list(job) == [2_000_004, 4]
+
+
 def test_sweeps_spare_what_a_job_needs_and_the_rest_is_stored_again(tmp_path, until):
     (tmp_path / "folder").mkdir()
     (tmp_path / "folder" / "a").write_text("a")
@@ -96,6 +114,8 @@ def test_sweeps_spare_what_a_job_needs_and_the_rest_is_stored_again(tmp_path, un
         refs = [client.scatter(f"{n:5000}") for n in range(40)]
         job = client.map(lambda text, path: int(text) + len(os.listdir(path)), refs, [folder] * 40)
         job.wait()
+        # As after a job that is forgotten.
+        unused._stored[0].release()
         held = client.map(calls.wait_for, [tmp_path / "go"])
         sweep = [find_program(), "ring", "sweep", "--cluster", cluster.address]
         subprocess.run(sweep, check=True, timeout=60)

@@ -128,6 +128,33 @@ def test_a_disk_that_others_fill_fails_no_call(client, small_disk, start_worker,
     assert list(job) == [2_000_000]
 
 
+def test_a_call_saves_nothing_that_it_wrote_to_a_full_disk(
+    client, small_disk, start_worker, tmp_path
+):
+    def write(gates):
+        def reach(gate):
+            Path(gates, f"at-{gate}").touch()
+            while not Path(gates, gate).exists():
+                time.sleep(0.1)
+
+        reach("full")
+        os.system("head -c 2000000 /dev/zero >file 2>/dev/null; sleep 1")
+        reach("room")
+        remuda.current_task().checkpoint()
+        return os.path.getsize("file")
+
+    start_worker("tight", 'user = "0"', data=small_disk)
+    future = client.options(resources={"tight": 1}, checkpoint=0).submit(write, str(tmp_path))
+    wait_until((tmp_path / "at-full").exists)
+    with pytest.raises(OSError, match="No space"):
+        (small_disk / "filler").write_bytes(bytes(200 << 20))
+    (tmp_path / "full").touch()
+    wait_until((tmp_path / "at-room").exists)
+    (small_disk / "filler").unlink()
+    (tmp_path / "room").touch()
+    assert future.result() == 2_000_000
+
+
 def test_a_cancelled_call_keeps_its_outputs(client, cluster, tmp_path):
     def simulate(gates):
         Path(os.environ["REMUDA_OUTPUTS"], "frames").write_text("so far")
