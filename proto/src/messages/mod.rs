@@ -24,6 +24,7 @@ pub mod part;
 pub mod raft;
 pub mod recovery;
 pub mod register;
+mod ring;
 pub mod secret;
 pub mod session;
 pub mod summary;
