@@ -47,7 +47,7 @@ impl Content {
             let piece = &bytes[done..done + step];
             if let Some(page) = self.pages.get_mut(&(at / PAGE as u64)) {
                 page[within..within + step].copy_from_slice(piece);
-            } else if piece.iter().any(|&byte| byte != 0) {
+            } else if piece != &[0; PAGE][..step] {
                 let mut fresh = vec![0; PAGE];
                 fresh[within..within + step].copy_from_slice(piece);
                 self.pages.insert(at / PAGE as u64, fresh.into());

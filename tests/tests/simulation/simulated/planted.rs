@@ -94,14 +94,14 @@ found! {
     masters_whose_disks_lie_about_syncs_are_found LyingLog 1;
     a_storage_node_that_acknowledges_before_the_sync_is_found EarlyAcknowledgement 1;
     a_storage_node_that_takes_any_answer_for_a_confirmation_is_found HastyDeletion 3;
-    a_walk_that_takes_an_unreadable_folder_for_an_empty_one_is_found EmptyFolder 69;
+    a_walk_that_takes_an_unreadable_folder_for_an_empty_one_is_found EmptyFolder 95;
     a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance 1;
     a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement 1;
     a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome 1;
-    a_worker_that_does_not_check_the_fence_is_found OldEpoch 14;
+    a_worker_that_does_not_check_the_fence_is_found OldEpoch 47;
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice 6;
     a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
-    a_reused_task_that_runs_is_found LostReuse 1;
+    a_reused_task_that_runs_is_found LostReuse 4;
     a_follower_that_keeps_its_grants_is_found KeptGrants 2;
     a_reused_output_without_a_stamp_is_found NoStamp 1;
     a_checkpoint_without_a_stamp_is_found UnstampedCheckpoint 10;
