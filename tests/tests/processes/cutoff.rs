@@ -165,7 +165,7 @@ fn another_worker_does_the_task_of_one_that_alone_is_cut_off_from_storage() {
     });
     islands.begin("worker-2");
     for (job, count) in jobs {
-        islands.run(&["wait", "--timeout", "200s", job.trim()]).ok();
+        until("the second attempt", LONG.times(3), || (ended(&islands, job.trim()) == 1).then_some(()));
         assert_eq!(islands.run(&["logs", job.trim(), "--stdout"]).ok().lines().last(), Some(count));
     }
 }

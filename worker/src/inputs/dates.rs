@@ -17,9 +17,6 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 use super::error::{InputError, missing};
 use crate::logic::job::JobSpec;
 
-/// The kernel's clock for files lags by up to this much.
-pub(crate) const FILE_CLOCK_TICK: Duration = Duration::from_millis(10);
-
 /// The times of the inputs of a job, or of one task.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dates {
@@ -35,11 +32,6 @@ impl Dates {
         }
         let age = client.age_of_version(spec.job).map_err(|it| missing("the job's parts", &it))?;
         Ok(Dates { latest: Some(time_ago(age)) })
-    }
-
-    /// Returns one time for all files that are copied from now on.
-    pub(crate) fn of_copy() -> Dates {
-        Dates { latest: Some(time_ago(FILE_CLOCK_TICK)) }
     }
 
     /// Moves the time to the end of a job that all tasks read: a retry may read more than the first part.

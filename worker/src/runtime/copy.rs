@@ -93,3 +93,18 @@ pub(super) fn copy(
     }
     give(to, user)
 }
+
+/// Gives a copy the modes and times of its original. An index must not look older than its file.
+pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(from)?;
+    if found.is_symlink() { return Ok(()); }
+    if found.is_dir() {
+        for entry in fs::read_dir(to)? {
+            let entry = entry?;
+            copy_attributes(&from.join(entry.file_name()), &entry.path())?;
+        }
+    }
+    let copy = fs::File::open(to)?;
+    copy.set_modified(found.modified()?)?;
+    copy.set_permissions(found.permissions())
+}

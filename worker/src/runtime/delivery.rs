@@ -16,6 +16,7 @@ use client::logic::transfer::{PutReport, TransferError};
 use client::{Client, ClientError, PendingResult};
 use node::descriptors::path_of;
 use node::unpark::thread_waker;
+use proto::time::{Duration, Instant};
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
 use rustix::fs::OFlags;
@@ -32,6 +33,9 @@ const UNDER_WAY: usize = 64;
 
 /// Up to this size, outputs are sent without a question for room. Their remains would fill no disk.
 const UNASKED_BYTES: u64 = 8 << 20;
+
+/// The interval at which a try after a failure looks whether storage is back.
+const LOOK: Duration = Duration::from_secs(10);
 
 /// The reason why an output was not collected.
 #[derive(Debug)]
@@ -146,6 +150,8 @@ pub(super) struct Delivery {
     /// The first failure of this try.
     failure: Option<OutputError>,
     has_waited: bool,
+/// While a wait is reported, the time to look whether it is over.
+look_at: Option<Instant>,
 }
 
 impl Delivery {
@@ -166,7 +172,7 @@ impl Delivery {
             under_way: VecDeque::new(),
             stamp: u64::MAX,
             failure: None,
-            has_waited: false,
+            has_waited: false, look_at: None,
         }
     }
 
@@ -231,7 +237,8 @@ impl Delivery {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
             }
-            self.begun_count = 0;
+            self.look_at = Some(self.storage.clock.now() + LOOK);
+self.begun_count = 0;
             self.stamp = u64::MAX;
         }
     }
@@ -310,10 +317,20 @@ impl Delivery {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
             }
-            std::thread::park();
-        }
-        Ok(())
-    }
+            std::thread::park_timeout(LOOK.to_std());
+self.end_wait_if_back();
+} Ok(()) }
+
+/// Takes back the report of a wait while a further try is sending, which may take hours.
+fn end_wait_if_back(&mut self) {
+let now = self.storage.clock.now();
+if self.look_at.take_if(|at| *at <= now).is_none() { return; }
+if self.storage.is_back() {
+self.storage.waits().remove(&self.attempt);
+} else {
+self.look_at = Some(now + LOOK);
+}
+}
 
     fn poll_uploads(&mut self, left: usize, waker: &Waker) -> Poll<()> {
         while self.under_way.len() > left

@@ -10,8 +10,10 @@ use proto::time::Duration;
 
 use super::folder::TaskFolder;
 use crate::disk_space::{self, Usage};
-use crate::inputs::dates::FILE_CLOCK_TICK;
 use crate::logic::verdict::Disk;
+
+/// The kernel's clock for files lags by up to this much.
+const FILE_CLOCK_TICK: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {

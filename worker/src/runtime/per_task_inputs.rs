@@ -18,7 +18,7 @@ use rustix::process::geteuid;
 
 use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
-use super::copy::{copy, give, is_small, make_folder};
+use super::copy::{copy, copy_attributes, give, is_small, make_folder};
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use crate::inputs::dates::Dates;
@@ -90,11 +90,9 @@ impl PerTaskInputs {
             };
             if needs_copy && !view.spec.description.writable_inputs {
                 let private = own.join(path.file_name().unwrap_or_default());
-                // An index must not look older than its file.
-                let one_time = Dates::of_copy();
                 make_folder(&own)
                     .and_then(|()| copy(&path, &private, None, cancel))
-                    .and_then(|()| one_time.backdate(&private))
+                    .and_then(|()| copy_attributes(&path, &private))
                     .map_err(|error| cannot_copy(&name, &error, cancel))?;
                 path = private;
             }

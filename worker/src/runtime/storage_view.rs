@@ -87,15 +87,24 @@ impl StorageView {
     pub(super) fn is_cut_off(&self) -> bool {
         let Some(report) = self.report() else { return false };
         let Ok(nodes) = self.client.nodes() else { return false };
-        let is_heard = |node: &NodeRingReport| node.silent.is_some_and(|time| time < HEARD_WITHIN);
+        
         let worker_count = nodes.iter().filter(|node| node.role == Role::Worker).count();
-        if worker_count < 2 || !members(&report).all(is_heard) {
-            return false;
-        }
-        let is_member =
-            |node: &NodeSummary| members(&report).any(|member| member.node == node.node);
+        worker_count >= 2 && members(&report).all(is_heard) && self.do_all_answer(&report, nodes) == Some(false)
+}
+
+/// Returns true if the masters and all storage nodes answer this worker.
+pub(super) fn is_back(&self) -> bool {
+let Some(report) = self.report() else { return false };
+// The leader's word is at hand, while a question to a dead node takes seconds.
+members(&report).all(is_heard) && self.client.nodes().is_ok_and(|nodes| self.do_all_answer(&report, nodes) == Some(true))
+}
+
+fn do_all_answer(&self, report: &RingReport, nodes: Vec<NodeSummary>) -> Option<bool> {
+let is_member =
+            |node: &NodeSummary| members(report).any(|member| member.node == node.node);
         let storage: Vec<NodeSummary> = nodes.into_iter().filter(is_member).collect();
-        self.client.answering(&storage).is_ok_and(|answers| answers.contains(&false))
+        let answers = self.client.answering(&storage).ok()?;
+Some(!answers.contains(&false))
     }
 
     fn room(&self, replica_count: u8) -> Option<Room> {
@@ -119,6 +128,8 @@ impl StorageView {
         cached.report.clone()
     }
 }
+
+fn is_heard(node: &NodeRingReport) -> bool { node.silent.is_some_and(|time| time < HEARD_WITHIN) }
 
 fn members(report: &RingReport) -> impl Iterator<Item = &NodeRingReport> {
     report.nodes.iter().filter(|node| node.weight > 0)
