@@ -50,6 +50,13 @@ pub(super) enum AppendError {
 }
 
 impl Log {
+    /// Returns true if another program has shortened the file. A write since then has left zeros in front.
+    pub(super) fn is_cut(&self) -> io::Result<bool> {
+        let mut front = [0; 16];
+        self.file.read_at(&mut front, 0)?;
+        Ok(self.end > 0 && (front == [0; 16] || self.file.len()? < self.end))
+    }
+
     pub(super) fn new(number: u32, file: Box<dyn File>, end: u64) -> Log {
         Log { number, end, file, prepared: end }
     }

@@ -25,7 +25,8 @@ const GROUP_BYTES: usize = 8 << 20;
 /// The subfolder of the data folder that holds the log.
 const FOLDER: &str = "registers";
 
-/// An empty file in the data folder, which says that a log was made. It lies outside [`FOLDER`], so
+/// A file in the data folder, which says that a log was made. It has a byte once the log has records.
+/// It lies outside [`FOLDER`], so
 /// that the loss of that whole folder shows too.
 const MARKER: &str = "has-registers";
 
@@ -129,14 +130,17 @@ impl Store {
         let numbers = list(&*files, &folder).map_err(failed("list the logs of registers"))?;
         let number = numbers.last().copied().unwrap_or(0);
         let entries = files.list(data_folder).map_err(failed("list the data folder"))?;
-        let is_missing = numbers.is_empty() && entries.contains(&PathBuf::from(MARKER));
+        let is_marked = entries.contains(&PathBuf::from(MARKER));
+        let is_missing = numbers.is_empty() && is_marked;
+        let mark_length = || files.open(&data_folder.join(MARKER), Open::Either)?.len();
+        let had_records = is_marked && mark_length().is_ok_and(|length| length > 0);
         let name = if is_missing { PathBuf::from(PLACEHOLDER) } else { name_of(number) };
         let file = files.open(&folder.join(name), Open::Either);
         let file = file.map_err(failed("open the log of registers"))?;
         let mut live = Live::default();
         let scanned = scan(&*file, number, &mut |entry| live.read(&entry));
         let found = scanned.map_err(failed("read the log of registers"))?;
-        let is_damaged = found.is_damaged || is_missing;
+        let is_damaged = found.is_damaged || is_missing || (had_records && found.end == 0);
         let mut recovered = Recovered { is_damaged, ..Recovered::default() };
         let mut trouble = None;
         if is_damaged {
@@ -259,6 +263,35 @@ impl Store {
             rewrite.abandon(&*self.files);
         }
         self.rewrite_above = self.log.end + self.limits.slack_bytes;
+    }
+
+    /// Guards the log against tools that clean up logs: writes it anew from memory if it was removed
+    /// or cut, and marks that it has records.
+    pub(super) fn guard_log(&mut self) -> io::Result<()> {
+        if self.trouble.is_some() {
+            return Ok(());
+        }
+        let is_listed = self
+            .files
+            .list(&self.folder)
+            .is_ok_and(|names| names.contains(&name_of(self.log.number)));
+        if !is_listed || self.log.is_cut()? {
+            tracing::warn!(
+                "another program has removed or cut the log of registers: it is written anew"
+            );
+            if let Some(rewrite) = self.rewrite.take() {
+                rewrite.abandon(&*self.files);
+            }
+            self.files.create_dir_all(&self.folder)?;
+            self.files.sync_dir(&self.folder.with_file_name(""))?;
+            self.rewrite = Some(Rewrite::begin(&*self.files, &self.folder, self.log.number + 1)?);
+            while self.tidy() {}
+        }
+        let mark = self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?;
+        if self.log.end > 0 && mark.len()? == 0 {
+            mark.set_len(1)?;
+        }
+        Ok(())
     }
 
     /// Does one step of rewriting the log, if that is due: copies and syncs

@@ -4,14 +4,20 @@
 //! Registers have their own thread, so that they do not wait for megabytes of blocks.
 
 use std::io;
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
+
+use node::clock::Clock;
+use proto::time::Duration;
 
 use super::store::Store;
 use crate::logic::register_changes::{Job, JobDone};
 
 /// The maximum number of changes in one group. The rest wait for the next group.
 const GROUP_COUNT: usize = 4096;
+
+/// The interval between two calls of [`Store::guard_log`].
+const GUARD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The event loop's handle to the register thread. Dropping it waits for the writes in progress.
 #[derive(Debug)]
@@ -62,8 +68,14 @@ impl Drop for RegisterThread {
 }
 
 fn run(mut store: Store, waiting: &Receiver<Job>, report: &Sender<JobDone>, wake: &dyn Fn()) {
+    let clock = Clock::start();
+    let mut guard_at = clock.now();
     let mut has_more = store.tidy();
     loop {
+        if guard_at <= clock.now() {
+            guard_at = clock.now() + GUARD_INTERVAL;
+            guard(&mut store);
+        }
         let first = if has_more { waiting.try_recv() } else { wait(waiting) };
         match first {
             Ok(first) => {
@@ -76,12 +88,22 @@ fn run(mut store: Store, waiting: &Receiver<Job>, report: &Sender<JobDone>, wake
                 wake();
             }
             Err(TryRecvError::Empty) => {}
-            Err(TryRecvError::Disconnected) => return,
+            Err(TryRecvError::Disconnected) => return guard(&mut store),
         }
         has_more = store.tidy();
     }
 }
 
 fn wait(waiting: &Receiver<Job>) -> Result<Job, TryRecvError> {
-    waiting.recv().map_err(|_| TryRecvError::Disconnected)
+    waiting.recv_timeout(GUARD_INTERVAL.to_std()).map_err(|error| match error {
+        RecvTimeoutError::Timeout => TryRecvError::Empty,
+        RecvTimeoutError::Disconnected => TryRecvError::Disconnected,
+    })
+}
+
+fn guard(store: &mut Store) {
+    // The disk may be full. The next look tries again.
+    if let Err(error) = store.guard_log() {
+        tracing::debug!(%error, "the log of registers cannot be guarded");
+    }
 }

@@ -220,11 +220,30 @@ fn histories_through_changes_of_the_ring_are_linearizable() {
 }
 
 #[test]
+fn a_running_node_writes_a_removed_or_emptied_log_anew() {
+    let mut lab = crate::lab::Lab::start(1, Default::default());
+    let site = &mut lab.site;
+    site.ok("remuda register set 7 kept");
+    for loss in ["rm", "truncate -s 0"] {
+        site.ok(&format!("{loss} storage-1/registers/*.log; remuda register set 8 later"));
+        site.stop("storage-1", Signal::TERM);
+        site.restart("storage-1");
+        site.await_ok(
+            "remuda health && test $(remuda register get 7)$(remuda register get 8) = keptlater",
+        );
+    }
+}
+
+#[test]
 fn a_missing_log_is_reported_until_it_is_back() {
     let mut lab = crate::lab::Lab::start(1, Default::default());
     let site = &mut lab.site;
     site.ok("remuda register set 7 kept");
-    for loss in ["mv storage-1/registers/00000000.log .", "rm -r storage-1/registers"] {
+    for loss in [
+        "mv storage-1/registers/00000000.log .",
+        "touch storage-1/registers/00000000.log",
+        "rm -r storage-1/registers",
+    ] {
         site.stop("storage-1", Signal::TERM);
         site.ok(loss);
         site.restart("storage-1");
