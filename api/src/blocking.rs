@@ -23,6 +23,7 @@ mod debug;
 mod feed;
 mod files;
 mod job;
+mod last_writes;
 mod outputs;
 mod results;
 mod submit;

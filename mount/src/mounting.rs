@@ -310,6 +310,27 @@ pub(crate) fn break_off(at: &Path) {
     }
 }
 
+/// Returns false if the connection at `at` certainly has no request that waits for a reply.
+pub(crate) fn may_have_readers(at: &Path) -> bool {
+    use rustix::fs::{Mode, OFlags, openat};
+    use rustix::mount::{
+        FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen,
+    };
+
+    let Some(mounted) = mounted_at(at).filter(|mounted| mounted.kind == KIND) else { return false };
+    let name = format!("{}/waiting", mounted.device.1);
+    // Containers often lack the control file system. Root can open one without a mount point.
+    let from_own_mount = |_| {
+        let context = fsopen("fusectl", FsOpenFlags::FSOPEN_CLOEXEC)?;
+        fsconfig_create(&context)?;
+        let top = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+        io::read_to_string(fs::File::from(openat(&top, &name, OFlags::CLOEXEC, Mode::empty())?))
+    };
+    let count =
+        fs::read_to_string(format!("/sys/fs/fuse/connections/{name}")).or_else(from_own_mount);
+    !count.is_ok_and(|count| count.trim() == "0")
+}
+
 /// Sets the kernel's read-ahead for the backing device `name`. A failure is harmless.
 pub(crate) fn set_read_ahead(name: &str, kib: u32) {
     let path = format!("/sys/class/bdi/{name}/read_ahead_kb");

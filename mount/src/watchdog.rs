@@ -103,6 +103,11 @@ pub fn watchdog_main() -> ExitCode {
     loop {
         let mut polled = [PollFd::new(&input, PollFlags::IN)];
         match poll(&mut polled, Some(&POLL_TIMEOUT)) {
+            // An abort costs every task with inputs its attempt, so it needs a reader to release.
+            // The first timeout may only be a late heartbeat, which is not worth the look.
+            Ok(0)
+                if unresponsive > 0 && !folders.iter().any(|at| mounting::may_have_readers(at)) => {
+            }
             Ok(0) => {
                 unresponsive += 1;
                 if unresponsive == MISSED_HEARTBEATS {

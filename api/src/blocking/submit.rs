@@ -6,12 +6,13 @@ use client::logic::answers::JobSummary;
 use client::{CheckedDraft, Client, ClientError, EarlierJobs, NoteKind, Notes};
 use node::display::format_bytes;
 use node::display::span;
-use proto::description::{DEFAULT_CPU_MILLI, Options, THREADS_VARIABLE};
+use proto::description::{DEFAULT_CPU_MILLI, DEFAULT_GRACE, Options, Start, THREADS_VARIABLE};
 use proto::ids::JobId;
 use proto::status::{ErrorCode, Reason};
 
 use super::cluster::Cluster;
 use super::job::Job;
+use super::last_writes::await_cancelled;
 use crate::command::{CheckedCommand, Identity, name_inputs};
 use crate::error::{Error, ErrorKind, Result};
 use crate::front_end::FrontEnd;
@@ -283,6 +284,10 @@ impl Job {
             draft.options.fresh_from = Some(job);
         } else {
             notes.extend(client.checkpoint_notes(self.id, &draft)?);
+        }
+        if matches!(draft.options.start, Start::InPlace(_)) {
+            let grace = draft.options.grace.unwrap_or(DEFAULT_GRACE);
+            notes.extend(await_cancelled(&client, &whole, grace)?);
         }
         let second = draft.options.second_memory_bytes;
         client.submit_retry(draft, job)?;

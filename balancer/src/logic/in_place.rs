@@ -5,10 +5,14 @@
 
 use node::logic::pace::IN_PLACE_WAIT;
 use proto::ids::{JobId, NodeId};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 
 use super::balancer::Balancer;
 use super::dispatched_runs::DispatchState;
+use super::job_tasks::JobTasks;
+
+/// The step by which a grace period grows.
+const LOOK: Duration = Duration::from_secs(1);
 
 impl Balancer {
     pub(super) fn is_in_place(&self, job: JobId) -> bool {
@@ -21,6 +25,38 @@ impl Balancer {
             self.awaited.insert(worker, now + IN_PLACE_WAIT);
         }
         self.give_up(worker);
+    }
+
+    /// Returns true if tasks in place are in doubt, and this process has not heard all workers of its
+    /// group. One of those may be paused, while its tasks go on.
+    pub(super) fn lacks_word_of_tasks_in_place(&self, now: Instant) -> bool {
+        let Some(role) = &self.role else { return false };
+        let is_in_doubt = |job: &JobTasks| job.is_in_place && job.waiting.in_doubt_count() > 0;
+        (self.tasks.doubt.is_some() || self.tasks.moved_deadline().is_some())
+            && self.tasks.jobs.values().any(is_in_doubt)
+            && (self.workers.recently_seen(now).count() as u64) < role.current_worker_count
+    }
+
+    /// Keeps the ranges of a lost group in doubt for such a worker.
+    pub(super) fn extend_moved_grace(&mut self, now: Instant) {
+        let mut is_over = false;
+        for batch in self.tasks.recent.read.iter_mut().filter(|batch| batch.until <= now) {
+            if now < batch.longest {
+                batch.until = now + LOOK;
+            } else {
+                is_over = true;
+            }
+        }
+        if is_over {
+            self.mark_tasks_in_doubt();
+        }
+    }
+
+    /// Marks all tasks in place that such a worker may have.
+    pub(super) fn mark_tasks_in_doubt(&mut self) {
+        for job in self.tasks.jobs.values_mut().filter(|job| job.is_in_place) {
+            job.waiting.in_doubt().iter().for_each(|tasks| job.may_overlap.insert(tasks));
+        }
     }
 
     /// Gives up the workers that have not returned in time.

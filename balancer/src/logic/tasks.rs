@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use node::logic::pace::IN_PLACE_WAIT;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
 use proto::messages::task::TaskRun;
@@ -678,7 +679,11 @@ impl Tasks {
     pub fn set_moved_deadline(&mut self, until: Instant) {
         let ranges = std::mem::take(&mut self.recent.new);
         if !ranges.is_empty() {
-            self.recent.read.push_back(MovedBatch { until, ranges });
+            self.recent.read.push_back(MovedBatch {
+                until,
+                longest: until + IN_PLACE_WAIT,
+                ranges,
+            });
         }
     }
 

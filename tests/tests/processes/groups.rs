@@ -152,6 +152,25 @@ fn running_tasks_are_not_repeated_when_a_whole_group_is_lost() {
     job.assert_once(16);
 }
 
+#[test]
+fn tasks_in_place_stay_with_paused_workers_whose_group_is_dissolved() {
+    let cluster = Cluster::start(PAIRS);
+    until_shared(&cluster, &[(1, 2, 2), (2, 2, 2)]);
+    let script = "remuda submit --name long --in-place --array 0-15 -- sh -c 'echo >>runs; until test -e end; do sleep 0.5; done'
+        until test -e runs && test $(wc -l <runs) = 8; do sleep 0.2; done";
+    cluster.shell(script).ok();
+    let names = workers_of(&cluster, 2);
+    let workers = cluster.tier("worker").into_iter().filter(|worker| names.contains(&worker.name));
+    let paused = Vec::from_iter(workers.map(|worker| Frozen::freeze(worker.pid.unwrap())));
+    until("the end of their group", LONG, || {
+        (!groups(&cluster, "worker").contains_key(&2)).then_some(())
+    });
+    // The other workers get free slots for longer than the usual wait for moved tasks.
+    cluster.shell("touch end; submit -- sleep 10").ok();
+    drop(paused);
+    cluster.prints("remuda wait long 2>&1; wc -l <runs", "16\n");
+}
+
 /// A balancer that this test started.
 struct Joined(Child);
 

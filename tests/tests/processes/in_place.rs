@@ -32,3 +32,31 @@ fn a_task_in_place_stays_with_its_paused_worker_and_a_later_overlap_is_reported(
     drop(paused);
     lab.site.says("remuda wait first", 0, "two attempts");
 }
+
+#[test]
+fn a_task_in_place_stays_with_its_paused_worker_through_a_restart_of_the_balancer() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared; cd shared
+        echo >data; remuda submit --name long --in-place --input data -- sh -c 'echo >>runs; until test -e end; do sleep 0.5; done'");
+    lab.site.await_ok("test -s shared/runs");
+    lab.serve("worker-2", "");
+    lab.site.await_ok("test $(remuda nodes | grep -c ^worker) = 2");
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    // A new job outlasts the usual wait for the workers' lists, and that of the mount's watchdog.
+    lab.site.ok(" submit -- sleep 13");
+    drop(paused);
+    lab.site.prints("touch shared/end; remuda wait long 2>&1; wc -l <shared/runs", "1\n");
+}
+
+#[test]
+fn a_retry_in_place_begins_after_the_last_write_of_the_cancelled_attempt() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok(r#"mkdir -m 777 shared; cd shared; remuda submit --name long --in-place --grace 1m -- sh -c '
+        if test -e log; then echo second >>log; exit; fi
+        trap "sleep 4; echo last >>log; exit 1" TERM; echo first >log; sleep 600 & wait'"#);
+    lab.site.await_ok("test -s shared/log");
+    lab.site.ok("remuda cancel long; remuda retry long --cancelled --wait");
+    lab.site.prints("cat shared/log", "first\nlast\nsecond\n");
+}
