@@ -43,6 +43,8 @@ struct Plan {
     example: Vec<String>,
     links: Vec<String>,
     cut: Vec<String>,
+    /// For each layout that chooses by the ending, an example of each kind of name that it has chosen.
+    chosen: BTreeMap<usize, BTreeMap<String, String>>,
 }
 
 /// The files that a fetch must leave for one reason.
@@ -126,6 +128,10 @@ impl Job {
             leftovers,
             "files are from an earlier fetch, and belong to no done task now",
         ));
+        for kinds in plan.chosen.into_values().filter(|kinds| kinds.len() > 1) {
+            let names = first_few(kinds.into_values().collect());
+            notes.push(format!("the ending has chosen files with different names: {names}; if one is meant, write OUTPUT=PATH"));
+        }
         notes.extend(counted(plan.links, "symbolic links are left out"));
         notes.extend(counted(
             plan.cut,
@@ -144,6 +150,14 @@ impl Job {
         Err(Error::invalid(text)
             .with_hint(format!("name the job by its UUID; this folder has fetched job:{own}")))
     }
+}
+
+/// Returns the words of an output's name that neither its local path nor a number explains.
+fn kind_of(name: &str, path: &Path) -> String {
+    let is_separator = |letter: char| !letter.is_alphabetic();
+    let path = path.to_string_lossy();
+    let is_in_path = |word: &&str| path.split(is_separator).any(|other| other == *word);
+    name.split(is_separator).filter(|word| !is_in_path(word)).collect()
 }
 
 fn counted(all: Vec<String>, what: &str) -> Option<String> {
@@ -230,6 +244,12 @@ impl Fetch<'_> {
                     continue;
                 }
                 plan.claims.add(&path, task)?;
+                if matches!(self.choices[layout], Choice::Ending)
+                    && self.layouts[layout].ending().is_some()
+                {
+                    let name = name_of(&output).display().to_string();
+                    plan.chosen.entry(layout).or_default().insert(kind_of(&name, &path), name);
+                }
                 plan.cut.extend(output.is_cut.then(shown));
                 match standing(&path, &output, &mut records[layout], overwrites)? {
                     Standing::Equal => continue,

@@ -29,13 +29,27 @@ pub fn is_fresh_run(job: JobId) -> bool {
 
 impl Client {
     /// Returns the user's newest fresh run after `equal` that has the name of the `new` job. Jobs
-    /// without a name belong together only if they are equal.
+    /// without a name, and those with the name of `equal`, count only if they are equal.
     pub(super) fn fresh_run_after(
         &self,
         equal: &Lineage,
         new: &FullDescription,
     ) -> Result<Option<Lineage>, ClientError> {
         let name = &new.description.name;
+        let own_name = &equal.parts()[0].summary.name;
+        match self.fresh_run_named(name, equal, new)? {
+            None if own_name != name => self.fresh_run_named(own_name, equal, new),
+            found => Ok(found),
+        }
+    }
+
+    fn fresh_run_named(
+        &self,
+        name: &str,
+        equal: &Lineage,
+        new: &FullDescription,
+    ) -> Result<Option<Lineage>, ClientError> {
+        let must_be_equal = name.is_empty() || name != new.description.name;
         let submitted = equal.parts()[0].summary.submitted;
         let mut later = self.jobs_named(name, "", SEARCHED_JOBS)?;
         later.retain(|job| job.submitted > submitted && is_fresh_run(job.job));
@@ -44,9 +58,9 @@ impl Client {
         }
         let caller = self.caller(&new.description.owner)?;
         later.retain(|job| self.user_of(&job.owner) == self.user_of(&caller.name));
-        later.retain(|job| !name.is_empty() || job.task_count == equal.task_count());
+        later.retain(|job| !must_be_equal || job.task_count == equal.task_count());
         later.truncate(COMPARED_RUNS);
-        let wanted = name.is_empty().then(|| self.plain_content(equal)).transpose()?;
+        let wanted = must_be_equal.then(|| self.plain_content(equal)).transpose()?;
         for run in self.wholes(&later)? {
             let summary = run.summary();
             // A run that has ended without a result has replaced nothing.

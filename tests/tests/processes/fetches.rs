@@ -12,6 +12,12 @@ fn no_other_file_takes_the_place_of_a_missing_one() {
         cluster.says(&script, 0, "1 done tasks have no output");
         cluster.prints("test ! -e out/bad.bam; cat out/a.bam", "sorted\n");
     }
+    let moved = "sh -c 'echo raw >$0.raw.bam; test $0 = bad || mv $0.raw.bam $0.sorted.bam' {s}";
+    cluster.says(
+        &format!("submit --param s=a,bad --output '*' --get 'moved/{{s}}.bam' -- {moved}"),
+        0,
+        "different names: a.sorted.bam, bad.raw.bam",
+    );
     // One sample has the name of the file that all tasks write.
     cluster.prints(
         "submit --param s=a,x --output x.bam --get 'all/{s}.bam' -- sh -c 'echo $0 >x.bam' {s}

@@ -210,4 +210,6 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
     cluster.prints(&format!("{named}; call 6 --env MORE=1; call 7 --reuse"), "6\n7\n");
     let cancelled = "remuda cancel $(remuda submit --name call --hold -- true) >&2";
     cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
+    let renamed = "out=old flags='--env THIRD=1'; call 1 --reuse --name old; call 2 --name old; out=new; call 3 --reuse --name new";
+    cluster.prints(&format!("{call}; {renamed}"), "1\n2\n2\n");
 }
