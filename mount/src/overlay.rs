@@ -34,6 +34,14 @@ impl Overlay {
     /// # Errors
     /// Fails if the kernel refuses. It requires `CAP_SYS_ADMIN` and Linux 6.8.
     pub fn mount(lower: &Path, upper: &Path, work: &Path, at: &Path) -> io::Result<Overlay> {
+        // With these, folders can be renamed, and a new name or mode copies no content. A user
+        // namespace may not have them.
+        let tree = Overlay::create(lower, upper, work, &["redirect_dir", "metacopy"])
+            .or_else(|_| Overlay::create(lower, upper, work, &[]))?;
+        Overlay::attach(&tree, at)
+    }
+
+    fn create(lower: &Path, upper: &Path, work: &Path, features: &[&str]) -> io::Result<OwnedFd> {
         let context = fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC)?;
         let mut open = Vec::new();
         for (option, folder) in [("lowerdir+", lower), ("upperdir", upper), ("workdir", work)] {
@@ -44,12 +52,14 @@ impl Overlay {
             fsconfig_set_string(context.as_fd(), option, path)?;
             open.push(folder);
         }
+        for feature in features {
+            fsconfig_set_string(context.as_fd(), *feature, "on")?;
+        }
         // The changes die with their task, so they need no sync. A kernel that refuses this is only slower.
         let _ = fsconfig_set_flag(context.as_fd(), "volatile");
         fsconfig_create(context.as_fd())?;
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
-        let tree = fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
-        Overlay::attach(&tree, at)
+        Ok(fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
     }
 
     /// Shows `folder` at `at` too, without a layer of its own.

@@ -24,6 +24,8 @@ struct TaskFailures {
     /// A process may begin its next task a moment before the last one is judged.
     watch_count: u32,
     all: FailedReads,
+    /// True if a read has waited for storage that was away.
+    has_waited: bool,
     /// The jobs of the plain mount in whose inputs the task has met lost data.
     lacking: BTreeSet<JobId>,
 }
@@ -50,6 +52,12 @@ impl TaskReads {
     #[must_use]
     pub fn failed(&self) -> FailedReads {
         tasks().get(&self.ancestor).map(|task| task.all).unwrap_or_default()
+    }
+
+    /// Returns true if a read has waited for storage that was away, since the last call.
+    #[must_use]
+    pub fn take_wait(&self) -> bool {
+        tasks().get_mut(&self.ancestor).is_some_and(|task| std::mem::take(&mut task.has_waited))
     }
 
     /// Returns true if the task has met lost data in these inputs of the plain mount.
@@ -133,7 +141,7 @@ impl Requester {
         let again = read.clone();
         read(Box::new(move |result| match result {
             Err(Refusal::Unavailable)
-                if retries.allow_another(clock.now()) && self.may_be_task() =>
+                if retries.allow_another(clock.now()) && self.begin_wait() =>
             {
                 self.try_read(clock, retries, again, then);
             }
@@ -141,9 +149,13 @@ impl Requester {
         }));
     }
 
-    fn may_be_task(self) -> bool {
+    /// Returns false if the reader is no task.
+    fn begin_wait(self) -> bool {
         match self.owner() {
-            Owner::Task(_) => true,
+            Owner::Task(ancestor) => {
+                tasks().entry(ancestor).and_modify(|task| task.has_waited = true);
+                true
+            }
             Owner::Unknown => !tasks().is_empty(),
             Owner::Gone | Owner::ThisProcess => false,
         }

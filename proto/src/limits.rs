@@ -96,6 +96,9 @@ pub const PACKED_OUTPUT_BYTES: usize = 64 << 10;
 /// entries. Outputs beyond this are stored as separate files.
 pub const PACKED_TASK_BYTES: usize = 1 << 20;
 
+/// The number of rounds of garbage collection after which a stamp protects nothing.
+pub const STAMP_ROUNDS: u64 = 2;
+
 /// The maximum number of files, links and empty folders that a segment lists for one task. More are
 /// stored as a tree.
 pub const OUTPUTS_PER_TASK: usize = 4096;

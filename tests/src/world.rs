@@ -531,7 +531,9 @@ impl World {
         let Some(running) = &self.machines[process.0].process else { return Ok(()) };
         let (mut worst, report) = (None, &mut self.report);
         running.queues(&mut |queue: Queue| {
-            if queue.length > 0 { report.fill(queue.name, queue.length, queue.bound); }
+            if queue.length > 0 {
+                report.fill(queue.name, queue.length, queue.bound);
+            }
             if queue.length > queue.bound {
                 worst = Some(queue);
             }

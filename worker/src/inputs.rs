@@ -373,10 +373,7 @@ fn needs_anything(spec: &JobSpec) -> bool {
         description.runtime,
         Runtime::Command { program: Program::Path(_), .. } | Runtime::Noop(_)
     );
-    let are_inputs_here = spec.data_inputs().next().is_none()
-        && view::unnamed(spec).is_empty()
-        && spec.options.results.is_empty();
-    !(is_program_here && are_inputs_here && description.lines.is_none())
+    !is_program_here || view::has_data(spec) || description.lines.is_some()
 }
 
 fn free_bytes(folder: &Path) -> io::Result<u64> {
@@ -580,7 +577,8 @@ impl Job {
         match &self.phase {
             Phase::Fetching => false,
             Phase::Here(_) => self.user_count == 0 && self.idle_since + KEPT <= now,
-            Phase::Missing { until, .. } => *until <= now,
+            // The slots that have waited must learn of the failure first.
+            Phase::Missing { until, .. } => self.user_count == 0 && *until <= now,
         }
     }
 }

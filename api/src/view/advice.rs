@@ -77,12 +77,12 @@ fn settings(job: &Description, failures: &[FailureGroup]) -> Vec<Advice> {
     let has_said = |errors: &[&str]| {
         let mut messages = failures.iter().flat_map(|group| &group.messages);
         !job.is_python
-            && messages.any(|message| errors.iter().any(|error| message.text.contains(error)))
+            && messages.any(|message| errors.iter().any(|error| message.ending.contains(error)))
     };
     let setting =
         |name, text: &str| hint(text.to_owned(), format!("remuda cluster setting {name} 1"));
     let mut all = Vec::new();
-    if has_said(&["cross-device link", "Read-only file system"]) {
+    if has_said(&["cross-device link", "Read-only file system", "resource busy"]) {
         all.push(setting("copy_job_inputs", "A job: input is a mount. If a task must link or change its files, an admin can have them copied."));
     }
     if has_said(&["Illegal seek", "not seekable", "Invalid argument"]) {

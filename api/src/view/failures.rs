@@ -64,6 +64,9 @@ pub struct FailureMessage {
     pub line: Option<String>,
     /// The same with the names of its columns, such as `sample=s17 dose=3`.
     pub row: Option<String>,
+    /// The last kilobytes of the example's standard error.
+    #[serde(skip)]
+    pub(super) ending: String,
 }
 
 impl FailureGroup {
@@ -79,6 +82,7 @@ fn cause_of(count: &FailureCount) -> Option<Cause> {
 #[derive(Default)]
 struct Sample {
     last_line: String,
+    ending: String,
     worker: Option<NodeId>,
 }
 
@@ -144,8 +148,9 @@ impl Job {
                     continue;
                 }
                 let text = plain_text(&tail(client, stderr, 4_096)?.1);
-                samples.entry(task.task_index).or_default().last_line =
-                    short_line(error_in(&text).as_bytes(), 300);
+                let sample = samples.entry(task.task_index).or_default();
+                sample.last_line = short_line(error_in(&text).as_bytes(), 300);
+                sample.ending = text;
                 // Storage sends a whole block for its last bytes.
                 byte_count += client::output_length(stderr).min(proto::limits::BLOCK_BYTES as u64);
             }
@@ -191,9 +196,15 @@ fn error_in(text: &str) -> String {
 
 fn messages(samples: &[(u64, &Sample)]) -> Vec<FailureMessage> {
     let mut by_pattern = BTreeMap::new();
-    for &(task, Sample { last_line, .. }) in samples {
-        let first =
-            || FailureMessage { text: last_line.clone(), tasks: 0, task, line: None, row: None };
+    for &(task, Sample { last_line, ending, .. }) in samples {
+        let first = || FailureMessage {
+            text: last_line.clone(),
+            tasks: 0,
+            task,
+            line: None,
+            row: None,
+            ending: ending.clone(),
+        };
         by_pattern.entry(pattern(last_line)).or_insert_with(first).tasks += 1;
     }
     let mut messages: Vec<FailureMessage> = by_pattern.into_values().collect();

@@ -1,7 +1,7 @@
 //! `remuda cluster setting`.
 
 use client::logic::jobs::Write;
-use master::logic::replicated::collections::{PERIOD_KEY, PERIOD_S};
+use master::logic::replicated::collections::{KEEP_REPEATED_FILES_KEY, PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::merges::{MERGE_AT, MERGE_AT_KEY};
 use master::logic::replicated::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
 use proto::status::Role;
@@ -21,6 +21,7 @@ pub(super) fn run(
         Setting::SweepPeriodS => (PERIOD_KEY, PERIOD_S, 2..=u64::MAX),
         Setting::FoldSegments => (MERGE_AT_KEY, MERGE_AT, 2..=MERGE_AT),
         Setting::CopyJobInputs => (COPY_JOB_INPUTS_KEY, 0, 0..=1),
+        Setting::KeepRepeatedFiles => (KEEP_REPEATED_FILES_KEY, 1, 0..=1),
         Setting::StreamFiles => (STREAM_FILES_KEY, 0, 0..=1),
     };
     let (least, most) = allowed.into_inner();

@@ -133,6 +133,8 @@ pub(crate) enum Setting {
     CopyJobInputs,
     /// 1 to give commands files as their streams, for fsync and seek; >/dev/stdout then empties one
     StreamFiles,
+    /// 0 to let garbage collection delete the large files of attempts that were repeated
+    KeepRepeatedFiles,
 }
 
 /// `remuda check`.

@@ -158,7 +158,7 @@ fn a_killed_put_leaves_nothing_visible() {
     let path = cluster.place().join("large");
     let mut random = fastrand::Rng::with_seed(7);
     let mut content = vec![0; 96 << 20];
-random.fill(&mut content);
+    random.fill(&mut content);
     fs::write(&path, &content).unwrap();
     let stored = || used_bytes(&cluster);
     let mut put = cluster.command(&["put", "large", "name"]).stdout(Stdio::null()).spawn().unwrap();
@@ -214,7 +214,7 @@ fn a_disk_that_fills_during_a_put_loses_nothing_that_was_stored() {
     let mut random = fastrand::Rng::with_seed(8);
     let mut write = |name: &str, length: usize| {
         let mut content = vec![0; length];
-random.fill(&mut content);
+        random.fill(&mut content);
         fs::write(cluster.place().join(name), &content).unwrap();
         content
     };

@@ -165,9 +165,34 @@ fn another_worker_does_the_task_of_one_that_alone_is_cut_off_from_storage() {
     });
     islands.begin("worker-2");
     for (job, count) in jobs {
-        until("the second attempt", LONG.times(3), || (ended(&islands, job.trim()) == 1).then_some(()));
+        until("the second attempt", LONG.times(3), || {
+            (ended(&islands, job.trim()) == 1).then_some(())
+        });
         assert_eq!(islands.run(&["logs", job.trim(), "--stdout"]).ok().lines().last(), Some(count));
     }
+}
+
+#[test]
+fn a_worker_stores_its_output_again_if_a_sweep_has_passed_it_during_a_pause() {
+    let Some(mut islands) = NamespacedCluster::start("") else { return };
+    islands.kill("worker-2");
+    islands.network.slow_down(80_000);
+    let folder = islands.place().join("storage-1");
+    let before = size(&folder);
+    // Only the first attempt can end.
+    let script = "mkdir $0/first || sleep 900; head -c 60M /dev/urandom | tee $0/wanted";
+    let job =
+        islands.run(&["submit", "--", "sh", "-c", script, islands.place().to_str().unwrap()]).ok();
+    until("the first blocks", LONG, || (size(&folder) > before + (8 << 20)).then_some(()));
+    let paused = crate::cluster::Frozen::freeze(islands.pid("worker-1"));
+    // A sweep needs a worker.
+    islands.begin("worker-2");
+    islands.run(&["ring", "sweep", "--wait"]).ok();
+    drop(paused);
+    until("the outcome", LONG.times(2), || (ended(&islands, job.trim()) == 1).then_some(()));
+    islands.run(&["get", "job:last/0/stdout", "fetched"]).ok();
+    let read = |name| std::fs::read(islands.place().join(name)).unwrap();
+    assert!(read("fetched") == read("wanted"));
 }
 
 #[test]

@@ -103,6 +103,10 @@ impl NamespacedCluster {
         self.daemons.insert(name.to_owned(), command.spawn().expect("start a daemon"));
     }
 
+    pub(crate) fn pid(&self, name: &str) -> u32 {
+        self.daemons[name].id()
+    }
+
     /// Kills a node, as a power cut would.
     #[track_caller]
     pub(crate) fn kill(&mut self, name: &str) {

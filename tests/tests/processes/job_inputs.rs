@@ -21,7 +21,7 @@ fn a_task_of_root_changes_its_job_inputs_privately() {
         return;
     }
     let cluster = with_results();
-    let steps = "head -n 1 data; gunzip packed.gz; sed -i 1d data; chmod +x data; mv data moved; touch moved.index; rm -r small; ls | xargs";
+    let steps = "head -n 1 data; gunzip packed.gz; sed -i 1d data; chmod +x data; mv data moved; touch moved.index; perl -e \"rename q(small), q(gone) or die\"; rm -r gone; ls | xargs";
     for (input, folder) in [("job:made", "p/0"), ("job:made/0", "p"), ("job:made/{task}", "p")] {
         cluster.prints(
             &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'cd $REMUDA_INPUTS/{folder}; rm -f std*; {steps}'"),
@@ -107,7 +107,7 @@ fn the_report_names_the_settings_that_bring_hard_links_and_seekable_streams_back
     for (setting, job) in [
         (
             "copy_job_inputs",
-            "--input p=job:made -- sh -c 'ln $REMUDA_INPUTS/p/0/data x && head -n 1 x'",
+            "--input p=job:made -- sh -c 'ln $REMUDA_INPUTS/p/0/data x || { echo failed >&2; exit 1; }; head -n 1 x'",
         ),
         (
             "stream_files",

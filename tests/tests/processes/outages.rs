@@ -89,6 +89,31 @@ fn outputs_wait_for_room_without_holding_any_and_can_be_cancelled() {
 }
 
 #[test]
+fn outputs_take_scarce_room_in_turn_and_the_files_of_repeated_attempts_can_give_way() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.shrink_disks(60 << 20);
+    let write = "head -c 22M /dev/urandom >out";
+    submit_gated(
+        &lab,
+        "twice",
+        "--retries 1",
+        &format!("{write}; test $(grep -c twice $HERE/runs) = 2"),
+    );
+    lab.site.ok("touch go; remuda wait twice; rm go");
+    submit_gated(&lab, "pair", "--array 0-1", write);
+    lab.site.ok("touch go");
+    lab.site.await_ok("remuda explain pair | grep keep_repeated_files");
+    lab.site.ok("remuda cluster setting keep_repeated_files 0; remuda ring sweep --wait");
+    lab.site.await_ok("remuda cat job:pair/0/out >one || remuda cat job:pair/1/out >one");
+    lab.site.await_ok("remuda explain pair | grep 'no room'");
+    assert!(lab.used_bytes() < 45 << 20, "the output that waits has left nothing");
+    lab.site.prints("remuda check >&2; remuda cat job:twice/0/out | wc -c", "23068672\n");
+}
+
+#[test]
 fn a_disk_that_others_fill_fails_no_task_and_prevents_no_later_save() {
     if !has(Need::Root) {
         return;

@@ -32,6 +32,11 @@ pub(crate) struct JobInputs {
 }
 
 impl JobInputs {
+    /// Returns false if the job has only a program or lines, which no task reads through the mount.
+    pub(crate) fn has_data(&self) -> bool {
+        has_data(&self.spec)
+    }
+
     /// Returns the names of the inputs in the folder `inputs`.
     pub(crate) fn common_names(&self) -> Vec<String> {
         let named = self.spec.data_inputs().filter(|input| input.entry.is_empty());
@@ -94,4 +99,10 @@ pub(super) fn unnamed(spec: &JobSpec) -> BTreeSet<FileId> {
         .collect();
     let listed = spec.input_files.iter().copied();
     listed.filter(|file| !file.is_nil() && !named.contains(file)).collect()
+}
+
+pub(super) fn has_data(spec: &JobSpec) -> bool {
+    spec.data_inputs().next().is_some()
+        || !unnamed(spec).is_empty()
+        || !spec.options.results.is_empty()
 }

@@ -58,6 +58,8 @@ pub(crate) struct Circumstances {
     pub(crate) disk: Disk,
     /// True if an outage made the attempt's last save of a checkpoint fail.
     pub(crate) save_met_outage: bool,
+    /// True if a read has waited for the end of an outage.
+    pub(crate) read_met_outage: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +99,10 @@ pub(crate) fn judge(end: End, around: Circumstances) -> Verdict {
             }
             Disk::HadRoom => verdict(Failed, exit_code, cause),
         },
-        // A limit is the task's own matter.
+        End::Failed { exit_code, cause: Cause::TimeLimit } if around.read_met_outage => {
+            verdict(Lost, exit_code, Cause::InputFailed)
+        }
+        // Otherwise a limit is the task's own matter.
         End::Failed { exit_code, cause } => verdict(Failed, exit_code, cause),
     }
 }
@@ -126,6 +131,11 @@ mod tests {
             (failed(Cause::None), disk(Disk::FilledByTask), "failed 3 disk_full"),
             (failed(Cause::None), disk(Disk::FilledByOthers), "lost 3 disk_full"),
             (failed(Cause::None), outage, "lost 3 output_failed"),
+            (
+                failed(Cause::TimeLimit),
+                Circumstances { read_met_outage: true, ..calm },
+                "lost 3 input_failed",
+            ),
             (failed(Cause::TimeLimit), outage, "failed 3 time_limit"),
             (failed(Cause::MemoryLimit), disk(Disk::FilledByOthers), "failed 3 memory_limit"),
             (End::Cancelled { exit_code: -15 }, reads(Reads::OwnDataLost), "lost -15 cancelled"),

@@ -35,7 +35,7 @@ use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
-use crate::inputs::{InputError, Prepared, Shown};
+use crate::inputs::{InputError, JobInputs, Prepared, Shown};
 use crate::logic::RunningStage;
 use crate::logic::verdict::{Circumstances, End, Reads};
 use crate::running::RunningGuard;
@@ -125,7 +125,7 @@ impl CommandRuntime {
             entrance,
             ReportStart::No,
         )?;
-        let has_mount = view.is_some() || software.is_some();
+        let has_mount = view.is_some_and(JobInputs::has_data) || software.is_some();
         let watched = has_mount.then(|| TaskReads::of(running.helper_pid()));
         let reads = || {
             let Some(watched) = &watched else { return Reads::Complete };
@@ -146,6 +146,7 @@ impl CommandRuntime {
             context.inputs.remount_if_broken();
         }
         around.reads = reads();
+        around.read_met_outage = watched.as_ref().is_some_and(TaskReads::take_wait);
         if let Some(saver) = saver {
             let is_sound = ended.as_ref().is_ok_and(|ended| ended.has_whole_files)
                 && around.reads == Reads::Complete;

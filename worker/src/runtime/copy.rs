@@ -97,7 +97,9 @@ pub(super) fn copy(
 /// Gives a copy the modes and times of its original. An index must not look older than its file.
 pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     let found = fs::symlink_metadata(from)?;
-    if found.is_symlink() { return Ok(()); }
+    if found.is_symlink() {
+        return Ok(());
+    }
     if found.is_dir() {
         for entry in fs::read_dir(to)? {
             let entry = entry?;

@@ -16,9 +16,10 @@ use client::logic::transfer::{PutReport, TransferError};
 use client::{Client, ClientError, PendingResult};
 use node::descriptors::path_of;
 use node::unpark::thread_waker;
-use proto::time::{Duration, Instant};
+use proto::limits::STAMP_ROUNDS;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
+use proto::time::{Duration, Instant};
 use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
@@ -150,8 +151,8 @@ pub(super) struct Delivery {
     /// The first failure of this try.
     failure: Option<OutputError>,
     has_waited: bool,
-/// While a wait is reported, the time to look whether it is over.
-look_at: Option<Instant>,
+    /// While a wait is reported, the time to look whether it is over.
+    look_at: Option<Instant>,
 }
 
 impl Delivery {
@@ -172,7 +173,8 @@ impl Delivery {
             under_way: VecDeque::new(),
             stamp: u64::MAX,
             failure: None,
-            has_waited: false, look_at: None,
+            has_waited: false,
+            look_at: None,
         }
     }
 
@@ -211,7 +213,9 @@ impl Delivery {
     /// Advances the first try of a detachable delivery. It gives `None` if that has failed.
     pub(super) fn poll(&mut self, waker: &Waker) -> Poll<Option<Delivered>> {
         ready!(self.poll_uploads(0, waker));
-        Poll::Ready(self.failure.is_none().then(|| self.delivered(Vec::new())))
+        Poll::Ready(
+            (self.failure.is_none() && !self.has_lapsed()).then(|| self.delivered(Vec::new())),
+        )
     }
 
     /// Tries until all is durable, or until waiting cannot help.
@@ -224,7 +228,8 @@ impl Delivery {
             };
             if obstacle == Obstacle::Full {
                 // Half-stored outputs must not take the room that others could finish in.
-                self.client = self.storage.client.with_replicas(self.replica_count).protecting();
+                self.protect_anew();
+                self.storage.claims().give_up(self.attempt);
             } else if self.storage.is_cut_off() {
                 obstacle = Obstacle::CutOff;
             }
@@ -238,7 +243,7 @@ impl Delivery {
                 return Err(OutputError::Cancelled);
             }
             self.look_at = Some(self.storage.clock.now() + LOOK);
-self.begun_count = 0;
+            self.begun_count = 0;
             self.stamp = u64::MAX;
         }
     }
@@ -249,10 +254,11 @@ self.begun_count = 0;
             // Storage may have some of the blocks already.
             self.await_uploads(0, cancel)?;
             let blocks = self.files.iter().flat_map(|file| &file.plan.blocks);
-            if let Some(bytes) = self.storage.shortage(blocks, self.replica_count) {
+            if let Some(bytes) = self.storage.shortage(self.attempt, blocks, self.replica_count) {
                 let size = node::display::format_bytes(bytes);
                 let why = format!(
-                    "the disks of the storage nodes are full: they have no room for {size}"
+                    "the disks of the storage nodes are full: they have no room for {size}; `remuda ring sweep` deletes garbage, \
+                     and with the setting keep_repeated_files at 0 also the files of repeated attempts"
                 );
                 return Err(OutputError::Storage(Obstacle::Full, why));
             }
@@ -267,7 +273,26 @@ self.begun_count = 0;
         let tree = self
             .store_tree()
             .map_err(|error| OutputError::of_client(b"the folder of outputs", &error))?;
+        if self.has_lapsed() {
+            self.protect_anew();
+            let why =
+                "garbage collection has passed the upload while this worker was away".to_owned();
+            return Err(OutputError::Storage(Obstacle::Away, why));
+        }
         Ok(self.delivered(Vec::from_iter(tree)))
+    }
+
+    /// Returns true if some blocks of this try may have been deleted.
+    fn has_lapsed(&self) -> bool {
+        let Some(end) = self.client.renewed(self.stamp).checked_add(STAMP_ROUNDS) else {
+            return false;
+        };
+        self.client.sweep_round().is_ok_and(|round| end <= round)
+    }
+
+    /// Leaves the blocks that are stored so far to garbage collection.
+    fn protect_anew(&mut self) {
+        self.client = self.storage.client.with_replicas(self.replica_count).protecting();
     }
 
     fn store_tree(&mut self) -> Result<Option<Output>, ClientError> {
@@ -294,7 +319,7 @@ self.begun_count = 0;
 
     fn has_room(&self) -> bool {
         let is_small = self.bytes <= UNASKED_BYTES && !self.has_waited;
-        is_small || self.storage.has_room(self.bytes, self.replica_count)
+        is_small || self.storage.claim_room(self.attempt, self.bytes, self.replica_count)
     }
 
     fn begin_next(&mut self, cancel: &Cancel) -> Result<(), OutputError> {
@@ -318,19 +343,23 @@ self.begun_count = 0;
                 return Err(OutputError::Cancelled);
             }
             std::thread::park_timeout(LOOK.to_std());
-self.end_wait_if_back();
-} Ok(()) }
+            self.end_wait_if_back();
+        }
+        Ok(())
+    }
 
-/// Takes back the report of a wait while a further try is sending, which may take hours.
-fn end_wait_if_back(&mut self) {
-let now = self.storage.clock.now();
-if self.look_at.take_if(|at| *at <= now).is_none() { return; }
-if self.storage.is_back() {
-self.storage.waits().remove(&self.attempt);
-} else {
-self.look_at = Some(now + LOOK);
-}
-}
+    /// Takes back the report of a wait while a further try is sending, which may take hours.
+    fn end_wait_if_back(&mut self) {
+        let now = self.storage.clock.now();
+        if self.look_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        if self.storage.is_back() {
+            self.storage.waits().remove(&self.attempt);
+        } else {
+            self.look_at = Some(now + LOOK);
+        }
+    }
 
     fn poll_uploads(&mut self, left: usize, waker: &Waker) -> Poll<()> {
         while self.under_way.len() > left
@@ -355,6 +384,9 @@ self.look_at = Some(now + LOOK);
 
 impl Drop for Delivery {
     fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.storage.claims().finish(self.attempt, self.storage.clock.now());
+        }
         if self.has_waited {
             self.storage.waits().remove(&self.attempt);
         }

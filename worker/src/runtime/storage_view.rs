@@ -13,6 +13,7 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use crate::logic::AttemptId;
+use crate::logic::claims::Claims;
 use crate::logic::patience::Need;
 
 /// How long the leader's report on the ring is used. Storage nodes report once a second.
@@ -29,6 +30,7 @@ pub(crate) struct StorageView {
     pub(super) clock: Clock,
     pub(super) client: Client,
     report: Mutex<CachedReport>,
+    claims: Mutex<Claims>,
     waits: Mutex<BTreeMap<AttemptId, String>>,
 }
 
@@ -49,7 +51,13 @@ impl StorageView {
     pub(super) fn new(clock: Clock, client: &Client) -> StorageView {
         let mut client = client.with_replicas(0);
         client.set_timeout(MASTER_TIMEOUT);
-        StorageView { clock, client, report: Mutex::default(), waits: Mutex::default() }
+        StorageView {
+            clock,
+            client,
+            report: Mutex::default(),
+            claims: Mutex::default(),
+            waits: Mutex::default(),
+        }
     }
 
     /// Returns the attempts whose outputs wait, each with the reason.
@@ -57,9 +65,14 @@ impl StorageView {
         self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns false if storage is known to have no room for so many new bytes.
-    pub(super) fn has_room(&self, bytes: u64, replica_count: u8) -> bool {
-        self.room(replica_count).is_none_or(|room| {
+    pub(super) fn claims(&self) -> MutexGuard<'_, Claims> {
+        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Claims room for all outputs of an attempt. Returns false if storage is known to lack it.
+    pub(super) fn claim_room(&self, attempt: AttemptId, bytes: u64, replica_count: u8) -> bool {
+        self.claims().set(attempt, bytes, self.clock.now());
+        self.room(attempt, replica_count).is_none_or(|room| {
             let mut need = Need::default();
             need.add(bytes, room.replicas);
             need.fits(&room.free_bytes)
@@ -69,10 +82,11 @@ impl StorageView {
     /// Returns the bytes of the replicas that these blocks lack, if storage has no room for them.
     pub(super) fn shortage<'a>(
         &self,
+        attempt: AttemptId,
         blocks: impl Iterator<Item = &'a SourceBlock>,
         replica_count: u8,
     ) -> Option<u64> {
-        let room = self.room(replica_count)?;
+        let room = self.room(attempt, replica_count)?;
         let lengths: BTreeMap<BlockId, u64> =
             blocks.map(|source| (source.block, source.length)).collect();
         let found = self.client.count_replicas(&Vec::from_iter(lengths.keys().copied())).ok()?;
@@ -86,36 +100,50 @@ impl StorageView {
     /// Returns true if the leader hears all storage nodes, this worker does not, and there are others.
     pub(super) fn is_cut_off(&self) -> bool {
         let Some(report) = self.report() else { return false };
-        let Ok(nodes) = self.client.nodes() else { return false };
-        
-        let worker_count = nodes.iter().filter(|node| node.role == Role::Worker).count();
-        worker_count >= 2 && members(&report).all(is_heard) && self.do_all_answer(&report, nodes) == Some(false)
-}
+        let Ok(roster) = self.client.roster() else { return false };
+        let takes_tasks = |node: &&NodeSummary| {
+            node.role == Role::Worker
+                && node.slot_count > 0
+                && roster.profile(node.node).drain.is_none()
+        };
 
-/// Returns true if the masters and all storage nodes answer this worker.
-pub(super) fn is_back(&self) -> bool {
-let Some(report) = self.report() else { return false };
-// The leader's word is at hand, while a question to a dead node takes seconds.
-members(&report).all(is_heard) && self.client.nodes().is_ok_and(|nodes| self.do_all_answer(&report, nodes) == Some(true))
-}
-
-fn do_all_answer(&self, report: &RingReport, nodes: Vec<NodeSummary>) -> Option<bool> {
-let is_member =
-            |node: &NodeSummary| members(report).any(|member| member.node == node.node);
-        let storage: Vec<NodeSummary> = nodes.into_iter().filter(is_member).collect();
-        let answers = self.client.answering(&storage).ok()?;
-Some(!answers.contains(&false))
+        let worker_count = roster.nodes.iter().filter(takes_tasks).count();
+        worker_count >= 2
+            && members(&report).all(is_heard)
+            && self.do_all_answer(&report, roster.nodes) == Some(false)
     }
 
-    fn room(&self, replica_count: u8) -> Option<Room> {
+    /// Returns true if the masters and all storage nodes answer this worker.
+    pub(super) fn is_back(&self) -> bool {
+        let Some(report) = self.report() else { return false };
+        // The leader's word is at hand, while a question to a dead node takes seconds.
+        members(&report).all(is_heard)
+            && self
+                .client
+                .nodes()
+                .is_ok_and(|nodes| self.do_all_answer(&report, nodes) == Some(true))
+    }
+
+    fn do_all_answer(&self, report: &RingReport, nodes: Vec<NodeSummary>) -> Option<bool> {
+        let is_member = |node: &NodeSummary| members(report).any(|member| member.node == node.node);
+        let storage: Vec<NodeSummary> = nodes.into_iter().filter(is_member).collect();
+        let answers = self.client.answering(&storage).ok()?;
+        Some(!answers.contains(&false))
+    }
+
+    fn room(&self, attempt: AttemptId, replica_count: u8) -> Option<Room> {
         let report = self.report()?;
         // A node that has not reported yet may have any room.
         let free = |node: &NodeRingReport| {
             if node.progress.total_bytes == 0 { u64::MAX } else { node.progress.free_bytes }
         };
-        let free_bytes: Vec<u64> = members(&report).map(free).collect();
+        let mut free_bytes: Vec<u64> = members(&report).map(free).collect();
         let wanted = if replica_count == 0 { report.replica_count } else { replica_count.into() };
-        Some(Room { replicas: free_bytes.len().min(wanted as usize), free_bytes })
+        let replicas = free_bytes.len().min(wanted as usize);
+        let claimed_bytes = self.claims().bytes_before(attempt) * replicas as u64;
+        let share = claimed_bytes.checked_div(free_bytes.len() as u64).unwrap_or(0);
+        free_bytes.iter_mut().for_each(|free| *free = free.saturating_sub(share));
+        Some(Room { free_bytes, replicas })
     }
 
     fn report(&self) -> Option<Arc<RingReport>> {
@@ -129,7 +157,9 @@ Some(!answers.contains(&false))
     }
 }
 
-fn is_heard(node: &NodeRingReport) -> bool { node.silent.is_some_and(|time| time < HEARD_WITHIN) }
+fn is_heard(node: &NodeRingReport) -> bool {
+    node.silent.is_some_and(|time| time < HEARD_WITHIN)
+}
 
 fn members(report: &RingReport) -> impl Iterator<Item = &NodeRingReport> {
     report.nodes.iter().filter(|node| node.weight > 0)

@@ -30,7 +30,7 @@ impl Sentences<'_> {
                 "not started: the job had failed because more tasks failed than --max-fails allows"
                     .into()
             }
-            Reason::Cancelled => "never executed: the job was cancelled".into(),
+            Reason::Cancelled => "no outcome: the job was cancelled".into(),
             Reason::Held => "the job is on hold: no more of its tasks are started".into(),
             Reason::After if self.followed.contains(&it.text) => {
                 let state =

@@ -28,7 +28,10 @@ pub(crate) const FIRST_BACKOFF_US: u64 = 5 * SECOND_US;
 
 /// The number of rounds until released data can be deleted. Data stored just before its release
 /// carries the stamp of that round.
-pub(crate) const ROUNDS_TO_DELETE: u64 = 2;
+pub(crate) const ROUNDS_TO_DELETE: u64 = proto::limits::STAMP_ROUNDS;
+
+/// The key of a setting: at 0, each round releases the large files of attempts that were repeated.
+pub const KEEP_REPEATED_FILES_KEY: &[u8] = b"setting/keep_repeated_files";
 
 /// The number of extra rounds that the leader runs, because a storage node waits for a second live
 /// set before it deletes most of its blocks.

@@ -540,7 +540,8 @@ impl<'a> Run<'a> {
             disk = interpreter.folder().examine_disk(&self.task, was_full, self.cache.as_ref());
         }
         let reads = reads_of(interpreter.failed_reads(), Default::default());
-        let around = Circumstances { reads, disk, save_met_outage };
+        let read_met_outage = interpreter.reads.take_wait();
+        let around = Circumstances { reads, disk, save_met_outage, read_met_outage };
         let Conclusion { ending, notes } =
             conclude(self.context, &self.task, Ok(end), around, self.cancel);
         // The call may have replaced the file.

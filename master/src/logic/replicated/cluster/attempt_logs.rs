@@ -9,7 +9,8 @@ use proto::status::{Cause, TaskState};
 use proto::wire::bytes_of;
 
 use super::Cluster;
-use crate::logic::replicated::attempt_logs::Log;
+use crate::logic::replicated::attempt_logs::{Log, with_files};
+use crate::logic::replicated::collections::KEEP_REPEATED_FILES_KEY;
 use crate::logic::replicated::commands::ReportedRun;
 
 /// The number of attempts to keep per task. The oldest are dropped first.
@@ -38,6 +39,21 @@ impl Cluster {
         let surplus = of_task.map(|(key, _)| *key).nth(PER_TASK);
         if let Some(key) = surplus.or((logs.len() > PER_JOB).then_some(key)) {
             logs.remove(&key);
+        }
+    }
+
+    /// Leaves the files of repeated attempts to garbage collection, if the cluster's setting says so.
+    pub(crate) fn release_repeated_files(&mut self) {
+        if self.setting(KEEP_REPEATED_FILES_KEY, 1) > 0 {
+            return;
+        }
+        for (job, key) in with_files(&self.attempt_logs) {
+            if let Some(log) = self.attempt_logs.get_mut(&job).and_then(|logs| logs.get_mut(&key))
+                && log.cause != Cause::Cancelled
+            {
+                log.keeps_files = false;
+                self.collections.note_released();
+            }
         }
     }
 

@@ -39,6 +39,7 @@ impl Cluster {
             return;
         }
         if round > self.collections.round() {
+            self.release_repeated_files();
             let Collections { target, released, .. } = self.collections;
             let (begun, begun_us) = (round - 1, log_time_us);
             self.collections =
