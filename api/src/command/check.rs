@@ -41,6 +41,10 @@ pub struct CheckedCommand {
     pub(crate) list: Option<PathBuf>,
 }
 
+// Release 0.4.0 has these traits. The client inside is only a handle to another thread.
+impl std::panic::UnwindSafe for CheckedCommand {}
+impl std::panic::RefUnwindSafe for CheckedCommand {}
+
 impl CheckedCommand {
     /// Returns the number of tasks.
     #[must_use]
