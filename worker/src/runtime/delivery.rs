@@ -284,10 +284,14 @@ impl Delivery {
 
     /// Returns true if some blocks of this try may have been deleted.
     fn has_lapsed(&self) -> bool {
-        let Some(end) = self.client.renewed(self.stamp).checked_add(STAMP_ROUNDS) else {
-            return false;
-        };
-        self.client.sweep_round().is_ok_and(|round| end <= round)
+        match self.client.renewed(self.stamp) {
+            // The masters accept data without a stamp, and there may be no data.
+            0 | u64::MAX => false,
+            stamp => self
+                .client
+                .sweep_round()
+                .is_ok_and(|round| round.saturating_sub(stamp) >= STAMP_ROUNDS),
+        }
     }
 
     /// Leaves the blocks that are stored so far to garbage collection.
