@@ -145,7 +145,7 @@ fn a_task_that_has_written_to_a_disk_that_others_filled_goes_back_to_its_last_sa
     }
     let mut lab = start(Equipment::default());
     lab.site.stop("worker-1", Signal::TERM);
-    let disk = SmallDisk::mount(lab.site.home.place().join("worker-2"), "100m");
+    let disk = SmallDisk::mount(lab.site.home.place().join("worker-2"), "400m");
     lab.serve("worker-2", "");
     lab.site.ok("remuda submit --name careless --checkpoint 0 --env HERE=$PWD -- sh -c '
         await() { until test -e $HERE/$1; do sleep 0.1; done; }
