@@ -44,8 +44,18 @@ fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
         is_near.then_some(())
     });
 
-    // A register has replicas on three of the four machines.
-    cluster.run(&["register", "set", "7", "x"]).ok();
+    // The nodes have joined one by one, and a register's replicas change until its shard has moved.
+    until("all shards have moved", LONG, || {
+        let ring = cluster.run(&["ring", "status", "--json"]).json();
+        (ring["register_parts"] == 0).then_some(())
+    });
+    // A register has replicas on three of the four machines, but a write ends when two have its value.
+    until("three copies", LONG, || {
+        cluster.run(&["register", "set", "7", "x"]).ok();
+        let read =
+            |node| cluster.run(&["register", "get", "7", "--node", &format!("storage-{node}")]);
+        ((1..=4).filter(|node| read(*node).exit == 0).count() == 3).then_some(())
+    });
     until("a task next to its register", LONG, || {
         let job = cluster.submit(&["--register", "7", "--", "sleep", "600"]);
         let reasons = until("the task runs", LONG, || {
