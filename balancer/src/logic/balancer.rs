@@ -395,19 +395,11 @@ impl Balancer {
             self.queue.update(worker, None);
         }
         self.give_up_tasks_in_place(now);
-        let lacks_word = self.lacks_word_of_tasks_in_place(now);
-        self.role.iter_mut().for_each(|role| role.set_long_grace(lacks_word));
-        if lacks_word {
-            self.extend_moved_grace(now);
-        }
         let feed = &self.feed;
         let is_known = |role: &GroupRole| feed.reaches(role.known_from().max(role.held_back()));
         let known = self.workers.recently_seen(now);
         if self.role.as_mut().is_some_and(|role| role.end_grace(now, is_known(role), known)) {
-            if lacks_word {
-                self.mark_tasks_in_doubt();
-            }
-            self.tasks.end_doubt();
+            self.tasks.end_doubt(now);
             self.replan = Replan::Everyone;
         }
         // A worker answers a new epoch with its task list at once, not with its next heartbeat.
@@ -420,6 +412,7 @@ impl Balancer {
         if self.tasks.end_moved(now, is_primary) {
             self.replan = Replan::Everyone;
         }
+        self.end_doubt_in_place(now);
         let is_unanswered = match self.registering {
             Registering::Sent(_, until) => now >= until,
             Registering::Due(_) => false,

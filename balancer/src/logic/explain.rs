@@ -173,7 +173,10 @@ impl Balancer {
             return vec![with(Reason::Held)];
         }
         if is_in_doubt {
-            let until = role.grace_deadline().or(self.tasks.moved_deadline());
+            let until = role
+                .grace_deadline()
+                .or(self.tasks.moved_deadline())
+                .or(self.tasks.doubt_in_place.map(|doubt| doubt.until));
             let left = until.map_or(0, |until| until.since(now).as_millis());
             return vec![TaskReason { number: left, ..with(Reason::TakingOver) }];
         }

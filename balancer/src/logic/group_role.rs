@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use node::logic::pace::{IN_PLACE_WAIT, Stretch};
+use node::logic::pace::Stretch;
 use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::messages::node::{LeaseReply, NodeRegistered};
 use proto::time::{Duration, Instant};
@@ -44,8 +44,14 @@ pub(super) struct Grace {
     listed_at: Instant,
     /// True if the epoch was sent to all workers.
     is_announced: bool,
-    /// See [`GroupRole::set_long_grace`].
-    is_long: bool,
+}
+
+/// The number of the group's workers with slots, as the masters have reported it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WorkerCount {
+    pub(super) count: u64,
+    /// The count may lack a worker that has joined since.
+    pub(super) asked_at: Instant,
 }
 
 /// The change caused by the reply to a lease renewal.
@@ -81,8 +87,7 @@ pub(super) struct GroupRole {
     /// The highest worker count that the masters reported for the group in this epoch, or 0 if they
     /// reported none.
     worker_count: u64,
-    /// The count of the last report.
-    pub(super) current_worker_count: u64,
+    pub(super) last_count: Option<WorkerCount>,
     renew_due: Instant,
     /// The unanswered renewals and their send times.
     asked: VecDeque<(RequestId, Instant)>,
@@ -111,7 +116,7 @@ impl GroupRole {
             last_held: before.map_or(Epoch(0), |before| before.last_held),
             grace: None,
             worker_count: 0,
-            current_worker_count: before.map_or(0, |before| before.current_worker_count),
+            last_count: None,
             renew_due: now,
             asked: VecDeque::new(),
         };
@@ -206,7 +211,7 @@ impl GroupRole {
             return Renewed::Held;
         }
         self.epoch = epoch;
-        self.current_worker_count = reply.group_worker_count;
+        self.last_count = Some(WorkerCount { count: reply.group_worker_count, asked_at });
         let was_primary = std::mem::replace(&mut self.is_primary, reply.is_primary == 1);
         if !self.is_primary {
             // If promoted again, even in the same epoch, start over: the tasks in doubt have been
@@ -246,7 +251,6 @@ impl GroupRole {
             listed,
             listed_at: Instant(0),
             is_announced: false,
-            is_long: false,
         });
     }
 
@@ -259,13 +263,6 @@ impl GroupRole {
         // While workers still find this balancer, the missing ones may be as alive as these.
         if counts && grace.listed.insert(worker) && grace.listed.len() as u64 <= self.worker_count {
             grace.listed_at = now;
-        }
-    }
-
-    /// Sets whether the grace period lasts as long as tasks in place stay with a silent worker.
-    pub(super) fn set_long_grace(&mut self, is_long: bool) {
-        if let Some(grace) = &mut self.grace {
-            grace.is_long = is_long;
         }
     }
 
@@ -324,11 +321,6 @@ impl GroupRole {
 
     /// A restarted balancer hears of a worker only with its next heartbeat.
     fn grace_length(&self) -> Duration {
-        let usual = Stretch::of_group(self.worker_count).once(WORKER_TIMEOUT);
-        if self.grace.as_ref().is_some_and(|grace| grace.is_long) {
-            usual + IN_PLACE_WAIT
-        } else {
-            usual
-        }
+        Stretch::of_group(self.worker_count).once(WORKER_TIMEOUT)
     }
 }

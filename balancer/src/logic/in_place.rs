@@ -5,14 +5,10 @@
 
 use node::logic::pace::IN_PLACE_WAIT;
 use proto::ids::{JobId, NodeId};
-use proto::time::{Duration, Instant};
+use proto::time::Instant;
 
-use super::balancer::Balancer;
+use super::balancer::{Balancer, Replan};
 use super::dispatched_runs::DispatchState;
-use super::job_tasks::JobTasks;
-
-/// The step by which a grace period grows.
-const LOOK: Duration = Duration::from_secs(1);
 
 impl Balancer {
     pub(super) fn is_in_place(&self, job: JobId) -> bool {
@@ -27,35 +23,16 @@ impl Balancer {
         self.give_up(worker);
     }
 
-    /// Returns true if tasks in place are in doubt, and this process has not heard all workers of its
-    /// group. One of those may be paused, while its tasks go on.
-    pub(super) fn lacks_word_of_tasks_in_place(&self, now: Instant) -> bool {
-        let Some(role) = &self.role else { return false };
-        let is_in_doubt = |job: &JobTasks| job.is_in_place && job.waiting.in_doubt_count() > 0;
-        (self.tasks.doubt.is_some() || self.tasks.moved_deadline().is_some())
-            && self.tasks.jobs.values().any(is_in_doubt)
-            && (self.workers.recently_seen(now).count() as u64) < role.current_worker_count
-    }
-
-    /// Keeps the ranges of a lost group in doubt for such a worker.
-    pub(super) fn extend_moved_grace(&mut self, now: Instant) {
-        let mut is_over = false;
-        for batch in self.tasks.recent.read.iter_mut().filter(|batch| batch.until <= now) {
-            if now < batch.longest {
-                batch.until = now + LOOK;
-            } else {
-                is_over = true;
-            }
-        }
-        if is_over {
-            self.mark_tasks_in_doubt();
-        }
-    }
-
-    /// Marks all tasks in place that such a worker may have.
-    pub(super) fn mark_tasks_in_doubt(&mut self) {
-        for job in self.tasks.jobs.values_mut().filter(|job| job.is_in_place) {
-            job.waiting.in_doubt().iter().for_each(|tasks| job.may_overlap.insert(tasks));
+    /// Ends the doubt about tasks in place that another balancer may have dispatched, once all workers
+    /// are heard or the time is up. An unheard one may be paused, while its tasks go on.
+    pub(super) fn end_doubt_in_place(&mut self, now: Instant) {
+        let Some(doubt) = &mut self.tasks.doubt_in_place else { return };
+        let Some(reported) = self.role.as_ref().and_then(|role| role.last_count) else { return };
+        doubt.worker_count = doubt.worker_count.max(reported.count);
+        let hears_all = self.workers.reachable_since(reported.asked_at) >= doubt.worker_count;
+        if self.tasks.doubt.is_none() && (hears_all || doubt.until <= now) {
+            self.tasks.end_doubt_in_place(!hears_all);
+            self.replan = Replan::Everyone;
         }
     }
 

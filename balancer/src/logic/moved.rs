@@ -47,8 +47,7 @@ impl Moves {
 pub(super) struct MovedBatch {
     /// The end of their grace period.
     pub(super) until: Instant,
-    /// The time up to which tasks in place may move that end.
-    pub(super) longest: Instant,
+
     pub(super) ranges: Vec<(JobId, Range<u64>)>,
 }
 

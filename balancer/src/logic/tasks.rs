@@ -107,6 +107,14 @@ pub struct Unadopted {
     pub twins: Vec<Range<u64>>,
 }
 
+/// The doubt about tasks in place, which outlasts the grace periods.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DoubtInPlace {
+    pub(super) until: Instant,
+    /// The group's highest count meanwhile. The masters stop counting a worker that stays silent.
+    pub(super) worker_count: u64,
+}
+
 /// All jobs of the group.
 #[derive(Clone, Debug, Default)]
 pub struct Tasks {
@@ -120,6 +128,7 @@ pub struct Tasks {
     is_requeued: bool,
     /// The grants that an earlier primary may have dispatched from, if any.
     pub(super) doubt: Option<LogIndex>,
+    pub(super) doubt_in_place: Option<DoubtInPlace>,
     /// The ranges that moved here recently.
     pub(super) recent: Recent,
     pub(super) makers: Makers,
@@ -484,7 +493,8 @@ impl Tasks {
         for (id, range, _) in self.held_by(NO_WORKER) {
             self.requeue(id, &range, |dispatched| dispatched.worker == NO_WORKER);
         }
-        if self.doubt.take().is_none() {
+        let had_doubt_in_place = self.doubt_in_place.take().is_some();
+        if self.doubt.take().is_none() && !had_doubt_in_place {
             return;
         }
         let ids: Vec<JobId> = self.jobs.keys().copied().collect();
@@ -499,14 +509,39 @@ impl Tasks {
 
     /// Ends the grace period for tasks in doubt. The balancer asks the masters about the unlisted
     /// ones before it dispatches them again. Recently moved ranges have their own grace period.
-    pub fn end_doubt(&mut self) {
+    pub fn end_doubt(&mut self, now: Instant) {
         self.doubt = None;
-        let ids: Vec<JobId> = self.jobs.keys().copied().collect();
-        for id in ids {
-            let Some(mut dispatching) = self.dispatching(id) else { continue };
-            let recent = &dispatching.job.moves.recent;
-            for piece in dispatching.job.waiting.take_in_doubt_but(recent) {
-                dispatching.put_unlisted(&piece);
+        for id in Vec::from_iter(self.jobs.keys().copied()) {
+            if !self.prolong_doubt_in_place(id, now) {
+                self.end_doubt_of(id, false);
+            }
+        }
+    }
+
+    /// Ends the doubt that has outlasted the grace periods.
+    pub(super) fn end_doubt_in_place(&mut self, may_overlap: bool) {
+        self.doubt_in_place = None;
+        for id in Vec::from_iter(self.jobs.keys().copied()) {
+            self.end_doubt_of(id, may_overlap);
+        }
+    }
+
+    /// Returns false if the job does not run in place.
+    fn prolong_doubt_in_place(&mut self, id: JobId, now: Instant) -> bool {
+        let is_in_place = self.job(id).is_some_and(|job| job.is_in_place);
+        if is_in_place {
+            self.doubt_in_place.get_or_insert_default().until = now + IN_PLACE_WAIT;
+        }
+        is_in_place
+    }
+
+    fn end_doubt_of(&mut self, id: JobId, may_overlap: bool) {
+        let Some(mut dispatching) = self.dispatching(id) else { return };
+        let recent = &dispatching.job.moves.recent;
+        for piece in dispatching.job.waiting.take_in_doubt_but(recent) {
+            dispatching.put_unlisted(&piece);
+            if may_overlap {
+                dispatching.job.may_overlap.insert(piece);
             }
         }
     }
@@ -679,11 +714,7 @@ impl Tasks {
     pub fn set_moved_deadline(&mut self, until: Instant) {
         let ranges = std::mem::take(&mut self.recent.new);
         if !ranges.is_empty() {
-            self.recent.read.push_back(MovedBatch {
-                until,
-                longest: until + IN_PLACE_WAIT,
-                ranges,
-            });
+            self.recent.read.push_back(MovedBatch { until, ranges });
         }
     }
 
@@ -700,19 +731,20 @@ impl Tasks {
         while let Some(read) = self.recent.read.pop_front_if(|read| now >= read.until) {
             is_any = true;
             for (id, range) in read.ranges {
-                self.end_moved_range(id, &range, is_primary);
+                self.end_moved_range(now, id, &range, is_primary);
                 self.note_waiting(id);
             }
         }
         is_any
     }
 
-    fn end_moved_range(&mut self, id: JobId, range: &Range<u64>, is_primary: bool) {
-        let has_doubt = self.doubt.is_some();
+    fn end_moved_range(&mut self, now: Instant, id: JobId, range: &Range<u64>, is_primary: bool) {
+        // An earlier primary of this group may also have dispatched the range.
+        let has_doubt =
+            self.doubt.is_some() || (is_primary && self.prolong_doubt_in_place(id, now));
         let Some(mut dispatching) = self.dispatching(id) else { return };
         dispatching.job.moves.recent.remove(range.clone());
         if has_doubt {
-            // An earlier primary of this group may also have dispatched the range.
             return;
         }
         for piece in dispatching.job.waiting.take_in_doubt(range) {

@@ -62,10 +62,6 @@ impl Waiting {
         self.in_doubt.count()
     }
 
-    pub(super) fn in_doubt(&self) -> &Ranges {
-        &self.in_doubt
-    }
-
     pub(super) fn is_in_doubt(&self, task: u64) -> bool {
         self.in_doubt.contains(task)
     }

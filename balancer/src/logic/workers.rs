@@ -72,6 +72,8 @@ pub(super) struct Worker {
     group: u64,
     /// The index of the log entry that assigned the worker to the group.
     pub(super) assignment: u64,
+    /// The time of its first heartbeat under that assignment.
+    joined_at: Instant,
     /// The highest epoch that the worker has seen. It refuses lower ones.
     epoch: Epoch,
     pub(super) peer: Inbound,
@@ -255,6 +257,13 @@ impl Workers {
         self.reachable().count()
     }
 
+    /// Counts the reachable workers with slots that had joined the group before a time.
+    pub(super) fn reachable_since(&self, time: Instant) -> u64 {
+        self.reachable()
+            .filter(|(_, worker)| worker.slot_count > 0 && worker.joined_at < time)
+            .count() as u64
+    }
+
     /// Returns the total number of slots of the reachable workers.
     pub(super) fn slot_count(&self) -> u32 {
         self.reachable().fold(0u32, |sum, (_, worker)| sum.saturating_add(worker.slot_count))
@@ -292,6 +301,9 @@ impl Workers {
             incarnation,
             group: heartbeat.group,
             assignment: heartbeat.assignment,
+            joined_at: known
+                .filter(|known| known.assignment == heartbeat.assignment)
+                .map_or(now, |known| known.joined_at),
             epoch: Epoch(heartbeat.epoch),
             peer,
             last_contact: now,

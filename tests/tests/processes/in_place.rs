@@ -40,12 +40,12 @@ fn a_task_in_place_stays_with_its_paused_worker_through_a_restart_of_the_balance
         echo >data; remuda submit --name long --in-place --input data -- sh -c 'echo >>runs; until test -e end; do sleep 0.5; done'");
     lab.site.await_ok("test -s shared/runs");
     lab.serve("worker-2", "");
-    lab.site.await_ok("test $(remuda nodes | grep -c ^worker) = 2");
+
     let paused = Frozen::freeze(lab.site.pid("worker-1"));
     lab.site.restart("balancer-1");
     lab.site.await_log("balancer-1", "under epoch 2");
     // A new job outlasts the usual wait for the workers' lists, and that of the mount's watchdog.
-    lab.site.ok(" submit -- sleep 13");
+    lab.site.ok("submit -- sleep 13");
     drop(paused);
     lab.site.prints("touch shared/end; remuda wait long 2>&1; wc -l <shared/runs", "1\n");
 }

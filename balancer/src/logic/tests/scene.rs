@@ -8,7 +8,7 @@ use node::logic::network::{
     Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId, Sender,
 };
 use node::logic::sessions::{Sessions, Source};
-use proto::description::{JobDescription, Program, Runtime};
+use proto::description::{FullDescription, JobDescription, Options, Program, Runtime, Start};
 use proto::ids::{ClusterId, Incarnation, JobId, LogIndex, NodeId, RequestId, TaskIndex};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{
@@ -105,6 +105,16 @@ pub(super) fn job_record(task_count: u64) -> Vec<u8> {
 pub(super) fn wide_job_record(task_count: u64, cpu_milli: u32) -> Vec<u8> {
     let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
     let description = JobDescription { cpu_milli, ..JobDescription::new(runtime) };
+    let submit = JobSubmit { task_count, ..JobSubmit::default() };
+    encode(&submit, &[b"#!/bin/true", b"", &description.encode().unwrap()])
+}
+
+/// Returns a job with `--in-place`.
+pub(super) fn in_place_job_record(task_count: u64) -> Vec<u8> {
+    let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
+    let mut options = Options::default();
+    options.start = Start::InPlace(b"/shared".to_vec());
+    let description = FullDescription::new(JobDescription::new(runtime), &options);
     let submit = JobSubmit { task_count, ..JobSubmit::default() };
     encode(&submit, &[b"#!/bin/true", b"", &description.encode().unwrap()])
 }

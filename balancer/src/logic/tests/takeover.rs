@@ -9,7 +9,7 @@ use proto::status::{FeedKind, Reason, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::scene::{Scene, grant, job_record, read, run, tasks_of};
+use super::scene::{Scene, grant, in_place_job_record, job_record, read, run, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
@@ -313,4 +313,30 @@ fn a_held_job_waits_for_its_release_and_priorities_can_change() {
     scene.feed(12, &[changed(JOB, 12, 0, 0), changed(OTHER, 12, 7, 0)], &[]);
     let dispatches = scene.dispatches();
     assert_eq!((dispatches.len(), dispatches[0].job), (1, OTHER), "the higher priority");
+}
+
+#[test]
+fn only_tasks_in_place_wait_for_an_unheard_worker_and_a_new_one_does_not_count_for_it() {
+    let mut scene = auxiliary();
+    scene.feed(12, &[grant(OTHER, 11, 0..2)], &[in_place_job_record(2)]);
+    (scene.is_primary, scene.epoch, scene.feed_index, scene.worker_count) = (1, 2, 12, 1);
+    scene.wait_renewing(Duration::from_millis(600));
+    // It arrives before the lease that counts it.
+    let new = scene.worker(2, 1);
+    scene.lists(&new, 2, &[]);
+    scene.worker_count = 2;
+    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a query");
+    assert!(runs.iter().all(|run| run.job_uuid == JOB.to_wire()));
+    scene.outcomes(request, &[]);
+    for _ in 0..20 {
+        scene.wait_renewing(Duration::from_millis(500));
+        scene.lists(&new, 2, &[]);
+        // The masters stop counting the silent one.
+        scene.worker_count = 1;
+    }
+    assert_eq!(scene.doubted(), None);
+    let paused = scene.worker(1, 1);
+    scene.lists(&paused, 1, &[run(OTHER, 0..1, (1 << 32) | 1)]);
+    scene.wait_renewing(Duration::from_millis(600));
+    assert_eq!(scene.doubted(), Some(vec![(1, 1)]));
 }
