@@ -84,6 +84,8 @@ pub struct Store {
     rewrite_above: u64,
     /// The error that prevents all further changes, if any.
     trouble: Option<ChangeError>,
+    /// True while a removed or cut log is not written anew, so that no change would be durable.
+    is_log_lost: bool,
 }
 
 impl std::fmt::Debug for Store {
@@ -162,8 +164,17 @@ impl Store {
         }
         let log = Log::new(number, file, found.end);
         let rewrite_above = 0;
-        let store =
-            Store { files, folder, limits, live, log, rewrite: None, rewrite_above, trouble };
+        let store = Store {
+            files,
+            folder,
+            limits,
+            live,
+            log,
+            rewrite: None,
+            rewrite_above,
+            trouble,
+            is_log_lost: false,
+        };
         Ok((store, recovered))
     }
 
@@ -208,6 +219,9 @@ impl Store {
     fn admit(&self, change: &Change, added: &mut Added) -> Result<(), ChangeError> {
         if let Some(trouble) = self.trouble {
             return Err(trouble);
+        }
+        if self.is_log_lost {
+            return Err(ChangeError::Failed);
         }
         let Change::Keep(registers) = change else { return Ok(()) };
         let mut sum = *added;
@@ -275,7 +289,8 @@ impl Store {
             .files
             .list(&self.folder)
             .is_ok_and(|names| names.contains(&name_of(self.log.number)));
-        if !is_listed || self.log.is_cut()? {
+        self.is_log_lost = !is_listed || self.log.is_cut()?;
+        if self.is_log_lost {
             tracing::warn!(
                 "another program has removed or cut the log of registers: it is written anew"
             );
@@ -364,6 +379,7 @@ impl Store {
                     "the log of registers is rewritten"
                 );
                 self.rewrite_above = 0;
+                self.is_log_lost = false;
                 let removed = self.files.remove(&self.folder.join(name_of(old.number)));
                 if let Err(error) = removed.and_then(|()| self.files.sync_dir(&self.folder)) {
                     // The next startup removes it.

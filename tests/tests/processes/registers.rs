@@ -254,3 +254,16 @@ fn a_missing_log_is_reported_until_it_is_back() {
     site.restart("storage-1");
     site.await_ok("remuda health && test $(remuda register get 7) = kept");
 }
+
+#[test]
+fn a_node_acknowledges_no_write_while_it_cannot_replace_a_removed_log() {
+    let lab = crate::lab::Lab::start(1, Default::default());
+    lab.site.ok("remuda register set 7 kept");
+    let paused = crate::cluster::Frozen::freeze(lab.site.pid("storage-1"));
+    lab.site.ok("rm -r storage-1/registers; touch storage-1/registers");
+    drop(paused);
+    lab.site.await_log("storage-1", "removed or cut the log");
+    lab.site.ok("! timeout 2 remuda register set 8 later");
+    lab.site.ok("rm storage-1/registers");
+    lab.site.await_ok("remuda register set 8 later && test $(remuda register get 7) = kept");
+}
