@@ -8,6 +8,7 @@ use proto::ids::JobId;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
 
@@ -51,13 +52,7 @@ impl Client {
     ) -> Result<Option<Lineage>, ClientError> {
         let must_be_equal = name.is_empty() || name != new.description.name;
         let submitted = equal.parts()[0].summary.submitted;
-        let mut later = self.jobs_named(name, "", SEARCHED_JOBS)?;
-        later.retain(|job| job.submitted > submitted && is_fresh_run(job.job));
-        if later.is_empty() {
-            return Ok(None);
-        }
-        let caller = self.caller(&new.description.owner)?;
-        later.retain(|job| self.user_of(&job.owner) == self.user_of(&caller.name));
+        let mut later = self.own_fresh_runs(name, new, |job| job.submitted > submitted)?;
         later.retain(|job| !must_be_equal || job.task_count == equal.task_count());
         later.truncate(COMPARED_RUNS);
         let wanted = must_be_equal.then(|| self.plain_content(equal)).transpose()?;
@@ -72,6 +67,37 @@ impl Client {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the user's newest fresh run with the name of a job that builds on a fresh run. After a
+    /// fresh run of a job file, its later steps have no equal job with reuse, because they read other jobs.
+    pub(super) fn fresh_run_of_step(
+        &self,
+        new: &FullDescription,
+    ) -> Result<Option<Lineage>, ClientError> {
+        let name = &new.description.name;
+        if name.is_empty() || !new.options().needed_jobs().any(is_fresh_run) {
+            return Ok(None);
+        }
+        let mut runs = self.own_fresh_runs(name, new, |_| true)?;
+        runs.truncate(1);
+        Ok(self.wholes(&runs)?.pop())
+    }
+
+    /// Returns the wanted fresh runs of the user who submits `new`, the newest first.
+    fn own_fresh_runs(
+        &self,
+        name: &str,
+        new: &FullDescription,
+        is_wanted: impl Fn(&JobSummary) -> bool,
+    ) -> Result<Vec<JobSummary>, ClientError> {
+        let mut runs = self.jobs_named(name, "", SEARCHED_JOBS)?;
+        runs.retain(|job| is_fresh_run(job.job) && is_wanted(job));
+        if !runs.is_empty() {
+            let caller = self.caller(&new.description.owner)?;
+            runs.retain(|job| self.user_of(&job.owner) == self.user_of(&caller.name));
+        }
+        Ok(runs)
     }
 
     /// Lets an earlier job take the place of a new one if it is equal. Returns true if it does.

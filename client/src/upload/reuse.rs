@@ -78,6 +78,9 @@ impl Client {
                         counter += at as u64 + 1;
                         continue;
                     }
+                    if counter == 0 && series.is_empty() {
+                        fresh_run = self.fresh_run_of_step(&full)?;
+                    }
                     if let Some(fresh) = &fresh_run
                         && self.reuse_if_equal(fresh, submission, &full)?
                     {

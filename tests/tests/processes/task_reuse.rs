@@ -213,3 +213,14 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
     let renamed = "out=old flags='--env THIRD=1'; call 1 --reuse --name old; call 2 --name old; out=new; call 3 --reuse --name new";
     cluster.prints(&format!("{call}; {renamed}"), "1\n2\n2\n");
 }
+
+#[test]
+fn plain_reuse_takes_all_steps_of_a_fresh_run() {
+    let cluster = Cluster::small();
+    let steps = r#"steps() { echo $1 >tool; shift
+        submit --name a --env HERE=$PWD "$@" -- sh -c 'cat $HERE/tool'
+        submit --name b --env HERE=$PWD --stdin job:a/0/stdout "$@" -- sh -c 'cat - $HERE/tool | xargs'
+        remuda cat job:b/0/stdout; }"#;
+    cluster
+        .prints(&format!("{steps}; steps 1 --reuse; steps 2; steps 3 --reuse"), "1 1\n2 2\n2 2\n");
+}
