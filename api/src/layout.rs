@@ -103,6 +103,10 @@ impl Layout {
         self.rest.is_empty() || self.rest.ends_with(b"/")
     }
 
+    fn has_task_number(&self) -> bool {
+        String::from_utf8_lossy(&self.rest).contains("{task}")
+    }
+
     fn pattern(&self) -> PathBuf {
         self.folder.join(OsStr::from_bytes(&self.rest))
     }

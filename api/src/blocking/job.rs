@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::cluster::Cluster;
 use crate::error::Result;
 use crate::source::Source;
+use crate::submissions;
 
 /// A job in a cluster; the twin of [`crate::Job`]. Dropping it leaves the job alone.
 #[derive(Clone, Debug)]
@@ -120,6 +121,7 @@ impl Job {
     }
 
     /// Returns a remark if `last`, or a name that one of your jobs has too, has led to another owner's job.
+    /// The same holds for the name of this folder's job that has led to your job of another folder.
     pub fn owner_note(&self) -> Result<Option<String>> {
         if self.name.is_none() && !self.is_last {
             return Ok(None);
@@ -128,7 +130,7 @@ impl Job {
         // Old masters cannot answer the further questions, and a remark must not stop a command.
         let Ok(own) = self.cluster.own_name() else { return Ok(None) };
         if client.user_of(&owner) == client.user_of(&own) {
-            return Ok(None);
+            return Ok(self.project_note());
         }
         let Some(name) = &self.name else {
             return Ok(Some(format!("last is job {} of {owner}, who has submitted last", self.id)));
@@ -136,6 +138,22 @@ impl Job {
         Ok(client.earlier_namesakes(name, &own).unwrap_or_default().first().map(|yours| {
             format!("the name {name:?} now means job {} of {owner}; yours is job {yours}", self.id)
         }))
+    }
+
+    fn project_note(&self) -> Option<String> {
+        const SEARCHED_JOBS: u32 = 100;
+        let name = self.name.as_deref()?;
+        let here = submissions::current_folder();
+        let is_from_here =
+            |job: &JobId| submissions::of(*job).iter().any(|submission| submission.folder == here);
+        let other = submissions::of(self.id).pop().filter(|_| !is_from_here(&self.id))?;
+        let namesakes = self.client().jobs_named(name, "", SEARCHED_JOBS).ok()?;
+        let own = namesakes.iter().map(|job| job.job).find(is_from_here)?;
+        Some(format!(
+            "the name {name:?} now means job {} from {}; this folder's is job {own}",
+            self.id,
+            other.folder.display()
+        ))
     }
 
     /// Returns the job's shell-quoted name if that selects it, and otherwise its UUID.

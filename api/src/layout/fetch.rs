@@ -229,9 +229,24 @@ impl Fetch<'_> {
             .try_for_each(|it| visit_task(it, &[]))
     }
 
+    /// Returns a test for the tasks of a retry that have another number in the whole job.
+    fn renumbered_tasks(&self) -> Result<impl Fn(u64) -> bool> {
+        let first = JobId(self.provenance.job);
+        let own = Numbering::of(self.places.tasks.origins.iter().cloned());
+        let mut of_whole = None;
+        if first != self.whole.id() {
+            let tasks = self.client.tasks_of(&self.client.whole(first)?)?;
+            of_whole = Some(Numbering::of(tasks.origins.iter().cloned()));
+        }
+        Ok(move |task| {
+            of_whole.as_ref().is_some_and(|whole| whole.number(task) != own.number(task))
+        })
+    }
+
     fn plan(&self, done: &[Range<u64>], records: &mut [Record], overwrites: bool) -> Result<Plan> {
         let mut plan = Plan { lacking: vec![Vec::new(); self.layouts.len()], ..Plan::default() };
         let mut protected = BTreeMap::<Conflict, Protected>::new();
+        let is_renumbered = self.renumbered_tasks()?;
         self.each_task(done, &mut |layout, task, outputs, placed| {
             if placed.is_empty() {
                 plan.lacking[layout].push(task);
@@ -251,7 +266,15 @@ impl Fetch<'_> {
                     plan.chosen.entry(layout).or_default().insert(kind_of(&name, &path), name);
                 }
                 plan.cut.extend(output.is_cut.then(shown));
-                match standing(&path, &output, &mut records[layout], overwrites)? {
+                let mut found = standing(&path, &output, &mut records[layout], overwrites)?;
+                if matches!(found, Standing::Older)
+                    && self.layouts[layout].has_task_number()
+                    && is_renumbered(task)
+                    && records[layout].job_of(&path) == Some(JobId(self.provenance.job))
+                {
+                    found = Standing::Protected(Conflict::OtherTask);
+                }
+                match found {
                     Standing::Equal => continue,
                     Standing::Protected(conflict) if !overwrites => {
                         let files = protected.entry(conflict).or_default();

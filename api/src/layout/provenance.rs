@@ -31,6 +31,8 @@ pub(super) enum Conflict {
     NotFetched,
     OtherProject,
     NewerRun,
+    /// A retry counts `{task}` from 0, and the file is that of another task of its job.
+    OtherTask,
 }
 
 impl Provenance {
@@ -107,6 +109,9 @@ impl Provenance {
         match conflict {
             Conflict::NotFetched => "files exist with other content".to_owned(),
             Conflict::NewerRun => format!("files are from a newer run than job {job}"),
+            Conflict::OtherTask => {
+                "files are those of other tasks, because a retry counts {task} from 0".to_owned()
+            }
             Conflict::OtherProject => {
                 let place = match self.project() {
                     Some(folder) => format!("in {}", folder.display()),

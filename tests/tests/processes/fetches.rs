@@ -47,6 +47,14 @@ fn a_fetch_leaves_the_files_of_another_project() {
     cluster.says(&in_mouse("mv out aside; trap 'mv aside out' EXIT; fetch align"), 2, "now means");
     cluster.prints(&in_mouse("fetch align --overwrite; cat out"), "yeast\n");
     cluster.prints(&in_mouse("fetch $(align again); cat out"), "again\n");
+    cluster.shell(&in_mouse("cd ../yeast; align yeast")).ok();
+    for script in [
+        "remuda get job:align all",
+        "remuda get job:align --as stdout=new",
+        "submit --input p=job:align -- true",
+    ] {
+        cluster.says(&in_mouse(script), 0, "yeast; this folder's is job");
+    }
     // A project may keep its results outside its folder.
     for word in ["one", "two"] {
         let script = in_mouse(&format!("align {word} >&2; cd ../yeast; fetch align; cat out"));
@@ -76,4 +84,15 @@ fn a_fetch_goes_back_to_an_older_run_only_on_request() {
             "new\nold\n",
         );
     }
+}
+
+#[test]
+fn a_fetch_of_a_retry_leaves_the_files_of_other_tasks() {
+    let cluster = Cluster::small();
+    let script =
+        "submit --name j --array 0-1 --get 'stdout=x{task}' -- sh -c 'echo first; exit {index}' ||
+        remuda retry j --failed --wait -- echo second";
+    cluster.shell(script).ok();
+    cluster.says("remuda get job:last --as 'stdout=x{task}'", 2, "those of other tasks");
+    cluster.prints("remuda get job:j --as 'stdout=x{task}'; cat x0 x1", "first\nsecond\n");
 }
