@@ -44,9 +44,9 @@ class Generation:
             self._replaced.add(path)
         self._uploads[path] = content
 
-    def check_uploads(self, shared: set[Pointer]) -> None:
-        """Begins anew if a file that all calls of a map share has replaced an earlier upload."""
-        if any(self._uploads[path] in shared for path in list(self._replaced)):
+    def check_uploads(self, used: set[Pointer]) -> None:
+        """Begins anew if one of these files has replaced an earlier upload."""
+        if any(self._uploads[path] in used for path in list(self._replaced)):
             self._begin()
 
     def check_named_map(self, name: str, record: Record, files: Iterable[str]) -> None:

@@ -343,8 +343,9 @@ def prepare_map(
     of_items = packer.stored.keys() - of_function
     # Pickling and generators may have imported more modules.
     setup, code = _setup.pack(packer, options, role, rescan=True)
-    # A loop may upload each batch of items from one path, and must keep its model meanwhile.
-    generation.check_uploads(packer.stored.keys() - of_items)
+    # A loop may upload each batch of items from one path, and keeps its model meanwhile. But an item
+    # may be the model too, so that does not hold if later runs will take the results.
+    generation.check_uploads(set(packer.stored) if digests else packer.stored.keys() - of_items)
     sources = arguments.sources and packer.wrap(pickle.dumps(arguments.sources, 5), 1 << 10)
     return Calls(
         connection,

@@ -413,6 +413,7 @@ def test_one_run_loads_its_model_anew_only_after_a_change(scripts):
         for number, start in enumerate([
             lambda: client.map(model.predict, [0], path=client.upload(path)),
             lambda: reusing.map(model.predict, [0], [path], name=HERE + "-item"),
+            lambda: reusing.map(model.predict, [0], [client.upload(path)], name=HERE + "-upload"),
             lambda: prepared.map(model.predict, [0], name=HERE + "-initializer"),
         ]):
             for weights in (f"old {number}", f"new {number}"):
@@ -421,6 +422,6 @@ def test_one_run_loads_its_model_anew_only_after_a_change(scripts):
         loads = set()
         for number in range(3):
             pathlib.Path("batch").write_text(str(number))
-            loads.update(reusing.map(model.which_load, [client.upload("batch")], path=path, name=HERE))
+            loads.update(client.map(model.which_load, [client.upload("batch")], path=path))
         assert len(loads) == 1
     """)
