@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 
 use node::logic::pace::paced;
 use proto::ids::NodeId;
+use proto::limits::STAMP_ROUNDS;
 use proto::time::{Duration, Instant};
-
-use crate::logic::replicated::collections::ROUNDS_TO_DELETE;
 
 /// The interval between the messages of a writer, and the most that all writers send in a second.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -81,7 +80,7 @@ impl UploadHolds {
         let due = self.due.get_or_insert_with(|| {
             let notice = match last {
                 // No stamp is old enough to expire.
-                _ if round <= ROUNDS_TO_DELETE => Duration::ZERO,
+                _ if round <= STAMP_ROUNDS => Duration::ZERO,
                 Some(last) if last.round + 1 == round => NOTICE,
                 _ => NOTICE_OF_NEW_LEADER,
             };
@@ -92,7 +91,7 @@ impl UploadHolds {
         }
         due.next_look = now + LOOK;
         let would_expire =
-            |hold: &Hold| now < hold.until && hold.stamp.saturating_add(ROUNDS_TO_DELETE) <= round;
+            |hold: &Hold| now < hold.until && hold.stamp.saturating_add(STAMP_ROUNDS) <= round;
         if now < due.since + LONGEST_DELAY && self.holds.values().any(would_expire) {
             due.begins_at = due.begins_at.max(due.next_look + NOTICE);
         }

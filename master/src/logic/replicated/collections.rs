@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use proto::ids::{FileId, JobId};
+use proto::limits::STAMP_ROUNDS;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const SECOND_US: u64 = 1_000_000;
@@ -25,10 +26,6 @@ const IDLE_PERIOD_US: u64 = 24 * 3_600 * SECOND_US;
 
 /// The backoff after the first failure to build a live set. Doubles with each failure.
 pub(crate) const FIRST_BACKOFF_US: u64 = 5 * SECOND_US;
-
-/// The number of rounds until released data can be deleted. Data stored just before its release
-/// carries the stamp of that round.
-pub(crate) const ROUNDS_TO_DELETE: u64 = proto::limits::STAMP_ROUNDS;
 
 /// The key of a setting: at 0, each round releases the large files of attempts that were repeated.
 pub const KEEP_REPEATED_FILES_KEY: &[u8] = b"setting/keep_repeated_files";
@@ -102,7 +99,7 @@ impl Collections {
     #[must_use]
     pub fn is_stamp_expired(&self, stored_round: u64) -> bool {
         // The stamp comes from a peer. Masters of release 0.1.0 wrap too.
-        stored_round != 0 && stored_round.wrapping_add(ROUNDS_TO_DELETE) <= self.round()
+        stored_round != 0 && stored_round.wrapping_add(STAMP_ROUNDS) <= self.round()
     }
 
     /// Records that a reference was released, so there may be garbage.
@@ -112,7 +109,7 @@ impl Collections {
 
     /// Requests enough rounds to delete all current garbage soon.
     pub(crate) fn ask(&mut self) {
-        self.target = self.target.max(self.round() + ROUNDS_TO_DELETE);
+        self.target = self.target.max(self.round() + STAMP_ROUNDS);
     }
 
     /// Returns the round for the next [`Command::Sweep`](super::commands::Command::Sweep), and the
@@ -131,8 +128,7 @@ impl Collections {
         }
         let due_us = if self.target() > round {
             0
-        } else if self.released > 0 && self.released + ROUNDS_TO_DELETE + ROUNDS_TO_CONFIRM > round
-        {
+        } else if self.released > 0 && self.released + STAMP_ROUNDS + ROUNDS_TO_CONFIRM > round {
             since.saturating_add(period_us)
         } else {
             since.saturating_add(IDLE_PERIOD_US)
