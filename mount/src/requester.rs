@@ -3,11 +3,10 @@
 //!
 //! Process IDs belong to the whole machine, so all mounts of this process share one list of tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use node::clock::Clock;
-use proto::ids::JobId;
 
 use crate::logic::failed_reads::FailedReads;
 use crate::logic::read_retries::ReadRetries;
@@ -26,8 +25,6 @@ struct TaskFailures {
     all: FailedReads,
     /// True if a read has waited for storage that was away.
     has_waited: bool,
-    /// The jobs of the plain mount in whose inputs the task has met lost data.
-    lacking: BTreeSet<JobId>,
 }
 
 fn tasks() -> MutexGuard<'static, BTreeMap<i32, TaskFailures>> {
@@ -58,12 +55,6 @@ impl TaskReads {
     #[must_use]
     pub fn take_wait(&self) -> bool {
         tasks().get_mut(&self.ancestor).is_some_and(|task| std::mem::take(&mut task.has_waited))
-    }
-
-    /// Returns true if the task has met lost data in these inputs of the plain mount.
-    #[must_use]
-    pub fn lacks_data_of(&self, job: JobId) -> bool {
-        tasks().get(&self.ancestor).is_some_and(|task| task.lacking.contains(&job))
     }
 }
 
@@ -105,12 +96,11 @@ impl Requester {
     }
 
     /// Counts a failure for the requester's task. Returns false if it must count for all tasks.
-    pub(crate) fn take_blame(self, failed: FailedReads, job: Option<JobId>) -> bool {
+    pub(crate) fn take_blame(self, failed: FailedReads) -> bool {
         match self.owner() {
             Owner::Task(ancestor) => {
                 if let Some(task) = tasks().get_mut(&ancestor) {
                     task.all = task.all + failed;
-                    task.lacking.extend(job.filter(|_| failed.lasting > 0));
                 }
                 true
             }

@@ -159,7 +159,7 @@ impl View {
             _ => return,
         };
         let job = lock(&self.inodes).job_of(part);
-        if !requester.take_blame(failed, job)
+        if !requester.take_blame(failed)
             && let Some(job) = job
             && let Some(failures) = lock(&self.failures).get_mut(&job)
         {

@@ -173,19 +173,24 @@ pub(crate) struct Usage {
     pub(crate) bytes: u64,
     /// The time of day of the last write.
     pub(crate) last_change: Duration,
+    /// True if there were too many entries to look at all.
+    pub(crate) is_partial: bool,
 }
 
 impl Usage {
     pub(crate) fn of<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Usage {
         let mut usage = Usage::default();
         for folder in folders {
+            let mut count = 0;
             visit(folder, |entry| {
+                count += 1;
                 // Some file systems cut off the fraction of a second.
                 let nanos = if entry.ctime_nsec() == 0 { 999_999_999 } else { entry.ctime_nsec() };
                 let micros = entry.ctime() * 1_000_000 + nanos / 1_000;
                 usage.last_change = usage.last_change.max(Duration(micros.cast_unsigned()));
                 usage.bytes = usage.bytes.saturating_add(entry.blocks() * 512);
             });
+            usage.is_partial |= count > ENTRIES;
         }
         usage
     }

@@ -12,6 +12,7 @@
 //! because tasks share them, but a task that runs as root can still write to them.
 
 pub(crate) mod ahead;
+mod change_watch;
 pub(crate) mod dates;
 mod error;
 mod fetch;
@@ -45,6 +46,7 @@ use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::time::{Duration, Instant};
 
+pub(crate) use self::change_watch::SharedUse;
 pub(crate) use self::error::{InputError, is_link, is_outage, missing};
 use self::fetch::{Fetch, PASSABLE};
 pub(crate) use self::lines::LineReader;
@@ -190,7 +192,7 @@ impl Inputs {
             tracing::warn!(error, "a mount of an earlier start stays behind");
         }
         let limit = match settings.inputs_bytes {
-            0 => free_bytes(&folder)? / 100 * FREE_PERCENT,
+            0 => crate::disk_space::free_bytes(&folder) / 100 * FREE_PERCENT,
             limit => limit,
         };
         let user = TaskUser::of_setting(&settings.user)?;
@@ -374,11 +376,6 @@ fn needs_anything(spec: &JobSpec) -> bool {
         Runtime::Command { program: Program::Path(_), .. } | Runtime::Noop(_)
     );
     !is_program_here || view::has_data(spec) || description.lines.is_some()
-}
-
-fn free_bytes(folder: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(folder)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 impl Shared {

@@ -204,7 +204,7 @@ impl Table {
             };
             let range = offset..offset.saturating_add(size);
             let page_bytes = rustix::param::page_size() as u64;
-            lock(failures).note(device, range, page_bytes, || requester.take_blame(failed, None));
+            lock(failures).note(device, range, page_bytes, || requester.take_blame(failed));
             then(bytes);
         });
         if device == Device::Primary {

@@ -68,22 +68,45 @@ fn a_task_makes_hard_links_to_small_job_inputs() {
     }
 }
 
+fn with_ordinary_worker(way: &str) -> Lab {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    // In this namespace the worker has another user's ID.
+    let right_to_mount = if way == "mount" { "--mount --keep-caps" } else { "" };
+    lab.serve(
+        "worker-2",
+        &format!(
+            "REMUDA_WORKER_INPUTS={way} REMUDA_WORKER_MOUNT_WAY=plain \
+            unshare --map-user 1000 --map-group 1000 {right_to_mount}"
+        ),
+    );
+    lab
+}
+
+#[test]
+fn no_task_sees_what_another_has_written_into_a_fetched_job_input() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = with_ordinary_worker("materialise");
+    lab.site.ok("submit --name made -- sh -c 'echo old >$REMUDA_OUTPUTS/data'");
+    for (flags, file) in
+        [("--input p=job:made", "p/0/data"), ("--input p=job:made/0/data --at-most 1", "p")]
+    {
+        lab.site.prints(&format!("rm -f runs; run --array 0-2 {flags} --env HERE=$PWD -- sh -ec 'echo >>$HERE/runs; cd $REMUDA_INPUTS
+                chmod u+w {file}; echo {{index}} >>{file}; sleep 1; xargs <{file}'"), "old 0\nold 1\nold 2\n");
+    }
+    // A task that was alone keeps its result.
+    lab.site.prints("wc -l <runs", "3\n");
+}
+
 #[test]
 fn job_inputs_are_folders_on_a_worker_that_is_not_root() {
     if !has(Need::Root) || !has(Need::Fuse) {
         return;
     }
     for way in ["mount", "materialise"] {
-        let mut lab = Lab::start(1, Equipment::default());
-        lab.site.stop("worker-1", Signal::TERM);
-        // In this namespace the worker has another user's ID, and keeps the right to mount.
-        lab.serve(
-            "worker-2",
-            &format!(
-                "REMUDA_WORKER_INPUTS={way} REMUDA_WORKER_MOUNT_WAY=plain \
-            unshare --map-user 1000 --map-group 1000 --mount --keep-caps"
-            ),
-        );
+        let lab = with_ordinary_worker(way);
         lab.site.ok("echo b >local
             submit --name made --array 0-1 -- sh -c 'echo printed; seq 400000 >$REMUDA_OUTPUTS/data'");
         for input in ["job:made", "job:made/0", "job:made/{task}"] {

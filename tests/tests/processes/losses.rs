@@ -159,7 +159,9 @@ fn a_task_that_ignores_a_lost_input_is_not_done() {
     lab.site.ok("mkdir data; echo whole >data/0; echo lost-text >data/1; remuda put data data");
     lab.rot("storage-1", "lost-text");
     let submit = "remuda submit --wait --array 0-1 --at-most 1 --input data=name:data -- sh -c 'cat $REMUDA_INPUTS/data/{index}";
-    lab.site.says(&format!("{submit} | wc -c'"), 1, "input");
+    lab.site.ok("mkdir -m 777 runs");
+    lab.site.says(&format!("{submit} | wc -c; echo >>'$PWD/runs/{{index}}"), 1, "input");
+    lab.site.prints("wc -l <runs/1", "1\n");
     lab.site
         .prints("remuda logs --stdout last/0; remuda status last | grep -c '^done *1'", "6\n1\n");
     lab.site.says(&format!("{submit}' || remuda logs last/1 >&2"), 0, "see `remuda check`");

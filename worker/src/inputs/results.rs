@@ -8,7 +8,7 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use client::{ClientError, CutStreams, Lineage, ResultReader, ResultTree, Selection};
 use mount::ResolvedInput;
@@ -17,6 +17,7 @@ use proto::ids::TaskIndex;
 use proto::status::Cause;
 use proto::tree::{ModificationTime, TreeError};
 
+use super::change_watch::{ChangeWatch, SharedUse};
 use super::dates::Dates;
 use super::error::{InputError, refused};
 use super::fetch::Fetch;
@@ -74,6 +75,7 @@ impl JobOutputsInput {
                 tree: None,
                 gap,
                 is_exposed: false,
+                watch: OnceLock::new(),
                 may_mount: fetch.show.is_some() && !fetch.copies_results,
                 shared: None,
                 chosen,
@@ -102,11 +104,13 @@ impl JobOutputsInput {
     /// Makes the copies of [`JobOutputsInput::prepare`] read-only, if this worker can.
     pub(super) fn protect(all: &mut [JobOutputsInput], fetch: &Fetch<'_>) {
         let folder = fetch.folder.join(read_only::RESULTS);
-        if !fetch.copies_results
-            && all.iter().any(|it| it.shared.is_some())
-            && read_only::bind(&folder)
-        {
-            all.iter_mut().for_each(|it| it.is_exposed = false);
+        let is_inside = |input: &JobOutputsInput| {
+            input.shared.as_ref().is_some_and(|(at, _)| at.starts_with(&folder))
+        };
+        if !fetch.copies_results && all.iter().any(is_inside) && read_only::bind(&folder) {
+            all.iter_mut()
+                .filter(|input| is_inside(input))
+                .for_each(|input| input.is_exposed = false);
         }
     }
 
@@ -214,6 +218,31 @@ impl JobOutputsInput {
             note => notes.extend(note.into_iter().chain(self.gap.clone())),
         }
         Ok(TaskResults { name, path: at, own_folder })
+    }
+
+    /// Returns the path of an exposed input for a task that could change it. That is `shared`, whose use it
+    /// adds to `uses`. Once a task has changed that, each later one gets its own in the new folder `to`.
+    pub(crate) fn unchanged(
+        &self,
+        shared: PathBuf,
+        to: &Path,
+        uses: &mut Vec<SharedUse>,
+    ) -> Result<PathBuf, InputError> {
+        let watch = self.watch.get_or_init(|| {
+let started = ChangeWatch::start(&shared).map(Arc::new);
+started.inspect_err(|error| tracing::info!(%error, "an input cannot be watched, so each task fetches it")).ok()
+});
+        if let Some(begun) = watch.as_ref().and_then(ChangeWatch::begin_use) {
+            uses.push(begun);
+            return Ok(shared);
+        }
+        let fetched = self.client.get_results_with(
+            &self.reader.whole(),
+            self.input.path.as_bytes(),
+            to,
+            &mut CutStreams::default(),
+        );
+        fetched.map(|(at, _)| at).map_err(|error| refused(&self.input, &error))
     }
 
     /// Returns what one task reads of an input that is not shared.

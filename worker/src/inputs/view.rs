@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use client::{Client, ResultReader, ResultTree};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
+use super::change_watch::ChangeWatch;
 use super::error::InputError;
 use super::lines::LineReader;
 use crate::logic::job::JobSpec;
@@ -78,6 +79,8 @@ pub(crate) struct JobOutputsInput {
     pub(crate) gap: Option<String>,
     /// True if it is shared, and only its modes protect it.
     pub(crate) is_exposed: bool,
+    /// Begins with the first task that could change such an input. `None` if Linux refuses it.
+    pub(super) watch: OnceLock<Option<Arc<ChangeWatch>>>,
     /// False if the worker cannot mount it, or the cluster wants copies.
     pub(super) may_mount: bool,
     /// The local path and the note on cut streams, if all tasks share the input.

@@ -84,7 +84,7 @@ fn lost(outcome: Outcome, cause: Cause) -> Outcome {
 }
 
 /// Appends a line to the standard error among some packed outputs.
-fn add_notice(outputs: &mut Vec<Output>, notice: &str) {
+pub(crate) fn add_notice(outputs: &mut Vec<Output>, notice: &str) {
     let kind = OutputKind::Stderr;
     let mut text = match outputs.extract_if(.., |output| output.kind == kind).next() {
         Some(Output { content: OutputContent::Packed(text), .. }) => text,

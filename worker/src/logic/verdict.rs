@@ -34,11 +34,11 @@ pub(crate) enum End {
 pub(crate) enum Reads {
     #[default]
     Complete,
-    /// Storage lacks data of the job's inputs.
+    /// Storage lacks data that some task of the job has asked for.
     DataLost,
-    /// A read has failed that may succeed later.
+    /// A read has failed that may succeed later, or another task may have changed an input.
     Interrupted,
-    /// Storage lacks data of an input that only this task has.
+    /// Storage lacks data that this task has asked for.
     OwnDataLost,
 }
 

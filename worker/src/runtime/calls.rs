@@ -28,15 +28,16 @@ use self::environment::Environment;
 use self::run::Run;
 use self::state::Interpreter;
 use super::cancel::Cancel;
-use super::conclusion::{Conclusion, conclude, stderr_of};
+use super::conclusion::{Conclusion, conclude};
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::read_wait::ReadWait;
 use super::remains::Remains;
 use super::software::Wish;
 use super::stage::{Stage, folder_in_place};
-use super::task::{Ending, RemainingTasks, Task};
+use super::task::{RemainingTasks, Task};
 use crate::logic::TaskEnd;
+use crate::logic::packing::add_notice;
 use crate::logic::verdict::Circumstances;
 
 /// Runs `task` and as many of the following tasks as the interpreter starts in time.
@@ -93,9 +94,10 @@ pub(super) fn execute(
         }
     });
     let ending = ending.unwrap_or_else(|error| {
-        let Conclusion { ending, notes } =
+        let Conclusion { mut ending, notes } =
             conclude(context, task, Err(error), Circumstances::default(), cancel);
-        Ending { outputs: Vec::from_iter(stderr_of(&notes)), ..ending }
+        notes.iter().for_each(|note| add_notice(&mut ending.outputs, note));
+        ending
     });
     run.finish(ending)
 }

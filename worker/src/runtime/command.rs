@@ -35,7 +35,7 @@ use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
-use crate::inputs::{InputError, JobInputs, Prepared, Shown};
+use crate::inputs::{InputError, JobInputs, Prepared, SharedUse, Shown};
 use crate::logic::RunningStage;
 use crate::logic::verdict::{Circumstances, End, Reads};
 use crate::running::RunningGuard;
@@ -129,15 +129,16 @@ impl CommandRuntime {
         let watched = has_mount.then(|| TaskReads::of(running.helper_pid()));
         let reads = || {
             let Some(watched) = &watched else { return Reads::Complete };
-            if stage.shown.iter().any(|shown| watched.lacks_data_of(shown.job)) {
-                return Reads::OwnDataLost;
+            if stage.held.shared.iter().any(SharedUse::is_disturbed) {
+                return Reads::Interrupted;
             }
             context.inputs.remount_if_notified();
-            let own = stage.shown.iter().map(Shown::failed_reads).sum();
+            let own =
+                stage.held.mounted.iter().map(Shown::failed_reads).chain([watched.failed()]).sum();
             let of_software = software.map(|software| software.failed_reads()).unwrap_or_default();
             // These have no known reader.
             let shared = prepared.failed_reads() - failed_before + of_software;
-            reads_of(watched.failed() + shared + own, own)
+            reads_of(shared + own, own)
         };
         let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
         let ended = supervision.wait(folder, &wake, saver.as_mut(), &reads);
@@ -281,7 +282,7 @@ impl CommandRuntime {
         if !has_run {
             stage.sources.patterns.clear();
             // The worker's own reads for the start may have failed.
-            let own = stage.shown.iter().map(Shown::failed_reads).sum();
+            let own = stage.held.mounted.iter().map(Shown::failed_reads).sum();
             around.reads = around.reads.max(reads_of(own, own));
         }
         let ending = self.ending_of(ended, around, task, &mut folder, cancel);

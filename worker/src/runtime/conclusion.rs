@@ -1,8 +1,7 @@
 //! Gets the verdict on an attempt, and tells the operator and the job's user why one is lost.
 
 use mount::FailedReads;
-use proto::segment::{Output, OutputContent};
-use proto::status::{Cause, OutputKind, TaskState};
+use proto::status::{Cause, TaskState};
 use proto::time::Duration;
 
 use super::cancel::Cancel;
@@ -96,7 +95,7 @@ fn log_loss(task: &Task<'_>, cause: Cause) -> Option<&'static str> {
     }
 }
 
-/// Sums up the failed reads of all inputs of a task. `own` are those of inputs that only it has.
+/// Sums up the failed reads of all inputs of a task. `own` are those that were certainly its own.
 pub(super) fn reads_of(all: FailedReads, own: FailedReads) -> Reads {
     if own.lasting > 0 {
         Reads::OwnDataLost
@@ -107,13 +106,4 @@ pub(super) fn reads_of(all: FailedReads, own: FailedReads) -> Reads {
     } else {
         Reads::Complete
     }
-}
-
-/// Returns the standard error of a call whose folder is not read.
-pub(super) fn stderr_of(notes: &[String]) -> Option<Output> {
-    let text: String = notes.iter().map(|note| format!("remuda: {note}\n")).collect();
-    let content = OutputContent::Packed(text.into_bytes());
-    let stderr =
-        Output { kind: OutputKind::Stderr, name: Vec::new(), mode: 0, is_cut: false, content };
-    (!notes.is_empty()).then_some(stderr)
 }

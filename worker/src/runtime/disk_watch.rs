@@ -9,11 +9,9 @@ use node::clock::time_of_day;
 use proto::time::Duration;
 
 use super::folder::TaskFolder;
+use super::stamp::FILE_CLOCK_TICK;
 use crate::disk_space::{self, Usage};
 use crate::logic::verdict::Disk;
-
-/// The kernel's clock for files lags by up to this much.
-const FILE_CLOCK_TICK: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
@@ -40,7 +38,7 @@ impl DiskWatch {
         }
         if let Some(bytes_when_full) = self.bytes_when_full.take() {
             let usage = usage_of(folder);
-            if usage.last_change + FILE_CLOCK_TICK >= self.had_room_at {
+            if usage.is_partial || usage.last_change + FILE_CLOCK_TICK >= self.had_room_at {
                 // Whoever has made the room had taken it.
                 let freed_bytes = bytes_when_full.saturating_sub(usage.bytes);
                 let is_own = freed_bytes >= disk_space::free_bytes(folder.path()) / 2;

@@ -23,11 +23,20 @@ use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
-use crate::inputs::{InputError, Inputs, JobInputs, Shown, TaskResults, is_link};
+use crate::inputs::{InputError, Inputs, JobInputs, SharedUse, Shown, TaskResults, is_link};
 use crate::logic::job::JobSpec;
 
 /// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;
+
+/// What a task holds of its inputs until its outputs are collected.
+#[derive(Debug, Default)]
+pub(super) struct HeldInputs {
+    /// The inputs that are mounted for this task alone.
+    pub(super) mounted: Vec<Shown>,
+    /// Those that other tasks could change.
+    pub(super) shared: Vec<SharedUse>,
+}
 
 /// The per-task inputs of one task.
 #[derive(Debug, Default)]
@@ -54,7 +63,7 @@ impl PerTaskInputs {
     }
 
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
-    /// Adds remarks for the task's standard error to `notes`, and what is mounted for it alone to `mounted`.
+    /// Adds remarks for the task's standard error to `notes`, and what it holds while it runs to `held`.
     pub(super) fn find(
         (provider, view): (&Inputs, &JobInputs),
         (origin, places): (TaskIndex, &PlaceholderValues),
@@ -62,8 +71,9 @@ impl PerTaskInputs {
         folder: &TaskFolder,
         cancel: &Cancel,
         notes: &mut Vec<String>,
-        mounted: &mut Vec<Shown>,
+        held: &mut HeldInputs,
     ) -> Result<PerTaskInputs, InputError> {
+        let HeldInputs { mounted, shared } = held;
         let (mut found, modified) = (Vec::new(), dates.now());
         for (number, input) in view.spec.per_task_inputs().enumerate() {
             let at = folder.path().join(format!("input-{number}"));
@@ -84,6 +94,9 @@ impl PerTaskInputs {
             let own = folder.path().join(format!("results-{number}"));
             let TaskResults { name, mut path, own_folder } =
                 results.for_task((origin, places), &own, modified, notes, (provider, mounted))?;
+            if results.is_exposed && folder.user().is_none() && !runs_as_root(folder) {
+                path = results.unchanged(path, &own, shared)?;
+            }
             let needs_copy = match results.is_exposed {
                 true => runs_as_root(folder),
                 false => name != STDIN_INPUT && is_copied_for_links(&path, view, folder),

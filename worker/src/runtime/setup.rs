@@ -63,8 +63,16 @@ impl Setup {
             dates.latest = Some(fresh.find_inputs_time(&context.client, cancel)?);
         }
         let own = view.map(|view| {
-            let (view, shown) = ((&context.inputs, view), &mut stage.shown);
-            PerTaskInputs::find(view, (origin, &places), dates, folder, cancel, &mut notes, shown)
+            let view = (&context.inputs, view);
+            PerTaskInputs::find(
+                view,
+                (origin, &places),
+                dates,
+                folder,
+                cancel,
+                &mut notes,
+                &mut stage.held,
+            )
         });
         let mut own = own.transpose()?.unwrap_or_default();
         let inputs = stage.set_inputs(

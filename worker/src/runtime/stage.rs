@@ -15,10 +15,10 @@ use super::error::RunError;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use super::listing::{Listing, Sources};
-use super::per_task_inputs::PerTaskInputs;
+use super::per_task_inputs::{HeldInputs, PerTaskInputs};
 use super::writable_inputs::WritableInputs;
 use crate::inputs::dates::Dates;
-use crate::inputs::{Inputs, JobInputs, Shown};
+use crate::inputs::{Inputs, JobInputs};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
@@ -28,8 +28,7 @@ pub(super) struct Stage {
     pub(super) sources: Sources,
     layer: Option<WritableInputs>,
     mounts: InputMounts,
-    /// The inputs that are mounted for this task alone.
-    pub(super) shown: Vec<Shown>,
+    pub(super) held: HeldInputs,
 }
 
 impl Stage {
@@ -42,7 +41,7 @@ impl Stage {
             },
             layer: None,
             mounts: InputMounts::default(),
-            shown: Vec::new(),
+            held: HeldInputs::default(),
         }
     }
 
@@ -95,7 +94,7 @@ impl Stage {
                         .beside(view, folder, &mut self.mounts, dates, cancel)
                         .map_err(interrupted)?,
                 };
-                self.shown.extend(in_mount);
+                self.held.mounted.extend(in_mount);
                 self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
                 self.sources.inputs.extend(own.paths().map(PathBuf::from));
             }

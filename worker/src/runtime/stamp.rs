@@ -11,6 +11,9 @@ pub(super) struct Stamp {
     changed_ns: i128,
 }
 
+/// The kernel's clock for files ticks at least this often.
+pub(super) const FILE_CLOCK_TICK: Duration = Duration::from_millis(10);
+
 const SECOND_NS: i128 = 1_000_000_000;
 
 impl Stamp {
@@ -24,8 +27,9 @@ impl Stamp {
 
     /// Returns for how long another change could still get the same stamp.
     pub(super) fn rest_of_tick(&self, time_of_day: Duration) -> Duration {
-        // Some file systems keep only seconds. The kernel's coarse clock ticks at least every 10 ms.
-        let tick_us = if self.changed_ns % SECOND_NS == 0 { 1_020_000 } else { 20_000 };
+        // Some file systems keep only seconds.
+        let rounding_us = if self.changed_ns % SECOND_NS == 0 { 1_000_000 } else { 0 };
+        let tick_us = rounding_us + 2 * i128::from(FILE_CLOCK_TICK.as_micros());
         let age_us = i128::from(time_of_day.as_micros()) - self.changed_ns / 1_000;
         Duration::from_micros((tick_us - age_us.abs()).max(0) as u64)
     }

@@ -155,6 +155,10 @@ impl<'a> Supervision<'a> {
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
                     let end = self.end(exit_code);
+                    if folder.has_checkpoints {
+                        // A save may still be reading what the task has written last.
+                        self.disk.look(folder);
+                    }
                     let was_full = self.disk.was_full || self.has_outgrown_disk;
                     let has_whole_files = self.excess().is_none() && self.disk.has_whole_files();
                     return Ok(Ended {

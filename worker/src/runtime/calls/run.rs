@@ -26,12 +26,13 @@ use super::wire::{self, Batch, Report, Usage};
 use crate::disk_space::FoundCache;
 use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
+use crate::logic::packing::add_notice;
 use crate::logic::verdict::{Circumstances, Disk, End};
 use crate::logic::{AttemptId, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::checkpoints::{Resumed, Saver, Surroundings};
-use crate::runtime::conclusion::{Conclusion, conclude, reads_of, stderr_of};
+use crate::runtime::conclusion::{Conclusion, conclude, reads_of};
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::disk_watch::DiskWatch;
 use crate::runtime::error::RunError;
@@ -358,13 +359,17 @@ impl<'a> Run<'a> {
                 }
             }
             Report::Value(usage, pickle) => {
+                if self.long_call.is_some() {
+                    // Its wait for storage does not excuse a later call.
+                    _ = interpreter.reads.take_wait();
+                }
                 interpreter.is_used = true;
                 let (name, content) = (RESULT_OUTPUT.to_vec(), OutputContent::Packed(pickle));
                 let output =
                     Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
                 let mut ending = Ending { outputs: vec![output], ..Ending::exit(0) };
                 if let Some(notice) = self.context.contact.notice(self.context.clock, &self.task) {
-                    ending.outputs.splice(..0, stderr_of(&[notice]));
+                    add_notice(&mut ending.outputs, &notice);
                     ending.mark_notice();
                 }
                 return Ok(self.ended(ending, Usage { wall: usage.wall + OVERHEAD, ..usage }));
@@ -539,7 +544,9 @@ impl<'a> Run<'a> {
             let was_full = self.disk.was_full || cause == Cause::DiskFull;
             disk = interpreter.folder().examine_disk(&self.task, was_full, self.cache.as_ref());
         }
-        let reads = reads_of(interpreter.failed_reads(), Default::default());
+        // Among short calls, the reader may be a later one of the batch.
+        let own = self.long_call.as_ref().map(|_| interpreter.reads.failed()).unwrap_or_default();
+        let reads = reads_of(interpreter.failed_reads(), own);
         let read_met_outage = interpreter.reads.take_wait();
         let around = Circumstances { reads, disk, save_met_outage, read_met_outage };
         let Conclusion { ending, notes } =
