@@ -2332,6 +2332,23 @@ struct secret_entry {
     uint64_t since_us;
 };
 
+/* Claims scarce room on storage for the outputs of an attempt. Answered by `room_claimed`. */
+struct room_claim {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t number;
+    uint64_t replica_bytes;
+    uint64_t duration_us;
+};
+
+/* Answers `room_claim`. */
+struct room_claimed {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t earlier_bytes;
+    uint64_t index;
+};
+
 /* Requests a piece of the list of keepers: the names and jobs with their files. Refused with
  * `lapsed` if the master no longer has the list; the sender must then start from the beginning. */
 struct keeper_query {
@@ -2737,6 +2754,8 @@ enum remuda_message_type {
     REMUDA_SECRET_LIST = 0xe1,
     REMUDA_SECRET_QUERY = 0xe2,
     REMUDA_SECRET_ENTRY = 0xe3,
+    REMUDA_ROOM_CLAIM = 0xe6,
+    REMUDA_ROOM_CLAIMED = 0xe7,
     REMUDA_KEEPER_QUERY = 0xe8,
     REMUDA_KEEPER_PIECE = 0xe9,
     REMUDA_LOSS_REPORT = 0xea,
@@ -3415,6 +3434,8 @@ static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");
 static_assert(sizeof(struct secret_entry) == 90, "packed");
+static_assert(sizeof(struct room_claim) == 81, "packed");
+static_assert(sizeof(struct room_claimed) == 73, "packed");
 static_assert(sizeof(struct keeper_query) == 73, "packed");
 static_assert(sizeof(struct keeper_piece) == 82, "packed");
 static_assert(sizeof(struct loss_report) == 114, "packed");

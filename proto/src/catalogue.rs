@@ -57,7 +57,9 @@ use crate::messages::session::{
 use crate::messages::summary::{
     FailureList, FailureQuery, JobSearch, JobsFound, TaskMap, TaskMapQuery,
 };
-use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked, UploadHeld, UploadHold};
+use crate::messages::sweep::{
+    RoomClaim, RoomClaimed, RootList, RootQuery, SweepMark, SweepMarked, UploadHeld, UploadHold,
+};
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull,
     SegmentCopy, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
@@ -301,6 +303,9 @@ catalogue! {
     0xe1 secret_list                SecretList               client   -> master: List => SecretEntry;
     0xe2 secret_query               SecretQuery              runner   -> master: List => SecretEntry;
     0xe3 secret_entry               SecretEntry              master   -> any;
+    // Room on storage.
+    0xe6 room_claim                 RoomClaim                runner   -> master: Read => RoomClaimed;
+    0xe7 room_claimed               RoomClaimed              master   -> client;
     // Checks and losses.
     0xe8 keeper_query               KeeperQuery              reader   -> master: Read => KeeperPiece;
     0xe9 keeper_piece               KeeperPiece              master   -> client;

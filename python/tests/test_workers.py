@@ -115,7 +115,7 @@ def test_a_disk_that_others_fill_fails_no_call(client, small_disk, start_worker,
         Path(gates, "started").touch()
         while not Path(gates, "go").exists():
             time.sleep(0.1)
-        return Path("file").write_bytes(bytes(2_000_000))
+        return (remuda.current_task().outputs / "file").write_bytes(bytes(2_000_000))
 
     start_worker("tight", 'user = "0"', data=small_disk)
     job = client.options(resources={"tight": 1}).map(write, [str(tmp_path)], name="writer")
@@ -125,7 +125,8 @@ def test_a_disk_that_others_fill_fails_no_call(client, small_disk, start_worker,
     (tmp_path / "go").touch()
     wait_until(lambda: client._connection().jobs.trouble(str(job.id)))
     (small_disk / "filler").unlink()
-    assert list(job) == [2_000_000]
+    with pytest.warns(remuda.RemudaWarning, match="disk was full"):
+        assert list(job) == [2_000_000]
 
 
 def test_a_call_saves_nothing_that_it_wrote_to_a_full_disk(

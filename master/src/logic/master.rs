@@ -20,6 +20,7 @@ use super::memory::members::Members;
 use super::memory::open_queries::OpenQueries;
 use super::memory::probes::Probes;
 use super::memory::reply_target::ReplyTarget;
+use super::memory::room_claims::RoomClaims;
 use super::memory::segment_copies::SegmentCopies;
 use super::memory::storage_watch::StorageWatch;
 use super::memory::unresponsive::UnresponsiveWorkers;
@@ -70,6 +71,7 @@ pub struct Master {
     /// True while a garbage collection entry is in flight.
     pub(super) is_collecting: bool,
     pub(super) upload_holds: UploadHolds,
+    pub(super) room_claims: RoomClaims,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
     pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
     /// The roots that are being served.
@@ -154,6 +156,7 @@ impl Master {
             retention_due: Instant(0),
             is_collecting: false,
             upload_holds: UploadHolds::default(),
+            room_claims: RoomClaims::default(),
             keeper_lists: BTreeMap::new(),
             roots: None,
             running: Running::default(),

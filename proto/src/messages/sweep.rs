@@ -1,5 +1,5 @@
 //! Garbage collection messages, between the masters and the worker that computes a round's live
-//! set, or a writer whose upload must outlast the rounds.
+//! set, or a writer whose upload must outlast the rounds and find room.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
@@ -101,6 +101,28 @@ message! {
         sweep_round: u64,
         /// The time after which the writer must send its next `upload_hold`, in microseconds.
         interval_us: u64,
+        /// The master's applied index.
+        index: u64,
+    }
+}
+
+message! {
+    /// Claims scarce room on storage for the outputs of an attempt. Answered by `room_claimed`.
+    RoomClaim {
+        /// The sender's number for the claim. A repeated claim keeps its turn.
+        number: u64,
+        /// The size of all replicas that the sender is about to store.
+        replica_bytes: u64,
+        /// The time for which the claim holds, in microseconds; 0 ends it.
+        duration_us: u64,
+    }
+}
+
+message! {
+    /// Answers `room_claim`.
+    RoomClaimed {
+        /// The bytes of all earlier claims.
+        earlier_bytes: u64,
         /// The master's applied index.
         index: u64,
     }

@@ -93,7 +93,11 @@ fn outputs_take_scarce_room_in_turn_and_the_files_of_repeated_attempts_can_give_
     if !has(Need::Root) {
         return;
     }
-    let lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
+    let mut lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.site.stop("worker-1", Signal::TERM);
+    for worker in ["worker-2", "worker-3"] {
+        lab.serve(worker, "REMUDA_WORKER_SLOTS=1");
+    }
     lab.shrink_disks(60 << 20);
     let write = "head -c 22M /dev/urandom >out";
     submit_gated(
@@ -104,6 +108,7 @@ fn outputs_take_scarce_room_in_turn_and_the_files_of_repeated_attempts_can_give_
     );
     lab.site.ok("touch go; remuda wait twice; rm go");
     submit_gated(&lab, "pair", "--array 0-1", write);
+    lab.site.await_ok("test $(grep -c pair runs) = 2");
     lab.site.ok("touch go");
     lab.site.await_ok("remuda explain pair | grep keep_repeated_files");
     lab.site.ok("remuda cluster setting keep_repeated_files 0; remuda ring sweep --wait");

@@ -13,7 +13,7 @@
 pub mod accounting;
 mod balancers;
 pub mod capacity;
-pub(crate) mod claims;
+
 mod dispatches;
 mod execution;
 mod explain;

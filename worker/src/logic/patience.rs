@@ -49,6 +49,10 @@ pub(crate) struct Need {
 }
 
 impl Need {
+    pub(crate) fn of(bytes: u64, replicas: usize) -> Need {
+        Need { block_bytes: bytes, replica_bytes: bytes * replicas as u64 }
+    }
+
     pub(crate) fn add(&mut self, bytes: u64, missing_replicas: usize) {
         if missing_replicas > 0 {
             self.block_bytes += bytes;

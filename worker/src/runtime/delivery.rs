@@ -24,6 +24,7 @@ use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
 use super::listing::{open_inside, shown};
+use super::room_claim::Claim;
 use super::storage_view::StorageView;
 use crate::inputs::is_outage;
 use crate::logic::AttemptId;
@@ -150,6 +151,8 @@ pub(super) struct Delivery {
     stamp: u64,
     /// The first failure of this try.
     failure: Option<OutputError>,
+    /// The turn of this try, if room is scarce.
+    claim: Option<Claim>,
     has_waited: bool,
     /// While a wait is reported, the time to look whether it is over.
     look_at: Option<Instant>,
@@ -173,6 +176,7 @@ impl Delivery {
             under_way: VecDeque::new(),
             stamp: u64::MAX,
             failure: None,
+            claim: None,
             has_waited: false,
             look_at: None,
         }
@@ -196,7 +200,7 @@ impl Delivery {
         cancel: &Cancel,
     ) -> Result<(), OutputError> {
         self.bytes += plan.length;
-        let may_begin = self.has_begun_all() && self.has_room();
+        let may_begin = self.has_begun_all() && self.has_ample_room();
         self.files.push(PlannedFile { place, plan, open: may_begin.then_some(open) });
         if may_begin { self.begin_next(cancel) } else { Ok(()) }
     }
@@ -226,10 +230,10 @@ impl Delivery {
                 Err(OutputError::Storage(obstacle, why)) => (obstacle, why),
                 ended => return ended,
             };
+            self.claim = None;
             if obstacle == Obstacle::Full {
                 // Half-stored outputs must not take the room that others could finish in.
                 self.protect_anew();
-                self.storage.claims().give_up(self.attempt);
             } else if self.storage.is_cut_off() {
                 obstacle = Obstacle::CutOff;
             }
@@ -250,18 +254,16 @@ impl Delivery {
 
     /// Stores what this try has not begun yet, and waits for all.
     pub(super) fn finish_try(&mut self, cancel: &Cancel) -> Result<Delivered, OutputError> {
-        if !self.has_begun_all() && self.failure.is_none() && !self.has_room() {
-            // Storage may have some of the blocks already.
+        if !self.has_begun_all() && self.failure.is_none() && !self.has_ample_room() {
             self.await_uploads(0, cancel)?;
             let blocks = self.files.iter().flat_map(|file| &file.plan.blocks);
-            if let Some(bytes) = self.storage.shortage(self.attempt, blocks, self.replica_count) {
+            self.claim = self.storage.claim_room(blocks, self.replica_count).map_err(|bytes| {
                 let size = node::display::format_bytes(bytes);
                 let why = format!(
                     "the disks of the storage nodes are full: they have no room for {size}; `remuda ring sweep` deletes garbage, \
                      and with the setting keep_repeated_files at 0 also the files of repeated attempts"
                 );
-                return Err(OutputError::Storage(Obstacle::Full, why));
-            }
+                OutputError::Storage(Obstacle::Full, why) })?;
         }
         while self.failure.is_none() && self.begun_count < self.files.len() {
             self.begin_next(cancel)?;
@@ -321,9 +323,9 @@ impl Delivery {
         self.failure.is_none() && self.begun_count == self.files.len()
     }
 
-    fn has_room(&self) -> bool {
+    fn has_ample_room(&self) -> bool {
         let is_small = self.bytes <= UNASKED_BYTES && !self.has_waited;
-        is_small || self.storage.claim_room(self.attempt, self.bytes, self.replica_count)
+        is_small || self.storage.has_ample_room(self.bytes, self.replica_count)
     }
 
     fn begin_next(&mut self, cancel: &Cancel) -> Result<(), OutputError> {
@@ -348,6 +350,9 @@ impl Delivery {
             }
             std::thread::park_timeout(LOOK.to_std());
             self.end_wait_if_back();
+            if let Some(claim) = &mut self.claim {
+                claim.renew_if_due(self.storage.clock.now());
+            }
         }
         Ok(())
     }
@@ -388,9 +393,6 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        if self.bytes > 0 {
-            self.storage.claims().finish(self.attempt, self.storage.clock.now());
-        }
         if self.has_waited {
             self.storage.waits().remove(&self.attempt);
         }

@@ -37,6 +37,7 @@ mod read_wait;
 mod rebuilt;
 mod remains;
 mod removal;
+mod room_claim;
 mod runtimes;
 mod secrets;
 mod setup;

@@ -12,8 +12,8 @@ use proto::ids::BlockId;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use super::room_claim::Claim;
 use crate::logic::AttemptId;
-use crate::logic::claims::Claims;
 use crate::logic::patience::Need;
 
 /// How long the leader's report on the ring is used. Storage nodes report once a second.
@@ -25,12 +25,15 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A storage node that the leader has heard from within this time is alive.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
+/// Outputs need no claim if storage has room for so many of their size.
+const AMPLE: u64 = 256;
+
 #[derive(Debug)]
 pub(crate) struct StorageView {
     pub(super) clock: Clock,
     pub(super) client: Client,
     report: Mutex<CachedReport>,
-    claims: Mutex<Claims>,
+
     waits: Mutex<BTreeMap<AttemptId, String>>,
 }
 
@@ -47,17 +50,19 @@ struct Room {
     replicas: usize,
 }
 
+impl Room {
+    /// Returns the free bytes of each node after replicas of this size have come.
+    fn free_after(&self, bytes: u64) -> Vec<u64> {
+        let share = bytes.checked_div(self.free_bytes.len() as u64).unwrap_or(0);
+        self.free_bytes.iter().map(|free| free.saturating_sub(share)).collect()
+    }
+}
+
 impl StorageView {
     pub(super) fn new(clock: Clock, client: &Client) -> StorageView {
         let mut client = client.with_replicas(0);
         client.set_timeout(MASTER_TIMEOUT);
-        StorageView {
-            clock,
-            client,
-            report: Mutex::default(),
-            claims: Mutex::default(),
-            waits: Mutex::default(),
-        }
+        StorageView { clock, client, report: Mutex::default(), waits: Mutex::default() }
     }
 
     /// Returns the attempts whose outputs wait, each with the reason.
@@ -65,36 +70,46 @@ impl StorageView {
         self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn claims(&self) -> MutexGuard<'_, Claims> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns false if outputs of this size are known to need much of the free space.
+    pub(super) fn has_ample_room(&self, bytes: u64, replica_count: u8) -> bool {
+        self.room(replica_count)
+            .is_none_or(|room| Need::of(bytes * AMPLE, room.replicas).fits(&room.free_bytes))
     }
 
-    /// Claims room for all outputs of an attempt. Returns false if storage is known to lack it.
-    pub(super) fn claim_room(&self, attempt: AttemptId, bytes: u64, replica_count: u8) -> bool {
-        self.claims().set(attempt, bytes, self.clock.now());
-        self.room(attempt, replica_count).is_none_or(|room| {
-            let mut need = Need::default();
-            need.add(bytes, room.replicas);
-            need.fits(&room.free_bytes)
-        })
-    }
-
-    /// Returns the bytes of the replicas that these blocks lack, if storage has no room for them.
-    pub(super) fn shortage<'a>(
+    /// Claims room for blocks. Returns no claim if the room is unknown, and fails with the bytes of the
+    /// missing replicas if it is too small.
+    pub(super) fn claim_room<'a>(
         &self,
-        attempt: AttemptId,
         blocks: impl Iterator<Item = &'a SourceBlock>,
         replica_count: u8,
-    ) -> Option<u64> {
-        let room = self.room(attempt, replica_count)?;
+    ) -> Result<Option<Claim>, u64> {
+        let Some(Room { replicas, .. }) = self.room(replica_count) else { return Ok(None) };
         let lengths: BTreeMap<BlockId, u64> =
             blocks.map(|source| (source.block, source.length)).collect();
-        let found = self.client.count_replicas(&Vec::from_iter(lengths.keys().copied())).ok()?;
+        if let Some(claim) =
+            self.try_claim(Need::of(lengths.values().sum(), replicas), replica_count)
+        {
+            return Ok(Some(claim));
+        }
+        // Storage may have some of the blocks already.
+        let Ok(found) = self.client.count_replicas(&Vec::from_iter(lengths.keys().copied())) else {
+            return Ok(None);
+        };
         let mut need = Need::default();
         for (length, found) in lengths.into_values().zip(found) {
-            need.add(length, room.replicas.saturating_sub(found.into()));
+            need.add(length, replicas.saturating_sub(found.into()));
         }
-        (!need.fits(&room.free_bytes)).then_some(need.replica_bytes)
+        self.try_claim(need, replica_count).map(Some).ok_or(need.replica_bytes)
+    }
+
+    fn try_claim(&self, need: Need, replica_count: u8) -> Option<Claim> {
+        let fits_after =
+            |bytes| self.room(replica_count).is_none_or(|room| need.fits(&room.free_after(bytes)));
+        // Outputs that cannot fit must not keep others waiting.
+        let mut claim = fits_after(0)
+            .then(|| Claim::new(&self.client, need.replica_bytes, self.clock.now()))?;
+        claim.is_used = fits_after(claim.earlier_bytes);
+        claim.is_used.then_some(claim)
     }
 
     /// Returns true if the leader hears all storage nodes, this worker does not, and there are others.
@@ -131,18 +146,15 @@ impl StorageView {
         Some(!answers.contains(&false))
     }
 
-    fn room(&self, attempt: AttemptId, replica_count: u8) -> Option<Room> {
+    fn room(&self, replica_count: u8) -> Option<Room> {
         let report = self.report()?;
         // A node that has not reported yet may have any room.
         let free = |node: &NodeRingReport| {
             if node.progress.total_bytes == 0 { u64::MAX } else { node.progress.free_bytes }
         };
-        let mut free_bytes: Vec<u64> = members(&report).map(free).collect();
+        let free_bytes: Vec<u64> = members(&report).map(free).collect();
         let wanted = if replica_count == 0 { report.replica_count } else { replica_count.into() };
         let replicas = free_bytes.len().min(wanted as usize);
-        let claimed_bytes = self.claims().bytes_before(attempt) * replicas as u64;
-        let share = claimed_bytes.checked_div(free_bytes.len() as u64).unwrap_or(0);
-        free_bytes.iter_mut().for_each(|free| *free = free.saturating_sub(share));
         Some(Room { free_bytes, replicas })
     }
 

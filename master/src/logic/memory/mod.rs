@@ -14,6 +14,7 @@ pub(crate) mod members;
 pub(crate) mod open_queries;
 pub(crate) mod probes;
 pub(crate) mod reply_target;
+pub(crate) mod room_claims;
 pub(crate) mod segment_copies;
 pub(crate) mod storage_watch;
 pub(crate) mod unresponsive;

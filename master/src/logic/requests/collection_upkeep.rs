@@ -1,7 +1,7 @@
 //! Lets the leader begin the rounds of garbage collection, and the checks between them.
 
 use node::logic::network::Sender;
-use proto::messages::sweep::{UploadHeld, UploadHold};
+use proto::messages::sweep::{RoomClaim, RoomClaimed, UploadHeld, UploadHold};
 use proto::record::{Message, Record, RecordError, encode};
 use proto::time::{Duration, Instant};
 
@@ -65,6 +65,26 @@ impl Master {
             ..UploadHeld::default()
         };
         send(sender.peer, record.request_id(), encode(&held, &[]), effects);
+        Ok(())
+    }
+
+    pub(crate) fn on_room_claim(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let claim = record.read::<RoomClaim>()?;
+        if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), RoomClaim::TYPE, effects);
+            return Ok(());
+        }
+        let claimed = RoomClaimed {
+            earlier_bytes: self.room_claims.set(self.now, sender.node, &claim),
+            index: self.cluster().applied.0,
+            ..RoomClaimed::default()
+        };
+        send(sender.peer, record.request_id(), encode(&claimed, &[]), effects);
         Ok(())
     }
 

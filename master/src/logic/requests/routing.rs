@@ -21,7 +21,7 @@ use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
 use proto::messages::session::ErrorReply;
-use proto::messages::sweep::{RootQuery, SweepMark, UploadHold};
+use proto::messages::sweep::{RoomClaim, RootQuery, SweepMark, UploadHold};
 use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, JobChangeKind, Role};
@@ -98,6 +98,7 @@ impl Master {
             }
             KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
+            RoomClaim::TYPE => self.on_room_claim(sender, record, effects)?,
             UploadHold::TYPE => self.on_upload_hold(sender, record, effects)?,
             RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
             StorageReport::TYPE => self.on_storage_report(now, sender, record, effects)?,
