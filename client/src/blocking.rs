@@ -391,6 +391,14 @@ impl Client {
         }
     }
 
+    /// Internal. Adds addresses of masters, with commas between them. A client that has made no request
+    /// yet knows only those that it was given.
+    #[doc(hidden)]
+    pub fn learn_masters(&self, addresses: &str) {
+        // A client that has stopped needs none.
+        _ = self.service.tell(Command::LearnMasters(addresses.to_owned()));
+    }
+
     /// Lists the roots after position `after`, as of one log index. If `index` is 0, starts at the
     /// first root.
     ///

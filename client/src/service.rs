@@ -114,6 +114,8 @@ pub(crate) enum Command {
     },
     /// See `Transfer::share_blocks`.
     Share(NodeId, String),
+    /// Further addresses of masters, with commas between them.
+    LearnMasters(String),
     /// See `Transfer::is_beside`.
     IsBeside(BlockId, Completer<bool>),
     /// The reader of a stream has consumed this many bytes.
@@ -132,6 +134,7 @@ impl std::fmt::Debug for Command {
             Command::GetFile { .. } => "GetFile",
             Command::Register { .. } => "Register",
             Command::Share(..) => "Share",
+            Command::LearnMasters(_) => "LearnMasters",
             Command::IsBeside(..) => "IsBeside",
             Command::Consumed(..) => "Consumed",
             Command::Abandon(_) => "Abandon",
@@ -368,6 +371,7 @@ impl Service {
             Command::IsBeside(block, reply) => {
                 reply.complete(self.client.transfer_mut().is_beside(block))
             }
+            Command::LearnMasters(addresses) => self.client.session_mut().learn_masters(&addresses),
             Command::Share(worker, address) => {
                 self.client.transfer_mut().share_blocks(worker, address)
             }

@@ -153,6 +153,14 @@ impl Session {
         &self.masters
     }
 
+    /// Adds the addresses of masters that another connection has found.
+    pub(crate) fn learn_masters(&mut self, masters: &str) {
+        self.addresses = lines(&named(masters), &self.addresses);
+        if self.masters.is_empty() {
+            self.calls.set_endpoint(self.link, self.addresses.clone());
+        }
+    }
+
     /// Returns the UUID of the cluster, or nil until one of its nodes has replied.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {

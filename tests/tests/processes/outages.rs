@@ -209,3 +209,20 @@ fn a_failed_read_costs_only_its_reader_an_attempt() {
         lab.site.prints("sort runs", "0\n1\n");
     }
 }
+
+#[test]
+fn a_new_worker_stores_outputs_after_the_only_master_that_it_was_given_has_died() {
+    let mut lab = start(Equipment::default());
+    for master in ["master-2", "master-3"] {
+        lab.serve(master, "");
+    }
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.await_ok("test $(remuda cluster masters | grep -c -e voter -e leader) = 3");
+    lab.serve("worker-2", "");
+    lab.site.ok("submit -- true");
+    lab.site.stop("master-1", Signal::KILL);
+    lab.site.prints(
+        "export REMUDA_CLUSTER=ipc://$PWD/master-2.socket; run -- seq 200000 | wc -l",
+        "200000\n",
+    );
+}

@@ -143,11 +143,12 @@ impl RuntimeContext {
         self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Gives later tasks these masters. Another order of the same ones changes nothing.
+    /// Gives later tasks and the worker's client these masters. Another order of the same ones changes nothing.
     pub(crate) fn learn_masters(&self, masters: &[String]) {
         let mut known = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         if !masters.iter().all(|new| known.split(',').any(|it| it == new)) {
             *known = masters.join(",");
+            self.client.learn_masters(&known);
         }
     }
 
