@@ -26,14 +26,15 @@ impl Cluster {
         let Root::Job(job) = &outputs.root else {
             return Err(Error::invalid(format!("{outputs} is not the output of a job")));
         };
-        let (job, client) = (
-            self.job_to_use(job)?.whole_job()?.summary()?,
-            self.client().with_replicas(replica_count).protecting(),
-        );
+        let named = self.job_to_use(job)?;
+        let job = named.whole_job()?.summary()?;
+        let client = self.client().with_replicas(replica_count).protecting();
         let (lineage, mut cut) = (client.lineage(job.job)?, CutStreams::default());
         let (pointer, round) = client.put_results_with(&lineage, &outputs.path, &mut cut)?;
         client.set_name(name, pointer, round)?;
-        Ok(Stored { file: pointer.file.to_uuid(), notes: incomplete(&job, cut.note()) })
+        let mut notes = incomplete(&job, cut.note());
+        notes.extend(named.owner_note()?);
+        Ok(Stored { file: pointer.file.to_uuid(), notes })
     }
 
     /// Finds a job that further work builds on. In a command that is repeated after Ctrl-C, `last`

@@ -104,7 +104,8 @@ impl Job {
         let written = fetch.write(&plan, &mut records, progress);
         let leftovers =
             records.iter_mut().flat_map(|it| it.leftovers(|path| plan.claims.0.contains_key(path)));
-        let leftovers = Vec::from_iter(leftovers);
+        // A retry alone does not know the files of its job's other tasks.
+        let leftovers = Vec::from_iter(leftovers.filter(|_| summary.retry_of.is_none()));
         save(&records);
         written?;
         let (new, all) = (plan.wanted.len(), plan.claims.0.len());

@@ -50,6 +50,7 @@ fn a_fetch_leaves_the_files_of_another_project() {
     cluster.shell(&in_mouse("cd ../yeast; align yeast")).ok();
     for script in [
         "remuda get job:align all",
+        "remuda put job:align kept",
         "remuda get job:align --as stdout=new",
         "submit --input p=job:align -- true",
     ] {
