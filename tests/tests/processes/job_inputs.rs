@@ -94,7 +94,7 @@ fn no_task_sees_what_another_has_written_into_a_fetched_job_input() {
         [("--input p=job:made", "p/0/data"), ("--input p=job:made/0/data --at-most 1", "p")]
     {
         lab.site.prints(&format!("rm -f runs; run --array 0-2 {flags} --env HERE=$PWD -- sh -ec 'echo >>$HERE/runs; cd $REMUDA_INPUTS
-                chmod u+w {file}; echo {{index}} >>{file}; sleep 1; xargs <{file}'"), "old 0\nold 1\nold 2\n");
+                ln -L {file} $OLDPWD/x; chmod u+w $OLDPWD/x; echo {{index}} >>$OLDPWD/x; sleep 1; xargs <{file}'"), "old 0\nold 1\nold 2\n");
     }
     // A task that was alone keeps its result.
     lab.site.prints("wc -l <runs", "3\n");

@@ -3,6 +3,7 @@
 //! A task of the worker's own user can lift the modes that protect it. The kernel reports the change,
 //! so no task pays for a walk through the files.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -10,9 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::io::Errno;
 
-/// The most folders of an input that are watched. Linux may give a user only twice as many watches.
-const WATCHED_FOLDERS: usize = 4_096;
+/// The most files and folders of an input that are watched. Linux may give a user only twice as many watches.
+const WATCHED_ENTRIES: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct ChangeWatch {
@@ -31,18 +33,29 @@ impl ChangeWatch {
         let events = inotify::init(CreateFlags::CLOEXEC)?;
         // New modes and hard links leave the content as it is.
         let changes = WatchFlags::MODIFY
+            | WatchFlags::CLOSE_WRITE
             | WatchFlags::CREATE
             | WatchFlags::DELETE
             | WatchFlags::MOVE
             | WatchFlags::DELETE_SELF
             | WatchFlags::MOVE_SELF;
-        let mut paths = vec![input.to_owned()];
-        for _ in 0..WATCHED_FOLDERS {
-            let Some(path) = paths.pop() else { break };
-            inotify::add_watch(&events, &path, changes)?;
+        // A task may put an index beside a single file.
+        inotify::add_watch(&events, input.parent().unwrap_or(input), changes)?;
+        // Only a file's own watch sees a write through a hard link.
+        let mut paths = VecDeque::from([input.to_owned()]);
+        for _ in 0..WATCHED_ENTRIES {
+            let Some(path) = paths.pop_front() else { break };
+            match inotify::add_watch(&events, &path, changes) {
+                // The user's other programs have taken the watches.
+                Err(Errno::NOSPC) => break,
+                added => added?,
+            };
             let entries = fs::read_dir(path).into_iter().flatten().flatten();
-            let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            paths.extend(folders.map(|entry| entry.path()));
+            let without_links =
+                entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()));
+            paths.extend(
+                without_links.take(WATCHED_ENTRIES - paths.len()).map(|entry| entry.path()),
+            );
         }
         Ok(ChangeWatch { events, user_count: AtomicUsize::new(0) })
     }

@@ -127,9 +127,10 @@ impl CommandRuntime {
         )?;
         let has_mount = view.is_some_and(JobInputs::has_data) || software.is_some();
         let watched = has_mount.then(|| TaskReads::of(running.helper_pid()));
+        let is_disturbed = || stage.held.shared.iter().any(SharedUse::is_disturbed);
         let reads = || {
             let Some(watched) = &watched else { return Reads::Complete };
-            if stage.held.shared.iter().any(SharedUse::is_disturbed) {
+            if is_disturbed() {
                 return Reads::Interrupted;
             }
             context.inputs.remount_if_notified();
@@ -156,6 +157,10 @@ impl CommandRuntime {
             notes.extend(failures.notice());
         }
         let ended = ended?;
+        if is_disturbed() && !cancel.is_cancelled() {
+            let text = "a task has changed a job: input that it shared with others";
+            return Err(InputError::Trouble(text.to_owned()).into());
+        }
         if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
