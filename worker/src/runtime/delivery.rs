@@ -257,7 +257,7 @@ impl Delivery {
         if !self.has_begun_all() && self.failure.is_none() && !self.has_ample_room() {
             self.await_uploads(0, cancel)?;
             let blocks = self.files.iter().flat_map(|file| &file.plan.blocks);
-            self.claim = self.storage.claim_room(blocks, self.replica_count).map_err(|bytes| {
+            self.claim = self.storage.claim_room(blocks, self.replica_count, cancel).map_err(|bytes| {
                 let size = node::display::format_bytes(bytes);
                 let why = format!(
                     "the disks of the storage nodes are full: they have no room for {size}; `remuda ring sweep` deletes garbage, \

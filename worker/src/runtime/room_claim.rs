@@ -11,7 +11,7 @@ const DURATION: Duration = Duration::from_secs(45);
 const RENEWAL: Duration = Duration::from_secs(10);
 
 /// The time until the free space that workers know has an upload in it.
-const REPORT_DELAY: Duration = Duration::from_secs(4);
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(4);
 
 /// Dropping this value ends the claim, and waits for the leader.
 #[derive(Debug)]
@@ -36,15 +36,19 @@ impl Claim {
             earlier_bytes: 0,
             is_used: false,
         };
-        claim.renew_if_due(now);
+        claim.renew(now);
         claim
     }
 
     pub(super) fn renew_if_due(&mut self, now: Instant) {
         if self.renew_at <= now {
-            self.renew_at = now + RENEWAL;
-            self.hold_for(DURATION);
+            self.renew(now);
         }
+    }
+
+    pub(super) fn renew(&mut self, now: Instant) {
+        self.renew_at = now + RENEWAL;
+        self.hold_for(DURATION);
     }
 
     fn hold_for(&mut self, duration: Duration) {

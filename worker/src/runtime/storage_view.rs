@@ -12,7 +12,8 @@ use proto::ids::BlockId;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-use super::room_claim::Claim;
+use super::cancel::Cancel;
+use super::room_claim::{Claim, REPORT_DELAY};
 use crate::logic::AttemptId;
 use crate::logic::patience::Need;
 
@@ -82,12 +83,13 @@ impl StorageView {
         &self,
         blocks: impl Iterator<Item = &'a SourceBlock>,
         replica_count: u8,
+        cancel: &Cancel,
     ) -> Result<Option<Claim>, u64> {
         let Some(Room { replicas, .. }) = self.room(replica_count) else { return Ok(None) };
         let lengths: BTreeMap<BlockId, u64> =
             blocks.map(|source| (source.block, source.length)).collect();
         if let Some(claim) =
-            self.try_claim(Need::of(lengths.values().sum(), replicas), replica_count)
+            self.try_claim(Need::of(lengths.values().sum(), replicas), replica_count, cancel)
         {
             return Ok(Some(claim));
         }
@@ -99,17 +101,26 @@ impl StorageView {
         for (length, found) in lengths.into_values().zip(found) {
             need.add(length, replicas.saturating_sub(found.into()));
         }
-        self.try_claim(need, replica_count).map(Some).ok_or(need.replica_bytes)
+        self.try_claim(need, replica_count, cancel).map(Some).ok_or(need.replica_bytes)
     }
 
-    fn try_claim(&self, need: Need, replica_count: u8) -> Option<Claim> {
+    fn try_claim(&self, need: Need, replica_count: u8, cancel: &Cancel) -> Option<Claim> {
         let fits_after =
             |bytes| self.room(replica_count).is_none_or(|room| need.fits(&room.free_after(bytes)));
         // Outputs that cannot fit must not keep others waiting.
         let mut claim = fits_after(0)
             .then(|| Claim::new(&self.client, need.replica_bytes, self.clock.now()))?;
-        claim.is_used = fits_after(claim.earlier_bytes);
-        claim.is_used.then_some(claim)
+        // An upload that has just ended counts twice, in its claim and in the free space.
+        let until = self.clock.now() + REPORT_DELAY + REPORT_AGE;
+        while !fits_after(claim.earlier_bytes) {
+            if !fits_after(0) || until < self.clock.now() || cancel.is_cancelled() {
+                return None;
+            }
+            cancel.wait(self.clock, self.clock.now() + REPORT_AGE);
+            claim.renew(self.clock.now());
+        }
+        claim.is_used = true;
+        Some(claim)
     }
 
     /// Returns true if the leader hears all storage nodes, this worker does not, and there are others.
