@@ -2332,6 +2332,16 @@ struct secret_entry {
     uint64_t since_us;
 };
 
+/* Tells the leader that a worker has stopped with all its tasks, so that no new primary waits
+ * for it. Answered by `done`. */
+struct worker_stopped {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t worker_uuid_upper;
+    uint64_t worker_uuid_lower;
+    uint64_t incarnation;
+};
+
 /* Claims scarce room on storage for the outputs of an attempt. Answered by `room_claimed`. */
 struct room_claim {
     struct generic_message header;
@@ -2754,6 +2764,7 @@ enum remuda_message_type {
     REMUDA_SECRET_LIST = 0xe1,
     REMUDA_SECRET_QUERY = 0xe2,
     REMUDA_SECRET_ENTRY = 0xe3,
+    REMUDA_WORKER_STOPPED = 0xe5,
     REMUDA_ROOM_CLAIM = 0xe6,
     REMUDA_ROOM_CLAIMED = 0xe7,
     REMUDA_KEEPER_QUERY = 0xe8,
@@ -3434,6 +3445,7 @@ static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");
 static_assert(sizeof(struct secret_entry) == 90, "packed");
+static_assert(sizeof(struct worker_stopped) == 81, "packed");
 static_assert(sizeof(struct room_claim) == 81, "packed");
 static_assert(sizeof(struct room_claimed) == 73, "packed");
 static_assert(sizeof(struct keeper_query) == 73, "packed");

@@ -35,7 +35,7 @@ use crate::messages::node::{
     LeaseReply, NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister,
     NodeRegistered, RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery,
     RingReply, RingStatus, RingStatusQuery, RunsLost, RunsUnfinished, StorageReport, StorageTold,
-    WorkersSilent,
+    WorkerStopped, WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::part::{
@@ -303,7 +303,8 @@ catalogue! {
     0xe1 secret_list                SecretList               client   -> master: List => SecretEntry;
     0xe2 secret_query               SecretQuery              runner   -> master: List => SecretEntry;
     0xe3 secret_entry               SecretEntry              master   -> any;
-    // Room on storage.
+    // What workers tell the leader, outside the log.
+    0xe5 worker_stopped             WorkerStopped            runner   -> master: Read => Done;
     0xe6 room_claim                 RoomClaim                runner   -> master: Read => RoomClaimed;
     0xe7 room_claimed               RoomClaimed              master   -> client;
     // Checks and losses.

@@ -22,6 +22,7 @@ use node::stop::Stop;
 use proto::ids::{Incarnation, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
 use proto::messages::node::DrainNotice;
+use proto::messages::node::WorkerStopped;
 use proto::messages::session::{ErrorReply, Pong};
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
@@ -395,7 +396,23 @@ impl Service {
             self.perform(&mut effects, stop)?;
         }
         tracing::info!("the worker stops");
+        if self.logic.has_master() && !self.logic.is_busy() && stop.dismissal().is_none() {
+            self.announce_stop();
+        }
         Ok(is_due)
+    }
+
+    fn announce_stop(&self) {
+        let folder = &self.daemon.folder;
+        let stopped = WorkerStopped {
+            worker_uuid: folder.node().to_wire(),
+            incarnation: folder.incarnation().0,
+            ..WorkerStopped::default()
+        };
+        let mut client = self.context.client.with_replicas(0);
+        // The masters may be stopping too. Without the news, a new primary only waits longer.
+        client.set_timeout(Duration::from_secs(1));
+        _ = client.ask(&stopped, &[]);
     }
 
     /// Returns the end of an upload that the logic waits for.

@@ -474,7 +474,8 @@ impl Balancer {
 
     /// Reports workers that are gone to the masters.
     fn report_gone_workers(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        let gone = self.workers.take_gone(now);
+        let mut gone = self.workers.take_gone(now);
+        gone.retain(|worker| !self.may_have_tasks_in_place(worker.worker_uuid.into()));
         let Some(role) = self.role.as_ref().filter(|_| !gone.is_empty()) else { return };
         let (group, epoch) = (role.group, role.epoch.0);
         let unresponsive = WorkersSilent { group, epoch, ..WorkersSilent::default() };

@@ -176,7 +176,7 @@ impl Balancer {
             let until = role
                 .grace_deadline()
                 .or(self.tasks.moved_deadline())
-                .or(self.tasks.doubt_in_place.map(|doubt| doubt.until));
+                .or(self.tasks.in_place_doubt_until);
             let left = until.map_or(0, |until| until.since(now).as_millis());
             return vec![TaskReason { number: left, ..with(Reason::TakingOver) }];
         }

@@ -26,14 +26,19 @@ impl Balancer {
     /// Ends the doubt about tasks in place that another balancer may have dispatched, once all workers
     /// are heard or the time is up. An unheard one may be paused, while its tasks go on.
     pub(super) fn end_doubt_in_place(&mut self, now: Instant) {
-        let Some(doubt) = &mut self.tasks.doubt_in_place else { return };
+        let Some(until) = self.tasks.in_place_doubt_until else { return };
         let Some(reported) = self.role.as_ref().and_then(|role| role.last_count) else { return };
-        doubt.worker_count = doubt.worker_count.max(reported.count);
-        let hears_all = self.workers.reachable_since(reported.asked_at) >= doubt.worker_count;
-        if self.tasks.doubt.is_none() && (hears_all || doubt.until <= now) {
+
+        let hears_all = self.workers.reachable_since(reported.asked_at) >= reported.count;
+        if self.tasks.doubt.is_none() && (hears_all || until <= now) {
             self.tasks.end_doubt_in_place(!hears_all);
             self.replan = Replan::Everyone;
         }
+    }
+
+    /// Returns true if the masters must still count a silent worker, so that a successor waits for it too.
+    pub(super) fn may_have_tasks_in_place(&self, worker: NodeId) -> bool {
+        self.awaited.contains_key(&worker) || self.tasks.in_place_doubt_until.is_some()
     }
 
     /// Gives up the workers that have not returned in time.

@@ -107,14 +107,6 @@ pub struct Unadopted {
     pub twins: Vec<Range<u64>>,
 }
 
-/// The doubt about tasks in place, which outlasts the grace periods.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DoubtInPlace {
-    pub(super) until: Instant,
-    /// The group's highest count meanwhile. The masters stop counting a worker that stays silent.
-    pub(super) worker_count: u64,
-}
-
 /// All jobs of the group.
 #[derive(Clone, Debug, Default)]
 pub struct Tasks {
@@ -128,7 +120,8 @@ pub struct Tasks {
     is_requeued: bool,
     /// The grants that an earlier primary may have dispatched from, if any.
     pub(super) doubt: Option<LogIndex>,
-    pub(super) doubt_in_place: Option<DoubtInPlace>,
+    /// The latest end of the doubt about tasks in place, which outlasts the grace periods.
+    pub(super) in_place_doubt_until: Option<Instant>,
     /// The ranges that moved here recently.
     pub(super) recent: Recent,
     pub(super) makers: Makers,
@@ -493,7 +486,7 @@ impl Tasks {
         for (id, range, _) in self.held_by(NO_WORKER) {
             self.requeue(id, &range, |dispatched| dispatched.worker == NO_WORKER);
         }
-        let had_doubt_in_place = self.doubt_in_place.take().is_some();
+        let had_doubt_in_place = self.in_place_doubt_until.take().is_some();
         if self.doubt.take().is_none() && !had_doubt_in_place {
             return;
         }
@@ -520,7 +513,7 @@ impl Tasks {
 
     /// Ends the doubt that has outlasted the grace periods.
     pub(super) fn end_doubt_in_place(&mut self, may_overlap: bool) {
-        self.doubt_in_place = None;
+        self.in_place_doubt_until = None;
         for id in Vec::from_iter(self.jobs.keys().copied()) {
             self.end_doubt_of(id, may_overlap);
         }
@@ -530,7 +523,7 @@ impl Tasks {
     fn prolong_doubt_in_place(&mut self, id: JobId, now: Instant) -> bool {
         let is_in_place = self.job(id).is_some_and(|job| job.is_in_place);
         if is_in_place {
-            self.doubt_in_place.get_or_insert_default().until = now + IN_PLACE_WAIT;
+            self.in_place_doubt_until = Some(now + IN_PLACE_WAIT);
         }
         is_in_place
     }

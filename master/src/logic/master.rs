@@ -22,6 +22,7 @@ use super::memory::probes::Probes;
 use super::memory::reply_target::ReplyTarget;
 use super::memory::room_claims::RoomClaims;
 use super::memory::segment_copies::SegmentCopies;
+use super::memory::stopped_workers::StoppedWorkers;
 use super::memory::storage_watch::StorageWatch;
 use super::memory::unresponsive::UnresponsiveWorkers;
 use super::memory::upload_holds::UploadHolds;
@@ -71,6 +72,7 @@ pub struct Master {
     /// True while a garbage collection entry is in flight.
     pub(super) is_collecting: bool,
     pub(super) upload_holds: UploadHolds,
+    pub(super) stopped_workers: StoppedWorkers,
     pub(super) room_claims: RoomClaims,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
     pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
@@ -156,6 +158,7 @@ impl Master {
             retention_due: Instant(0),
             is_collecting: false,
             upload_holds: UploadHolds::default(),
+            stopped_workers: StoppedWorkers::default(),
             room_claims: RoomClaims::default(),
             keeper_lists: BTreeMap::new(),
             roots: None,

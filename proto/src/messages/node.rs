@@ -134,7 +134,7 @@ message! {
         auxiliary_incarnation: u64,
         /// Bytes of `auxiliary_address`.
         auxiliary_address_length: u64,
-        /// Workers of the group that have slots, according to the log.
+        /// Workers of the group that have slots according to the log, and have not announced their stop.
         group_worker_count: u64,
     }
     parts {
@@ -465,5 +465,16 @@ message! {
     NodeForgotten {
         /// Log index of the entry.
         index: u64,
+    }
+}
+
+message! {
+    /// Tells the leader that a worker has stopped with all its tasks, so that no new primary waits for
+    /// it. Answered by `done`.
+    WorkerStopped {
+        /// The worker.
+        worker_uuid: WireUuid,
+        /// Its incarnation.
+        incarnation: u64,
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::cluster::Frozen;
 use crate::lab::{Equipment, Lab};
+use rustix::process::Signal;
 
 #[test]
 fn a_task_in_place_stays_with_its_paused_worker_and_a_later_overlap_is_reported() {
@@ -59,4 +60,19 @@ fn a_retry_in_place_begins_after_the_last_write_of_the_cancelled_attempt() {
     lab.site.await_ok("test -s shared/log");
     lab.site.ok("remuda cancel long; remuda retry long --cancelled --wait");
     lab.site.prints("cat shared/log", "first\nlast\nsecond\n");
+}
+
+#[test]
+fn a_new_balancer_does_not_wait_for_a_worker_that_has_stopped() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared; cd shared; submit -- true; remuda submit --name later --hold --in-place -- true");
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.ok("remuda release later");
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    lab.serve("worker-2", "");
+    lab.site.prints(
+        "remuda wait later >&2; remuda logs later 2>&1 | grep -c 'two attempts' || true",
+        "0\n",
+    );
 }

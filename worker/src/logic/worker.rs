@@ -283,6 +283,10 @@ impl Worker {
         self.masters.addresses()
     }
 
+    pub(crate) fn has_master(&self) -> bool {
+        self.masters.is_connected()
+    }
+
     /// Creates an unconnected worker. `random` adds jitter to its retries.
     #[must_use]
     pub fn new(setting: WorkerParams, random: Rng) -> Worker {

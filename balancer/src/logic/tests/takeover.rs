@@ -2,7 +2,7 @@
 
 use node::logic::network::{NetworkEffect, Sender};
 use proto::ids::JobId;
-use proto::messages::node::RunsLost;
+use proto::messages::node::{RunsLost, WorkersSilent};
 use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::encode;
 use proto::status::{FeedKind, Reason, Verdict};
@@ -331,12 +331,28 @@ fn only_tasks_in_place_wait_for_an_unheard_worker_and_a_new_one_does_not_count_f
     for _ in 0..20 {
         scene.wait_renewing(Duration::from_millis(500));
         scene.lists(&new, 2, &[]);
-        // The masters stop counting the silent one.
-        scene.worker_count = 1;
     }
     assert_eq!(scene.doubted(), None);
     let paused = scene.worker(1, 1);
     scene.lists(&paused, 1, &[run(OTHER, 0..1, (1 << 32) | 1)]);
     scene.wait_renewing(Duration::from_millis(600));
     assert_eq!(scene.doubted(), Some(vec![(1, 1)]));
+}
+
+#[test]
+fn a_silent_worker_counts_as_long_as_its_task_in_place_stays_with_it() {
+    let mut scene = Scene::primary(1);
+    scene.feed(12, &[grant(JOB, 11, 0..1)], &[in_place_job_record(1)]);
+    let worker = scene.worker(1, 1);
+    scene.lists(&worker, 1, &[]);
+    assert_eq!(tasks_of(&scene.dispatches()), [(0, 1)]);
+    let mut is_reported_after = |seconds| {
+        for _ in 0..seconds {
+            scene.wait_renewing(Duration::from_secs(1));
+            scene.feed(12, &[], &[]);
+        }
+        scene.to_masters::<WorkersSilent>().is_some()
+    };
+    assert!(!is_reported_after(85));
+    assert!(is_reported_after(20));
 }

@@ -319,7 +319,9 @@ impl Master {
             is_all_dealt: 1,
             auxiliary_uuid: auxiliary_uuid.to_wire(),
             auxiliary_incarnation: auxiliary_incarnation.0,
-            group_worker_count: group.worker_count,
+            group_worker_count: group
+                .worker_count
+                .saturating_sub(self.stopped_workers.count(known.group, &cluster.nodes)),
             ..LeaseReply::default()
         };
         send(peer, request, encode(&reply, &[b""]), effects);

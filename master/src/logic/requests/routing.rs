@@ -14,13 +14,13 @@ use proto::messages::lock::{LockRenew, LockTake};
 use proto::messages::loss::KeeperQuery;
 use proto::messages::node::{
     FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
-    SilentWorker, StorageReport, WorkersSilent,
+    SilentWorker, StorageReport, WorkerStopped, WorkersSilent,
 };
 use proto::messages::part::ReuseSubmit;
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
-use proto::messages::session::ErrorReply;
+use proto::messages::session::{Done, ErrorReply};
 use proto::messages::sweep::{RoomClaim, RootQuery, SweepMark, UploadHold};
 use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
@@ -29,7 +29,7 @@ use proto::time::Instant;
 use proto::wire::{WireUuid, items_of};
 
 use super::zones;
-use crate::logic::effects::Effect;
+use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::frames;
 use crate::logic::memory::frames::StatusFrame;
@@ -113,6 +113,7 @@ impl Master {
                 self.answer_feeds(effects);
             }
             RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
+            WorkerStopped::TYPE => self.on_worker_stopped(sender, record, effects)?,
             WorkersSilent::TYPE => self.on_unresponsive(now, sender, record, effects)?,
             WorkerStatus::TYPE | WorkerSegment::TYPE => {
                 self.on_outcomes(now, sender, record, effects)?
@@ -486,6 +487,30 @@ impl Master {
             let command = Command::WorkersSilent { group: number, epoch, workers };
             self.invoke(now, command, Some(sender), ReplyTarget::Discard, effects);
         }
+        Ok(())
+    }
+
+    fn on_worker_stopped(
+        &mut self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), RecordError> {
+        let stopped = record.read::<WorkerStopped>()?;
+        if !self.leads() {
+            self.refuse_follower(sender.peer, record.request_id(), WorkerStopped::TYPE, effects);
+            return Ok(());
+        }
+        // The key of a personal worker must not speak for other workers.
+        if sender.permit.is_none_or(|permit| permit.owner == OwnerId::NONE) {
+            self.stopped_workers.add(
+                stopped.worker_uuid.into(),
+                Incarnation(stopped.incarnation),
+                &self.member.state().nodes,
+            );
+        }
+        let done = Done { index: self.cluster().applied.0, ..Done::default() };
+        send(sender.peer, record.request_id(), encode(&done, &[]), effects);
         Ok(())
     }
 
