@@ -52,6 +52,8 @@ pub(super) struct WorkerCount {
     pub(super) count: u64,
     /// The count may lack a worker that has joined since.
     pub(super) asked_at: Instant,
+    /// A lower count waits until then, because a worker that has left seems reachable until its timeout.
+    falls_at: Instant,
 }
 
 /// The change caused by the reply to a lease renewal.
@@ -211,7 +213,11 @@ impl GroupRole {
             return Renewed::Held;
         }
         self.epoch = epoch;
-        self.last_count = Some(WorkerCount { count: reply.group_worker_count, asked_at });
+        let count = reply.group_worker_count;
+        if self.last_count.is_none_or(|last| last.count <= count || last.falls_at <= asked_at) {
+            let falls_at = asked_at + self.grace_length().times(2);
+            self.last_count = Some(WorkerCount { count, asked_at, falls_at });
+        }
         let was_primary = std::mem::replace(&mut self.is_primary, reply.is_primary == 1);
         if !self.is_primary {
             // If promoted again, even in the same epoch, start over: the tasks in doubt have been

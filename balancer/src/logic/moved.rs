@@ -47,7 +47,6 @@ impl Moves {
 pub(super) struct MovedBatch {
     /// The end of their grace period.
     pub(super) until: Instant,
-
     pub(super) ranges: Vec<(JobId, Range<u64>)>,
 }
 

@@ -332,6 +332,11 @@ fn only_tasks_in_place_wait_for_an_unheard_worker_and_a_new_one_does_not_count_f
         scene.wait_renewing(Duration::from_millis(500));
         scene.lists(&new, 2, &[]);
     }
+    // Nor does it count after its stop.
+    scene.worker_count = 1;
+    for _ in 0..8 {
+        scene.wait_renewing(Duration::from_secs(1));
+    }
     assert_eq!(scene.doubted(), None);
     let paused = scene.worker(1, 1);
     scene.lists(&paused, 1, &[run(OTHER, 0..1, (1 << 32) | 1)]);
