@@ -41,7 +41,6 @@ fn a_task_in_place_stays_with_its_paused_worker_through_a_restart_of_the_balance
         echo >data; remuda submit --name long --in-place --input data -- sh -c 'echo >>runs; until test -e end; do sleep 0.5; done'");
     lab.site.await_ok("test -s shared/runs");
     lab.serve("worker-2", "");
-
     let paused = Frozen::freeze(lab.site.pid("worker-1"));
     lab.site.restart("balancer-1");
     lab.site.await_log("balancer-1", "under epoch 2");

@@ -229,9 +229,12 @@ impl JobOutputsInput {
         uses: &mut Vec<SharedUse>,
     ) -> Result<PathBuf, InputError> {
         let watch = self.watch.get_or_init(|| {
-let started = ChangeWatch::start(&shared).map(Arc::new);
-started.inspect_err(|error| tracing::info!(%error, "an input cannot be watched, so each task fetches it")).ok()
-});
+            let started = ChangeWatch::start(&shared).map(Arc::new);
+            if let Err(error) = &started {
+                tracing::info!(%error, "an input cannot be watched, so each task fetches it");
+            }
+            started.ok()
+        });
         if let Some(begun) = watch.as_ref().and_then(ChangeWatch::begin_use) {
             uses.push(begun);
             return Ok(shared);

@@ -13,7 +13,6 @@
 pub mod accounting;
 mod balancers;
 pub mod capacity;
-
 mod dispatches;
 mod execution;
 mod explain;

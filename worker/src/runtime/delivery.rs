@@ -61,6 +61,16 @@ impl OutputError {
         }
     }
 
+    fn no_room(bytes: u64) -> OutputError {
+        let size = node::display::format_bytes(bytes);
+        let why = format!(
+            "the disks of the storage nodes are full: they have no room for {size}; \
+             `remuda ring sweep` deletes garbage, and with the setting keep_repeated_files at 0 \
+             also the files of repeated attempts"
+        );
+        OutputError::Storage(Obstacle::Full, why)
+    }
+
     pub(super) fn of_client(name: &[u8], error: &ClientError) -> OutputError {
         let text = format!("cannot store {}: {error}", shown(name));
         match error {
@@ -257,13 +267,10 @@ impl Delivery {
         if !self.has_begun_all() && self.failure.is_none() && !self.has_ample_room() {
             self.await_uploads(0, cancel)?;
             let blocks = self.files.iter().flat_map(|file| &file.plan.blocks);
-            self.claim = self.storage.claim_room(blocks, self.replica_count, cancel).map_err(|bytes| {
-                let size = node::display::format_bytes(bytes);
-                let why = format!(
-                    "the disks of the storage nodes are full: they have no room for {size}; `remuda ring sweep` deletes garbage, \
-                     and with the setting keep_repeated_files at 0 also the files of repeated attempts"
-                );
-                OutputError::Storage(Obstacle::Full, why) })?;
+            self.claim = self
+                .storage
+                .claim_room(blocks, self.replica_count, cancel)
+                .map_err(OutputError::no_room)?;
         }
         while self.failure.is_none() && self.begun_count < self.files.len() {
             self.begin_next(cancel)?;

@@ -34,7 +34,6 @@ pub(crate) struct StorageView {
     pub(super) clock: Clock,
     pub(super) client: Client,
     report: Mutex<CachedReport>,
-
     waits: Mutex<BTreeMap<AttemptId, String>>,
 }
 
