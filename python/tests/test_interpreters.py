@@ -66,6 +66,7 @@ def test_a_call_finds_a_clean_place(client):
         (remuda.current_task().outputs / "kept.txt").write_text(str(n))
         os.chdir("/")
         sys.stdout = None
+        (sys.stdin if n % 2 else sys.stdin.buffer).close()
         return found
 
     job = client.map(litter, range(20))

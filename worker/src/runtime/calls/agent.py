@@ -507,6 +507,8 @@ def main() -> None:
     flush_c = print_lines_at_once()
     keep_open(sys.stdout)
     keep_open(sys.stderr)
+    # `exit()` closes it, and so would take it from the next calls.
+    keep_open(sys.stdin)
     faulthandler.enable()
     # A call with checkpoints answers SIGTERM with a last one.
     if "REMUDA_CHECKPOINT" not in os.environ:
