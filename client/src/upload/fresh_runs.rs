@@ -79,7 +79,12 @@ impl Client {
         if name.is_empty() || !new.options().needed_jobs().any(is_fresh_run) {
             return Ok(None);
         }
-        let mut runs = self.own_fresh_runs(name, new, |_| true)?;
+        // A fresh run only takes the place of results with reuse, so the first `--reuse` runs all tasks.
+        let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
+        let Some(reusing) = namesakes.iter().rfind(|job| !is_fresh_run(job.job)) else {
+            return Ok(None);
+        };
+        let mut runs = self.own_fresh_runs(name, new, |job| job.submitted > reusing.submitted)?;
         runs.truncate(1);
         Ok(self.wholes(&runs)?.pop())
     }

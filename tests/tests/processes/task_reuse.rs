@@ -223,4 +223,11 @@ fn plain_reuse_takes_all_steps_of_a_fresh_run() {
         remuda cat job:b/0/stdout; }"#;
     cluster
         .prints(&format!("{steps}; steps 1 --reuse; steps 2; steps 3 --reuse"), "1 1\n2 2\n2 2\n");
+    let step = "submit --name c --env HERE=$PWD --after a $flag -- sh -c 'cat $HERE/tool'";
+    cluster.prints(
+        &format!(
+            "for flag in '' --reuse; do echo $flag >tool; {step}; done; remuda cat job:c/0/stdout"
+        ),
+        "--reuse\n",
+    );
 }
