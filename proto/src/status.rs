@@ -364,6 +364,9 @@ wire_enum! {
         Again = 1 "again",
         /// Like `again`, and the new attempt gets the job's second size of memory.
         Larger = 2 "larger",
+        /// Follows another verdict in `runs_unfinished`: an attempt that the balancer has not named was
+        /// counted as lost, and may still be alive.
+        LostBefore = 3 "lost_before",
     }
 }
 

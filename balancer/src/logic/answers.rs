@@ -188,8 +188,13 @@ impl Balancer {
 
     fn on_runs_unfinished(&mut self, request: RequestId, again: &[TaskRun]) {
         let Some((worker, outcomes)) = self.lost.answered(request, again) else { return };
-        for run in again.iter().filter(|it| it.state == Verdict::Larger.to_wire()) {
-            self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
+        for run in again {
+            let job = run.job_uuid.into();
+            match Verdict::from_wire(run.state) {
+                Some(Verdict::Larger) => self.tasks.enlarge(job, &range_of(run)),
+                Some(Verdict::LostBefore) => self.mark_overlap(job, range_of(run)),
+                _ => {}
+            }
         }
         for outcome in outcomes {
             match outcome {

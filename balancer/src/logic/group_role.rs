@@ -126,8 +126,15 @@ impl GroupRole {
             // A different seat starts without tasks in doubt.
             Some(before) if before.number < number => role,
             Some(before) if before.number == number && is_primary && before.epoch == epoch => {
-                let GroupRole { until, held, worker_count, .. } = *before;
-                GroupRole { until, held, grace: before.grace.clone(), worker_count, ..role }
+                let GroupRole { until, held, worker_count, last_count, .. } = *before;
+                GroupRole {
+                    until,
+                    held,
+                    grace: before.grace.clone(),
+                    worker_count,
+                    last_count,
+                    ..role
+                }
             }
             Some(before) if number < before.number || epoch < before.epoch => {
                 GroupRole { renew_due: now, asked: VecDeque::new(), ..before.clone() }

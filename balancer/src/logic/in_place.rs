@@ -1,7 +1,10 @@
 //! Keeps two attempts from writing into one folder of `--in-place`.
 //!
 //! The tasks of a paused or cut-off worker go on. Those in place therefore stay with it for a while.
-//! After that, their next attempts are marked, so that the job reports the possible overlap.
+//! After that, their next attempts are marked, so that the job reports the possible overlap. A successor
+//! learns from the masters which tasks have lost an attempt.
+
+use std::ops::Range;
 
 use node::logic::pace::IN_PLACE_WAIT;
 use proto::ids::{JobId, NodeId};
@@ -41,15 +44,20 @@ impl Balancer {
         self.awaited.contains_key(&worker) || self.tasks.in_place_doubt_until.is_some()
     }
 
+    /// Lets the next attempts of tasks in place say that an earlier one may still be alive.
+    pub(super) fn mark_overlap(&mut self, job: JobId, tasks: Range<u64>) {
+        if let Some(job) = self.tasks.jobs.get_mut(&job).filter(|job| job.is_in_place) {
+            job.may_overlap.insert(tasks);
+        }
+    }
+
     /// Gives up the workers that have not returned in time.
     pub(super) fn give_up_tasks_in_place(&mut self, now: Instant) {
         let overdue = Vec::from_iter(self.awaited.extract_if(.., |_, until| *until <= now));
         for (worker, _) in overdue {
             for (job, tasks, dispatched) in self.tasks.held_by(worker) {
-                if dispatched.stage == DispatchState::Busy
-                    && let Some(job) = self.tasks.jobs.get_mut(&job)
-                {
-                    job.may_overlap.insert(tasks);
+                if dispatched.stage == DispatchState::Busy {
+                    self.mark_overlap(job, tasks);
                 }
             }
             self.older.silent(now, worker, &self.tasks);

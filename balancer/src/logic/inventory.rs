@@ -81,7 +81,7 @@ impl Balancer {
                             self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
                             self.on_again(run);
                         }
-                        None => {}
+                        Some(Verdict::LostBefore) | None => {}
                     }
                 }
             }

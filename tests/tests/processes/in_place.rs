@@ -75,3 +75,19 @@ fn a_new_balancer_does_not_wait_for_a_worker_that_has_stopped() {
         "0\n",
     );
 }
+
+#[test]
+fn a_new_balancer_learns_from_the_masters_that_an_attempt_in_place_was_lost() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok(
+        "mkdir -m 777 shared; cd shared
+        remuda submit --name long --in-place -- sh -c 'test -e runs || { echo >runs; sleep 600; }'",
+    );
+    lab.site.await_ok("test -s shared/runs");
+    // The masters do not record why an attempt was lost, so a stop can stand for a silence of 90 s.
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    lab.serve("worker-2", "");
+    lab.site.prints("remuda wait long 2>&1 | grep -c 'two attempts'", "1\n");
+}

@@ -103,20 +103,24 @@ pub(super) fn job_record(task_count: u64) -> Vec<u8> {
 
 /// Returns a job whose tasks need several CPUs.
 pub(super) fn wide_job_record(task_count: u64, cpu_milli: u32) -> Vec<u8> {
-    let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
-    let description = JobDescription { cpu_milli, ..JobDescription::new(runtime) };
-    let submit = JobSubmit { task_count, ..JobSubmit::default() };
-    encode(&submit, &[b"#!/bin/true", b"", &description.encode().unwrap()])
+    command_record(task_count, |job, _| job.cpu_milli = cpu_milli)
 }
 
 /// Returns a job with `--in-place`.
 pub(super) fn in_place_job_record(task_count: u64) -> Vec<u8> {
-    let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
+    command_record(task_count, |_, options| options.start = Start::InPlace(b"/shared".to_vec()))
+}
+
+fn command_record(
+    task_count: u64,
+    change: impl FnOnce(&mut JobDescription, &mut Options),
+) -> Vec<u8> {
+    let mut job =
+        JobDescription::new(Runtime::Command { program: Program::Inline, arguments: Vec::new() });
     let mut options = Options::default();
-    options.start = Start::InPlace(b"/shared".to_vec());
-    let description = FullDescription::new(JobDescription::new(runtime), &options);
+    change(&mut job, &mut options);
     let submit = JobSubmit { task_count, ..JobSubmit::default() };
-    encode(&submit, &[b"#!/bin/true", b"", &description.encode().unwrap()])
+    encode(&submit, &[b"#!/bin/true", b"", &FullDescription::new(job, &options).encode().unwrap()])
 }
 
 pub(super) fn setting(incarnation: u64) -> BalancerParams {

@@ -155,7 +155,8 @@ impl Master {
             }
             (ExpectedReply::Unfinished, Output::Runs { again, .. }) => {
                 let reply = RunsUnfinished { index: index.0, ..RunsUnfinished::default() };
-                let runs = repeated_runs(self.cluster(), &again);
+                let mut runs = repeated_runs(self.cluster(), &again);
+                runs.extend(lost_before(self.cluster(), &again));
                 send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
             }
             _ => {}
@@ -443,6 +444,20 @@ fn repeated_runs(cluster: &Cluster, runs: &[AnsweredRun]) -> Vec<TaskRun> {
             [(Verdict::Again, without(tasks.clone(), &large)), (Verdict::Larger, large)]
         {
             all.extend(pieces.iter().map(|it| verdict_run(*job, it, *attempt, verdict)));
+        }
+    }
+    all
+}
+
+/// Returns the tasks with lost attempts among the runs of which a balancer knows no attempt.
+fn lost_before(cluster: &Cluster, runs: &[AnsweredRun]) -> Vec<TaskRun> {
+    let mut all = Vec::new();
+    for run in runs.iter().filter(|run| run.attempt == 0) {
+        let Some(job) = cluster.jobs.get(&run.job) else { continue };
+        for (tasks, attempts) in job.attempts.split(run.tasks.clone()) {
+            if attempts.is_some_and(|attempts| !attempts.lost.is_empty()) {
+                all.push(verdict_run(run.job, &tasks, run.attempt, Verdict::LostBefore));
+            }
         }
     }
     all
