@@ -72,9 +72,8 @@ pub(crate) fn is_full(folder: &Path) -> bool {
     FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
 }
 
-/// Returns 0 if the free space is unknown.
-pub(crate) fn free_bytes(folder: &Path) -> u64 {
-    FreeSpace::on_disk_of(folder).map_or(0, |left| left.bytes)
+pub(crate) fn free_bytes(folder: &Path) -> Option<u64> {
+    FreeSpace::on_disk_of(folder).map(|left| left.bytes)
 }
 
 /// Returns true if a cache of this size leaves tasks too little of its disk.

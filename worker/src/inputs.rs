@@ -192,7 +192,11 @@ impl Inputs {
             tracing::warn!(error, "a mount of an earlier start stays behind");
         }
         let limit = match settings.inputs_bytes {
-            0 => crate::disk_space::free_bytes(&folder) / 100 * FREE_PERCENT,
+            0 => {
+                let free = crate::disk_space::free_bytes(&folder);
+                free.ok_or_else(|| io::Error::other("its free space is unknown"))? / 100
+                    * FREE_PERCENT
+            }
             limit => limit,
         };
         let user = TaskUser::of_setting(&settings.user)?;

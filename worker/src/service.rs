@@ -396,7 +396,11 @@ impl Service {
             self.perform(&mut effects, stop)?;
         }
         tracing::info!("the worker stops");
-        if self.logic.has_master() && !self.logic.is_busy() && stop.dismissal().is_none() {
+        if self.logic.has_master()
+            && !self.logic.is_busy()
+            && stop.dismissal().is_none()
+            && !self.daemon.introduction.is_temporary
+        {
             self.announce_stop();
         }
         Ok(is_due)

@@ -146,7 +146,9 @@ impl Job {
         let here = submissions::current_folder();
         let is_from_here =
             |job: &JobId| submissions::of(*job).iter().any(|submission| submission.folder == here);
-        let other = submissions::of(self.id).pop().filter(|_| !is_from_here(&self.id))?;
+        let all = submissions::of(self.id);
+        let other =
+            all.last().filter(|_| all.iter().all(|submission| submission.folder != here))?;
         let namesakes = self.client().jobs_named(name, "", SEARCHED_JOBS).ok()?;
         let own = namesakes.iter().map(|job| job.job).find(is_from_here)?;
         Some(format!(

@@ -59,9 +59,12 @@ impl Cluster {
     ) -> std::result::Result<(client::Resolved, Vec<String>), E> {
         let Root::Job(job) = &source.root else { return Ok((self.resolve(source)?, Vec::new())) };
         source.refuse_attempt()?;
-        let job = self.job_to_use(job)?.whole_job()?.summary()?;
+        let named = self.job_to_use(job)?;
+        let job = named.whole_job()?.summary()?;
         let (pointer, cut) = gather(job.job, &source.path)?;
-        Ok((self.client().resolve(pointer, b"").map_err(Error::from)?, incomplete(&job, cut)))
+        let mut notes = incomplete(&job, cut);
+        notes.extend(named.owner_note()?);
+        Ok((self.client().resolve(pointer, b"").map_err(Error::from)?, notes))
     }
 }
 

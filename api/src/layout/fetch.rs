@@ -235,7 +235,7 @@ impl Fetch<'_> {
         let first = JobId(self.provenance.job);
         let own = Numbering::of(self.places.tasks.origins.iter().cloned());
         let mut of_whole = None;
-        if first != self.whole.id() {
+        if first != self.whole.id() && self.layouts.iter().any(Layout::has_task_number) {
             let tasks = self.client.tasks_of(&self.client.whole(first)?)?;
             of_whole = Some(Numbering::of(tasks.origins.iter().cloned()));
         }

@@ -50,7 +50,9 @@ pub(crate) struct Need {
 
 impl Need {
     pub(crate) fn of(bytes: u64, replicas: usize) -> Need {
-        Need { block_bytes: bytes, replica_bytes: bytes * replicas as u64 }
+        let mut need = Need::default();
+        need.add(bytes, replicas);
+        need
     }
 
     pub(crate) fn add(&mut self, bytes: u64, missing_replicas: usize) {

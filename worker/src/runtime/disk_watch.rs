@@ -41,7 +41,7 @@ impl DiskWatch {
             if usage.is_partial || usage.last_change + FILE_CLOCK_TICK >= self.had_room_at {
                 // Whoever has made the room had taken it.
                 let freed_bytes = bytes_when_full.saturating_sub(usage.bytes);
-                let is_own = freed_bytes >= disk_space::free_bytes(folder.path()) / 2;
+                let is_own = freed_bytes >= disk_space::free_bytes(folder.path()).unwrap_or(0) / 2;
                 self.written_to = if is_own { Disk::FilledByTask } else { Disk::FilledByOthers };
             }
         }

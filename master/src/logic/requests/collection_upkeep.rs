@@ -53,10 +53,6 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
         let hold = record.read::<UploadHold>()?;
-        if !self.leads() {
-            self.refuse_follower(sender.peer, record.request_id(), UploadHold::TYPE, effects);
-            return Ok(());
-        }
         let interval = self.upload_holds.hold(self.now, sender.node, hold.stored_round);
         let held = UploadHeld {
             sweep_round: self.cluster().collections.round(),
@@ -75,10 +71,6 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
         let claim = record.read::<RoomClaim>()?;
-        if !self.leads() {
-            self.refuse_follower(sender.peer, record.request_id(), RoomClaim::TYPE, effects);
-            return Ok(());
-        }
         let claimed = RoomClaimed {
             earlier_bytes: self.room_claims.set(self.now, sender.node, &claim),
             index: self.cluster().applied.0,

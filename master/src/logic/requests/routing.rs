@@ -98,6 +98,10 @@ impl Master {
             }
             KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
+            // Only the leader's memory holds these.
+            kind @ (RoomClaim::TYPE | UploadHold::TYPE | WorkerStopped::TYPE) if !self.leads() => {
+                self.refuse_follower(sender.peer, record.request_id(), kind, effects);
+            }
             RoomClaim::TYPE => self.on_room_claim(sender, record, effects)?,
             UploadHold::TYPE => self.on_upload_hold(sender, record, effects)?,
             RingChange::TYPE => self.on_ring_change(sender, record, effects)?,
@@ -497,10 +501,6 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
         let stopped = record.read::<WorkerStopped>()?;
-        if !self.leads() {
-            self.refuse_follower(sender.peer, record.request_id(), WorkerStopped::TYPE, effects);
-            return Ok(());
-        }
         // The key of a personal worker must not speak for other workers.
         if sender.permit.is_none_or(|permit| permit.owner == OwnerId::NONE) {
             self.stopped_workers.add(
