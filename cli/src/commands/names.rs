@@ -26,7 +26,8 @@ pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     if let Some(job) = job_of(&source).filter(|job| source.to_string() == format!("job:{job}")) {
         return list_tasks(&job_to_read(&cluster, &job)?, as_json);
     }
-    let entries = cluster.list(&source)?;
+    job_of(&source).map(|job| job_to_read(&cluster, &job)).transpose()?;
+let entries = cluster.list(&source)?;
     if as_json { json::print(&entries) } else { output::print(&entries_table(entries)) }
 }
 
