@@ -3037,6 +3037,9 @@ enum remuda_verdict {
     REMUDA_VERDICT_AGAIN = 1,
     /* Like `again`, and the new attempt gets the job's second size of memory. */
     REMUDA_VERDICT_LARGER = 2,
+    /* Follows another verdict in `runs_unfinished`: an attempt that the balancer has not named
+     * was counted as lost, and may still be alive. */
+    REMUDA_VERDICT_LOST_BEFORE = 3,
 };
 
 enum remuda_order {

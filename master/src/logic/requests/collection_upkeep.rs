@@ -2,7 +2,7 @@
 
 use node::logic::network::Sender;
 use proto::messages::sweep::{RoomClaim, RoomClaimed, UploadHeld, UploadHold};
-use proto::record::{Message, Record, RecordError, encode};
+use proto::record::{Record, RecordError, encode};
 use proto::time::{Duration, Instant};
 
 use crate::logic::effects::{Effect, send};
