@@ -48,6 +48,9 @@ pub struct WorkerConfig {
     pub user: String,
     /// True if tasks get all environment variables of the worker, except Remuda's own.
     pub inherit_env: bool,
+    /// True for the child of a `remuda run`. No file can set it.
+    #[serde(skip)]
+    pub is_attached: bool,
     /// How inputs are provided to tasks.
     pub inputs: InputsWay,
     /// The kind of mount, if inputs are mounted.

@@ -42,7 +42,7 @@ use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::machine::Meter;
 use crate::running::Running;
-use crate::runtime::{CutOffWatch, RuntimeContext, Uploads, task_of};
+use crate::runtime::{Attachment, CutOffWatch, RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, program_copy};
@@ -98,7 +98,8 @@ pub enum FolderLifetime {
 pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();
-    let left = worker.time_left().into_iter().chain(allocation.left).min();
+    let left =
+        worker.time_left().into_iter().chain(allocation.left.filter(|_| !worker.is_attached)).min();
     if allocation.tenure == Tenure::Allocation && left.is_none() {
         tracing::warn!("the end of this allocation is unknown: if it has one, pass --until");
     }
@@ -139,7 +140,11 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let limit = process_limit(&worker, setting.slot_count);
     // A worker clears the cgroups with its name, so a clone must have another.
     let owner = NodeId(folder.copy());
-    let cgroups = Cgroups::open(owner).with_process_limit(owner, limit);
+    let cgroups = match worker.is_attached {
+        // Its tasks keep the limits of the user's shell.
+        true => Cgroups::default(),
+        false => Cgroups::open(owner).with_process_limit(owner, limit),
+    };
     let (spawner, memory_limits) = (spawner.with_cgroups(cgroups.clone()), cgroups.way());
     let waker = daemon.network.waker();
     let client = Client::connect_as(masters.clone(), daemon.credentials.clone(), setting.machine);
@@ -161,6 +166,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         .of_worker(setting.node, setting.incarnation);
     context.uploads = Uploads::new(setting.slot_count, Arc::new(WakeLoop(waker.clone())).into());
     context.leaves_at = leaves_at;
+    context.attachment = worker.is_attached.then(|| Arc::new(Attachment::of_this_process()));
     context.program_copy = program_copy::provide(folder.path(), user).unwrap_or_else(|error| {
         tracing::warn!(%error, "tasks cannot run `remuda`; install it where their user can reach it");
         None
@@ -485,6 +491,7 @@ impl Service {
             self.logic.handle(now, Event::Space { is_short }, effects);
         }
         self.context.interpreters.end_idle(now);
+        self.context.spare_copies.remove_idle(now);
         self.context.learn_masters(self.logic.master_addresses());
         let full = "the disk of the data folder is full: no tasks are begun until there is room";
         let mut faults = Vec::from_iter(is_full.then(|| full.to_owned()));

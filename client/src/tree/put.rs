@@ -44,6 +44,26 @@ impl Client {
         Ok(self.put_tree_with(path, options, progress)?.0)
     }
 
+    /// Stores local files, and returns their nodes for a tree. Also names those that have changed meanwhile.
+    #[doc(hidden)]
+    pub fn put_files(
+        &self,
+        paths: &[&Path],
+        progress: &mut dyn FnMut(TreeProgress),
+    ) -> Result<(Vec<Node>, Vec<String>), ClientError> {
+        let mut storing = TreeUpload::new(self, progress);
+        storing.accepts_changes = true;
+        let mut nodes = Vec::new();
+        for path in paths {
+            let found =
+                path.metadata().map_err(|error| ClientError::file("inspect", path, error))?;
+            let (file, length) = storing.file(path, found.len())?;
+            nodes.push(Node::File { file, length });
+        }
+        storing.wait(true)?;
+        Ok((nodes, storing.changed))
+    }
+
     /// Works like [`Client::put_tree`], which keeps all links, but takes options. Also returns
     /// notes for the user about links and skipped entries.
     ///

@@ -15,6 +15,12 @@ pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// The name of the input that `--workdir` creates.
 pub const WORKDIR_INPUT: &str = ".workdir";
 
+/// The folder of outputs that stands for the root of a mirror. See [`Options::mirrored`].
+pub const MIRROR_ROOT: &str = ".root";
+
+/// The beginning of the notice that names what a task has deleted in its mirror.
+pub const DELETION_NOTICE: &str = "deleted on the worker only: ";
+
 /// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";
 
@@ -165,6 +171,9 @@ options! {
     26 checkpoint: Option<Duration>,
     /// The last retry with `--fresh`, or with other Python code. Tasks take no checkpoint from before it.
     27 fresh_from: Option<JobId>,
+    /// The folder inside [`WORKDIR_INPUT`] in which tasks start. All that a task changes in that input is
+    /// an output, with its path from this folder, or else below [`MIRROR_ROOT`].
+    28 mirrored: Option<Vec<u8>>,
 }
 
 impl Options {
@@ -307,7 +316,8 @@ impl Settings {
             None => 0,
             Some((..=12, _)) => 2,
             Some((13..=18, _)) => 3,
-            Some(_) => 4,
+            Some((19..=27, _)) => 4,
+            Some(_) => 5,
         }
     }
 

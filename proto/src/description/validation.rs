@@ -106,6 +106,15 @@ impl Options {
                 || (1..self.second_memory_bytes).contains(&description.memory_bytes),
             "the second size of --mem must be above the first, as in 4G,32G"
         );
+        if let Some(path) = &self.mirrored {
+            let is_inside = !path.starts_with(b"/")
+                && path.split(|byte| *byte == b'/').all(|part| part != b"..");
+            demand!(
+                is_inside && self.start == Start::Workdir && !description.writable_inputs,
+                "tasks must start inside the mirrored folder"
+            );
+            demand!(self.checkpoint.is_none(), "--checkpoint needs a job of `remuda submit`");
+        }
         if self.checkpoint.is_some() {
             demand!(
                 !matches!(self.start, Start::InPlace(_)),

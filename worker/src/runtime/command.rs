@@ -117,6 +117,7 @@ impl CommandRuntime {
             self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
         );
         let enclosed = invocation.enclose(&mut command);
+        context.attachment.as_ref().map(|attachment| attachment.admit(task)).transpose()?;
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(task.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
@@ -297,8 +298,9 @@ impl CommandRuntime {
         if left_no_processes && !task.spec.description.keep_scratch {
             stage.sources.private = Private::All;
         }
-        let has_outputs =
-            !matches!(trace, FolderChange::Nothing) || !stage.sources.patterns.is_empty();
+        let has_outputs = !matches!(trace, FolderChange::Nothing)
+            || !stage.sources.patterns.is_empty()
+            || stage.sources.mirror.is_some();
         let ending = if has_outputs {
             outputs::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
         } else {
@@ -309,6 +311,9 @@ impl CommandRuntime {
             return remains.store(ending, &self.context, task);
         }
         let trace = Some(trace).filter(|_| left_no_processes && !stage.has_layer());
+        if let Some(mirror) = stage.sources.mirror.take_if(|_| left_no_processes) {
+            mirror.recycle(&self.context.spare_copies, cancel);
+        }
         drop((stage, listed));
         let cleared = match task.spec.description.keep_scratch {
             true => folder.keep().map(|()| None),

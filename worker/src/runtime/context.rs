@@ -14,10 +14,12 @@ use proto::messages::part::JobTrouble;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
 
+use super::attachment::Attachment;
 use super::calls::pool::Pool;
 use super::cancel::Cancel;
 use super::delivery::Delivery;
 use super::error::RunError;
+use super::mirror_copy::SpareCopies;
 use super::overlap::Contact;
 use super::secrets::SecretCache;
 use super::software::{Software, Wish};
@@ -57,6 +59,9 @@ pub struct RuntimeContext {
     pub(crate) uploads: Uploads,
     pub(crate) storage: Arc<StorageView>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) spare_copies: Arc<SpareCopies>,
+    /// Set if the worker is a child of `remuda run`.
+    pub(crate) attachment: Option<Arc<Attachment>>,
     /// The cluster's setting of that name.
     pub(crate) stream_files: Arc<AtomicBool>,
     /// The provider of the tasks' inputs.
@@ -112,6 +117,8 @@ impl RuntimeContext {
             last_unfit: Arc::default(),
             told: Arc::default(),
             contact: Arc::default(),
+            spare_copies: Arc::new(SpareCopies::new(clock, spawner.folder())),
+            attachment: None,
             stream_files: Arc::default(),
             storage: Arc::new(StorageView::new(clock, &client)),
             spawner,

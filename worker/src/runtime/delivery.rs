@@ -23,7 +23,8 @@ use proto::time::{Duration, Instant};
 use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
-use super::listing::{open_inside, shown};
+use super::inside::open_inside;
+use super::listing::shown;
 use super::room_claim::Claim;
 use super::storage_view::StorageView;
 use crate::inputs::is_outage;

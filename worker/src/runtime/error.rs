@@ -74,3 +74,13 @@ impl From<HelperDied> for RunError {
         RunError::HelperDied
     }
 }
+
+impl RunError {
+    /// Converts the error of a copy or a walk, which a cancellation interrupts.
+    pub(super) fn of_copying(error: io::Error) -> RunError {
+        match error.kind() {
+            io::ErrorKind::Interrupted => RunError::Cancelled,
+            _ => error.into(),
+        }
+    }
+}

@@ -188,6 +188,11 @@ pub(super) fn shared_environment(
     context: &RuntimeContext,
     software: Option<&Software>,
 ) -> BTreeMap<OsString, OsString> {
+    if let Some(attachment) = context.attachment.as_ref().filter(|_| software.is_none()) {
+        let mut variables = attachment.variables.clone();
+        variables.insert("REMUDA_PROGRESS".into(), progress(folder).into());
+        return variables;
+    }
     let mut variables: BTreeMap<&str, OsString> = context.account.iter().cloned().collect();
     variables.extend([("PATH", "/usr/local/bin:/usr/bin:/bin".into()), ("LANG", "C.UTF-8".into())]);
     variables

@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
-use proto::description::PATH_BYTES;
+use proto::description::{DELETION_NOTICE, PATH_BYTES};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
-use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat,
-};
+use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
+use super::inside::{open_inside, open_root};
+use super::mirror::Mirror;
 use super::stamp::Stamp;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
@@ -56,6 +56,8 @@ pub(super) struct Sources {
     /// True if even few and small outputs are stored as a tree.
     pub(super) is_tree: bool,
     pub(super) private: Private,
+    /// The folder in which every change is an output.
+    pub(super) mirror: Option<Mirror>,
 }
 
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
@@ -118,6 +120,7 @@ pub(super) struct Listing<'a> {
     /// The matches of the patterns, if old ones are to be left out.
     pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
+    keeps_links: bool,
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
@@ -144,6 +147,7 @@ impl<'a> Listing<'a> {
             has_loss: false,
             stamps: BTreeMap::new(),
             takes_stamps: false,
+            keeps_links: false,
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -158,6 +162,11 @@ impl<'a> Listing<'a> {
             if let Some(old) = &sources.old {
                 listing.leave_out(old, first_match);
             }
+        }
+        if let Some(mirror) = &sources.mirror {
+            listing
+                .add_changes(mirror)
+                .or_else(|error| listing.record_unreadable(b"folder", error))?;
         }
         listing.separate_names();
         listing.listed.sort_by(|a, b| a.name.cmp(&b.name));
@@ -214,13 +223,50 @@ impl<'a> Listing<'a> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return self.record_unreadable(b"folder", error),
         };
-        let mut open = vec![Visit {
+        self.add_folders(vec![Visit {
             root,
             path: path.to_vec(),
             name: Vec::new(),
             kept_above,
             links: Vec::new(),
-        }];
+        }])
+    }
+
+    fn add_changes(&mut self, mirror: &Mirror) -> io::Result<()> {
+        let changes = mirror.changes()?;
+        let root = self.root(&mirror.root, false)?;
+        // They go back among the files to which they lead.
+        self.keeps_links = true;
+        let mut folders = Vec::new();
+        for path in &changes.written {
+            let above = path.parent().unwrap_or(path).as_os_str().as_bytes();
+            let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
+            let visit = Visit {
+                root,
+                path: path.as_os_str().as_bytes().to_vec(),
+                name: mirror.output_name(path),
+                kept_above: Some(0),
+                links: Vec::new(),
+            };
+            self.add(
+                above.as_fd(),
+                path.file_name().unwrap_or_default().as_bytes(),
+                visit,
+                &mut folders,
+            )?;
+        }
+        if !changes.deleted.is_empty() {
+            let names = changes
+                .deleted
+                .iter()
+                .map(|path| format!("{:?}", shown(&mirror.output_name(path))));
+            self.notes
+                .insert(0, format!("{DELETION_NOTICE}{}", node::text::first_few(names.collect())));
+        }
+        self.add_folders(folders)
+    }
+
+    fn add_folders(&mut self, mut open: Vec<Visit>) -> io::Result<()> {
         while let Some(visit) = open.pop() {
             if self.cancel.is_cancelled() {
                 return Err(io::ErrorKind::Interrupted.into());
@@ -313,7 +359,9 @@ impl<'a> Listing<'a> {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
                 if target.len() > LINK_TARGET_BYTES
-                    || (!self.is_internal_link(&visit, &target) && self.follow(&visit, open)?)
+                    || (!self.keeps_links
+                        && !self.is_internal_link(&visit, &target)
+                        && self.follow(&visit, open)?)
                 {
                     return Ok(());
                 }
@@ -458,32 +506,6 @@ pub(super) fn below(folder: &[u8], part: &[u8]) -> Vec<u8> {
 
 pub(super) fn shown(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
-}
-
-/// Opens a path below a folder without following links and without blocking on a pipe.
-pub(super) fn open_inside(root: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> io::Result<OwnedFd> {
-    let mut above: Option<OwnedFd> = None;
-    let mut names = path.split(|&byte| byte == b'/').peekable();
-    let always = OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
-    loop {
-        let folder = above.as_ref().map_or(root, AsFd::as_fd);
-        let name = match names.next() {
-            None | Some(b"") => &b"."[..],
-            Some(name) => name,
-        };
-        let name = OsStr::from_bytes(name);
-        if names.peek().is_none() {
-            return Ok(openat(folder, name, flags | OFlags::RDONLY | always, Mode::empty())?);
-        }
-        let way = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        above = Some(openat(folder, name, way, Mode::empty())?);
-    }
-}
-
-/// Opens a folder that no task can replace.
-pub(super) fn open_root(path: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(openat(CWD, path, flags, Mode::empty())?)
 }
 
 fn permissions(mode: u32) -> u16 {

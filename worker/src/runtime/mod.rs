@@ -7,6 +7,7 @@
 //! outputs. Outcomes and times are recorded per task. See [`crate::logic`] for which task runs in
 //! which slot.
 
+mod attachment;
 mod baseline;
 mod calls;
 mod cancel;
@@ -22,11 +23,14 @@ mod error;
 mod folder;
 mod folder_names;
 mod input_mounts;
+mod inside;
 mod invocation;
 mod listing;
 mod live_set;
 mod memory;
 mod merge;
+mod mirror;
+mod mirror_copy;
 mod noop;
 mod outputs;
 mod overlap;
@@ -55,6 +59,7 @@ mod tests;
 mod uploads;
 mod writable_inputs;
 
+pub(crate) use self::attachment::Attachment;
 pub(crate) use self::baseline::Changed;
 pub use self::calls::pool::Pool;
 pub use self::cancel::Cancel;

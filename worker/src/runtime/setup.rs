@@ -93,7 +93,7 @@ impl Setup {
         });
         let resumed = resumed.transpose()?;
         notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));
-        stage.set_start(task.spec, view, folder, cancel)?;
+        stage.set_start(task.spec, view, folder, &context.spare_copies, cancel)?;
         if options.keeps_only_changed {
             stage.record_old_files(folder, context.clock, cancel)?;
         }

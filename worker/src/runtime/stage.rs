@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use node::clock::{Clock, time_of_day};
 use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
@@ -15,6 +15,8 @@ use super::error::RunError;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use super::listing::{Listing, Sources};
+use super::mirror::Mirror;
+use super::mirror_copy::SpareCopies;
 use super::per_task_inputs::{HeldInputs, PerTaskInputs};
 use super::writable_inputs::WritableInputs;
 use crate::inputs::dates::Dates;
@@ -47,7 +49,7 @@ impl Stage {
 
     /// Returns true if the task may have a mount of its own.
     pub(super) fn has_layer(&self) -> bool {
-        self.layer.is_some() || !self.mounts.is_empty()
+        self.layer.is_some() || !self.mounts.is_empty() || self.sources.mirror.is_some()
     }
 
     /// Records what matches the patterns before the task starts, for `--only-changed`.
@@ -58,7 +60,7 @@ impl Stage {
         cancel: &Cancel,
     ) -> Result<(), RunError> {
         self.sources.old = Some(BTreeMap::new());
-        let old = Listing::of(folder, &self.sources, cancel).map_err(interrupted)?.stamps;
+        let old = Listing::of(folder, &self.sources, cancel).map_err(RunError::of_copying)?.stamps;
         let now = time_of_day();
         if let Some(pause) = old.values().map(|stamp| stamp.rest_of_tick(now)).max() {
             cancel.wait(clock, clock.now() + pause);
@@ -82,7 +84,8 @@ impl Stage {
         match view {
             Some(view) if spec.description.writable_inputs => {
                 self.layer = Some(
-                    WritableInputs::over(&view.inputs, own, folder, cancel).map_err(interrupted)?,
+                    WritableInputs::over(&view.inputs, own, folder, cancel)
+                        .map_err(RunError::of_copying)?,
                 );
             }
             Some(view) => {
@@ -92,7 +95,7 @@ impl Stage {
                     Some(shown) => shown.path.clone(),
                     None => own
                         .beside(view, folder, &mut self.mounts, dates, cancel)
-                        .map_err(interrupted)?,
+                        .map_err(RunError::of_copying)?,
                 };
                 self.held.mounted.extend(in_mount);
                 self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
@@ -119,8 +122,17 @@ impl Stage {
         spec: &JobSpec,
         view: Option<&JobInputs>,
         folder: &TaskFolder,
+        spares: &SpareCopies,
         cancel: &Cancel,
     ) -> Result<(), RunError> {
+        if let Some(start) = &spec.options.mirrored
+            && let Some(view) = view
+        {
+            let mirror =
+                self.sources.mirror.insert(Mirror::provide(start, view, folder, spares, cancel)?);
+            self.sources.start = Some(mirror.root.join(&mirror.start));
+            return Ok(());
+        }
         self.sources.start = match (&spec.options.start, view) {
             (Start::Scratch, _) => None,
             (Start::Workdir, _) if folder.has_checkpoints && folder.work().exists() => {
@@ -134,7 +146,7 @@ impl Stage {
                     fs::create_dir(&at)?;
                     let layer =
                         WritableInputs::at(&at, &from, &PerTaskInputs::default(), folder, cancel);
-                    self.layer = Some(layer.map_err(interrupted)?);
+                    self.layer = Some(layer.map_err(RunError::of_copying)?);
                     Some(at)
                 }
             }
@@ -144,13 +156,6 @@ impl Stage {
             (Start::InPlace(path), _) => Some(folder_in_place(path, folder.user())?),
         };
         Ok(())
-    }
-}
-
-fn interrupted(error: io::Error) -> RunError {
-    match error.kind() {
-        io::ErrorKind::Interrupted => RunError::Cancelled,
-        _ => error.into(),
     }
 }
 

@@ -7,7 +7,7 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mount::Overlay;
 
@@ -21,6 +21,8 @@ use super::per_task_inputs::PerTaskInputs;
 #[derive(Debug)]
 pub(super) struct WritableInputs {
     _overlay: Option<Overlay>,
+    /// The folder that takes the changes of an overlay.
+    pub(super) upper: PathBuf,
 }
 
 impl WritableInputs {
@@ -48,17 +50,7 @@ impl WritableInputs {
         cancel: &Cancel,
     ) -> io::Result<WritableInputs> {
         let user = folder.user();
-        // Only the worker may enter this folder, or another task of the same user could plant links
-        // in it.
-        let changes = folder.path().join("changes");
-        fs::create_dir(&changes)?;
-        fs::set_permissions(&changes, Permissions::from_mode(OWN_FOLDER))?;
-        let [upper, work] = ["upper", "work"].map(|name| changes.join(name));
-        for folder in [&upper, &work] {
-            fs::create_dir(folder)?;
-        }
-        fs::set_permissions(&upper, Permissions::from_mode(0o755))?;
-        give(&upper, user)?;
+        let upper = make_upper(folder)?;
         for (name, from) in own.iter() {
             let around: Vec<&Path> = name.ancestors().skip(1).collect();
             for folder in around.into_iter().rev().map(|around| upper.join(around)) {
@@ -71,18 +63,56 @@ impl WritableInputs {
                 None => copy(from, &upper.join(name), user, cancel)?,
             }
         }
-        let owner = user.map_or(rustix::process::geteuid().as_raw(), |user| user.uid);
-        if fs::metadata(inputs)?.uid() == owner {
-            match Overlay::mount(inputs, &upper, &work, at) {
-                Ok(overlay) => return Ok(WritableInputs { _overlay: Some(overlay) }),
-                Err(error) => tracing::debug!(%error, "inputs are copied: no layer lies over them"),
-            }
+        let overlay = mount(inputs, &upper, at, folder)?;
+        if overlay.is_none() {
+            copy_all(inputs, &upper, user, cancel)?;
+            fs::remove_dir(at)?;
+            fs::rename(&upper, at)?;
         }
-        copy_all(inputs, &upper, user, cancel)?;
-        fs::remove_dir(at)?;
-        fs::rename(&upper, at)?;
-        Ok(WritableInputs { _overlay: None })
+        Ok(WritableInputs { _overlay: overlay, upper })
     }
+
+    /// Like [`WritableInputs::at`], but returns `None` in place of making a copy.
+    pub(super) fn layer(
+        at: &Path,
+        inputs: &Path,
+        folder: &TaskFolder,
+    ) -> io::Result<Option<WritableInputs>> {
+        let upper = make_upper(folder)?;
+        Ok(mount(inputs, &upper, at, folder)?
+            .map(|overlay| WritableInputs { _overlay: Some(overlay), upper }))
+    }
+}
+
+fn make_upper(folder: &TaskFolder) -> io::Result<PathBuf> {
+    // Only the worker may enter this folder, or another task of the same user could plant links
+    // in it.
+    let changes = folder.path().join("changes");
+    fs::create_dir(&changes)?;
+    fs::set_permissions(&changes, Permissions::from_mode(OWN_FOLDER))?;
+    let [upper, work] = ["upper", "work"].map(|name| changes.join(name));
+    for folder in [&upper, &work] {
+        fs::create_dir(folder)?;
+    }
+    fs::set_permissions(&upper, Permissions::from_mode(0o755))?;
+    give(&upper, folder.user())?;
+    Ok(upper)
+}
+
+fn mount(
+    inputs: &Path,
+    upper: &Path,
+    at: &Path,
+    folder: &TaskFolder,
+) -> io::Result<Option<Overlay>> {
+    let owner = folder.user().map_or(rustix::process::geteuid().as_raw(), |user| user.uid);
+    if fs::metadata(inputs)?.uid() != owner {
+        return Ok(None);
+    }
+    let mounted = Overlay::mount(inputs, upper, &upper.with_file_name("work"), at);
+    Ok(mounted
+        .inspect_err(|error| tracing::debug!(%error, "inputs are copied: no layer lies over them"))
+        .ok())
 }
 
 #[cfg(test)]

@@ -29,7 +29,8 @@ use crate::runtime::cancel::Cancel;
 use crate::runtime::copy::{OWN_FOLDER, give};
 use crate::runtime::error::RunError;
 use crate::runtime::folder::{SCRATCH, TaskFolder, WORK};
-use crate::runtime::listing::{STREAMS, open_inside, open_root};
+use crate::runtime::inside::{open_inside, open_root};
+use crate::runtime::listing::STREAMS;
 use crate::runtime::task::Task;
 use crate::spawn::TaskUser;
 

@@ -22,7 +22,8 @@ use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat
 use super::layout::{FACTS, FOLDERS, Facts, Surroundings, saved_target};
 use crate::inputs::is_outage;
 use crate::runtime::folder::WORK;
-use crate::runtime::listing::{STREAMS, below, open_inside, open_root, shown};
+use crate::runtime::inside::{open_inside, open_root};
+use crate::runtime::listing::{STREAMS, below, shown};
 use crate::runtime::stamp::Stamp;
 use crate::runtime::streams::copy_streams;
 use crate::secrets::Secrets;

@@ -1,0 +1,41 @@
+//! The rules of a worker that is a child of `remuda run`. Its tasks stand for commands of the user's shell.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::sync::{Mutex, PoisonError};
+
+use proto::ids::JobId;
+use proto::status::Cause;
+
+use super::error::RunError;
+use super::task::Task;
+
+#[derive(Debug)]
+pub(crate) struct Attachment {
+    /// The environment of the shell. Tasks get it as it is.
+    pub(super) variables: BTreeMap<OsString, OsString>,
+    /// True for each task that has begun. A run makes only small jobs.
+    begun: Mutex<BTreeMap<JobId, Vec<bool>>>,
+}
+
+impl Attachment {
+    pub(crate) fn of_this_process() -> Attachment {
+        Attachment { variables: std::env::vars_os().collect(), begun: Mutex::default() }
+    }
+
+    /// Fails for a second attempt that the user has not allowed. The first has changed real files.
+    pub(super) fn admit(&self, task: &Task<'_>) -> Result<(), RunError> {
+        if task.spec.description.retries > 0 || task.spec.options.second_memory_bytes > 0 {
+            return Ok(());
+        }
+        let mut jobs = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let begun = jobs.entry(task.spec.job).or_default();
+        let position = task.index.0 as usize;
+        begun.resize(begun.len().max(position + 1), false);
+        if std::mem::replace(&mut begun[position], true) {
+            let text = "the task's attempt was lost, and only --retries or --resume starts another";
+            return Err(RunError::Task(Cause::NotStarted, text.to_owned()));
+        }
+        Ok(())
+    }
+}

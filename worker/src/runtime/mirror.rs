@@ -1,0 +1,159 @@
+//! Gives a task of `remuda run` the files of its user's machine, and finds out what it has changed.
+//!
+//! A worker that can mount lays an overlay over them. See `mirror_copy.rs` for other workers.
+
+use std::ffi::OsStr;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::{fs, io};
+
+use proto::description::{MIRROR_ROOT, WORKDIR_INPUT};
+use proto::status::Cause;
+use rustix::fs::OFlags;
+
+use super::cancel::Cancel;
+use super::error::RunError;
+use super::folder::TaskFolder;
+use super::inside::{open_inside, open_root};
+use super::mirror_copy::{Changes, MirrorCopy, Original, SpareCopies};
+use super::writable_inputs::WritableInputs;
+use crate::inputs::JobInputs;
+
+#[derive(Debug)]
+pub(super) struct Mirror {
+    /// The task's writable view.
+    pub(super) root: PathBuf,
+    /// The folder in which the task starts, from `root`.
+    pub(super) start: PathBuf,
+    original: Original,
+    way: Way,
+    changes: OnceLock<Changes>,
+}
+
+#[derive(Debug)]
+enum Way {
+    Layer(WritableInputs),
+    Copy(MirrorCopy),
+}
+
+impl Mirror {
+    pub(super) fn provide(
+        start: &[u8],
+        view: &JobInputs,
+        folder: &TaskFolder,
+        spares: &SpareCopies,
+        cancel: &Cancel,
+    ) -> Result<Mirror, RunError> {
+        let path = view.inputs.join(WORKDIR_INPUT);
+        let has_start = match open_root(&path.join("."))
+            .and_then(|root| open_inside(root.as_fd(), start, OFlags::DIRECTORY))
+        {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                false
+            }
+            opened => opened.map(|_| true)?,
+        };
+        let input = view.spec.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT);
+        let Some(input) = input.filter(|_| has_start) else {
+            return Err(RunError::Task(
+                Cause::InputFailed,
+                "the job lacks the folder in which its tasks start".into(),
+            ));
+        };
+        let original = Original { path, source: input.source.clone(), user: folder.user() };
+        let root = folder.work();
+        fs::create_dir(&root)?;
+        // Fetched inputs are read-only by their modes, which an overlay would pass on to the results.
+        let has_modes =
+            !original.path.join(OsStr::from_bytes(start)).metadata()?.permissions().readonly();
+        let layer = has_modes.then(|| WritableInputs::layer(&root, &original.path, folder));
+        let way = match layer.transpose()?.flatten() {
+            Some(layer) => Way::Layer(layer),
+            None => {
+                Way::Copy(spares.provide(&original, &root, cancel).map_err(RunError::of_copying)?)
+            }
+        };
+        Ok(Mirror {
+            root,
+            start: OsStr::from_bytes(start).into(),
+            original,
+            way,
+            changes: OnceLock::new(),
+        })
+    }
+
+    /// Returns what the task has done. Its processes must have ended.
+    pub(super) fn changes(&self) -> io::Result<&Changes> {
+        let mut changes = Changes::default();
+        match &self.way {
+            _ if self.changes.get().is_some() => {}
+            Way::Layer(layer) => self.read_layer(&layer.upper, Path::new(""), &mut changes)?,
+            Way::Copy(copy) => {
+                copy.compare(&open_root(&self.root)?, Path::new(""), &mut changes)?
+            }
+        }
+        Ok(self.changes.get_or_init(|| changes))
+    }
+
+    /// Returns the name of the output for a path from the root.
+    pub(super) fn output_name(&self, path: &Path) -> Vec<u8> {
+        let is_free = |name: &&Path| {
+            name.iter().next().is_some_and(|first| {
+                ["stdout", "stderr", MIRROR_ROOT].iter().all(|taken| first != *taken)
+            })
+        };
+        let name = path.strip_prefix(&self.start).ok().filter(is_free);
+        name.map_or_else(|| Path::new(MIRROR_ROOT).join(path), Path::to_owned)
+            .into_os_string()
+            .into_encoded_bytes()
+    }
+
+    /// Keeps a copy for another task. The outputs must be stored, and no process of the task be left.
+    pub(super) fn recycle(self, spares: &SpareCopies, cancel: &Cancel) {
+        if let Way::Copy(mut copy) = self.way
+            && let Some(changes) = self.changes.get()
+        {
+            let kept = copy
+                .undo(changes, &self.original, &self.root, cancel)
+                .and_then(|()| spares.keep(copy, self.original, &self.root));
+            if let Err(error) = kept {
+                tracing::debug!(%error, "the copy of a folder is not used again");
+            }
+        }
+    }
+
+    /// The upper folder of an overlay has only the changes, so a large mirror costs no walk.
+    fn read_layer(&self, upper: &Path, folder: &Path, changes: &mut Changes) -> io::Result<()> {
+        for entry in fs::read_dir(upper.join(folder))? {
+            let entry = entry?;
+            let kind = entry.file_type()?;
+            let path = folder.join(entry.file_name());
+            let was_folder =
+                self.original.path.join(&path).symlink_metadata().is_ok_and(|old| old.is_dir());
+            if kind.is_char_device() {
+                // An overlay marks a deleted entry so.
+                changes.deleted.push(path);
+            } else if was_folder && kind.is_dir() && !hides_original(&entry.path()) {
+                self.read_layer(upper, &path, changes)?;
+            } else {
+                changes.deleted.extend(was_folder.then(|| path.clone()));
+                changes.written.push(path);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if a folder of an overlay was made anew, or moved, in the place of another.
+fn hides_original(folder: &Path) -> bool {
+    let has = |name| rustix::fs::lgetxattr(folder, name, &mut [0_u8; 0]).is_ok();
+    has("trusted.overlay.opaque") || has("trusted.overlay.redirect")
+}

@@ -1,0 +1,238 @@
+//! The copies of a mirror, on a worker that cannot mount an overlay.
+//!
+//! A copy serves one task after another. Between them, only what a task has changed is copied again.
+//! Tasks own these folders, so the worker follows no link in them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use node::clock::Clock;
+use node::descriptors::path_of;
+use proto::description::InputSource;
+use proto::time::{Duration, Instant};
+use rustix::fs::{AtFlags, FileType, OFlags, statat};
+
+use super::cancel::Cancel;
+use super::copy::{OWN_FILE, OWN_FOLDER, give};
+use super::inside::{open_inside, open_root};
+use super::removal::{clear_except, remove_folder};
+use super::stamp::Stamp;
+use crate::spawn::TaskUser;
+
+/// How long an unused copy stays (estimated: longer than the gap between two jobs of a run).
+const KEPT: Duration = Duration::from_secs(60);
+
+/// What a task has done to its mirror, as paths from the root. A folder stands for all that it holds.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    pub(super) written: Vec<PathBuf>,
+    pub(super) deleted: Vec<PathBuf>,
+}
+
+/// The input that is copied, and the user who gets the copy.
+#[derive(Debug)]
+pub(super) struct Original {
+    pub(super) path: PathBuf,
+    pub(super) source: InputSource,
+    pub(super) user: Option<TaskUser>,
+}
+
+/// The entries of each folder, as they were before the task.
+#[derive(Debug, Default)]
+pub(super) struct MirrorCopy(BTreeMap<PathBuf, BTreeMap<OsString, EntryState>>);
+
+#[derive(Debug, PartialEq, Eq)]
+enum EntryState {
+    Folder { mode: u32 },
+    Other { mode: u32, inode: u64, stamp: Stamp },
+}
+
+/// The copies that no task has now.
+#[derive(Debug)]
+pub(crate) struct SpareCopies {
+    clock: Clock,
+    /// The folder of all tasks, which the worker clears at its start.
+    folder: PathBuf,
+    spares: Mutex<Vec<Spare>>,
+}
+
+#[derive(Debug)]
+struct Spare {
+    copy: MirrorCopy,
+    original: Original,
+    path: PathBuf,
+    kept_until: Instant,
+}
+
+impl SpareCopies {
+    pub(super) fn new(clock: Clock, folder: &Path) -> SpareCopies {
+        SpareCopies { clock, folder: folder.to_owned(), spares: Mutex::default() }
+    }
+
+    /// Puts a spare copy or a new one in the place of the empty folder `root`.
+    pub(super) fn provide(
+        &self,
+        original: &Original,
+        root: &Path,
+        cancel: &Cancel,
+    ) -> io::Result<MirrorCopy> {
+        let fits = |spare: &mut Spare| {
+            spare.original.source == original.source && spare.original.user == original.user
+        };
+        let spare = self.lock().extract_if(.., fits).next();
+        if let Some(spare) = spare {
+            return fs::rename(spare.path, root).map(|()| spare.copy);
+        }
+        // Each new copy takes the room of an old one, so there are never more than slots.
+        let other = self.lock().pop();
+        other.map(|spare| remove_folder(&spare.path)).transpose()?;
+        let mut copy = MirrorCopy::default();
+        fs::set_permissions(root, Permissions::from_mode(OWN_FOLDER))?;
+        copy.fill(&open_root(root)?, Path::new(""), original, cancel)?;
+        give(root, original.user)?;
+        Ok(copy)
+    }
+
+    pub(super) fn keep(&self, copy: MirrorCopy, original: Original, root: &Path) -> io::Result<()> {
+        let path = self.folder.join(format!("spare-{:x}", node::random::bits()?));
+        fs::rename(root, &path)?;
+        self.lock().push(Spare { copy, original, path, kept_until: self.clock.now() + KEPT });
+        Ok(())
+    }
+
+    /// Removes the copies that have long been unused. It does not wait for the disk.
+    pub(crate) fn remove_idle(&self, now: Instant) {
+        for spare in self.lock().extract_if(.., |spare| spare.kept_until <= now) {
+            // What stays is removed at the worker's next start.
+            _ = std::thread::Builder::new().spawn(move || remove_folder(&spare.path));
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Spare>> {
+        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl MirrorCopy {
+    /// Adds the changes in an open folder, whose path from the root is `path`.
+    pub(super) fn compare(
+        &self,
+        folder: &OwnedFd,
+        path: &Path,
+        changes: &mut Changes,
+    ) -> io::Result<()> {
+        let old = &self.0[path];
+        let mut names = BTreeSet::new();
+        for entry in fs::read_dir(path_of(folder))? {
+            let name = entry?.file_name();
+            let state = EntryState::of(folder, &name)?;
+            if old.get(&name) != Some(&state) {
+                changes.written.push(path.join(&name));
+            } else if let EntryState::Folder { .. } = state {
+                self.compare(&open_folder(folder, &name)?, &path.join(&name), changes)?;
+            }
+            names.insert(name);
+        }
+        changes
+            .deleted
+            .extend(old.keys().filter(|name| !names.contains(*name)).map(|name| path.join(name)));
+        Ok(())
+    }
+
+    pub(super) fn undo(
+        &mut self,
+        changes: &Changes,
+        original: &Original,
+        root: &Path,
+        cancel: &Cancel,
+    ) -> io::Result<()> {
+        let root = open_root(root)?;
+        let mut by_folder = BTreeMap::<&Path, BTreeSet<&OsStr>>::new();
+        for path in changes.written.iter().chain(&changes.deleted) {
+            by_folder.entry(path.parent().unwrap_or(path)).or_default().extend(path.file_name());
+        }
+        for (path, names) in by_folder {
+            let folder = open_folder(&root, path.as_os_str())?;
+            clear_except(&folder, &|name| !names.contains(OsStr::from_bytes(name)))?;
+            for name in names {
+                if self.0[path].contains_key(name) {
+                    self.copy_entry(&folder, path, name, original, cancel)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn fill(
+        &mut self,
+        folder: &OwnedFd,
+        path: &Path,
+        original: &Original,
+        cancel: &Cancel,
+    ) -> io::Result<()> {
+        self.0.insert(path.to_owned(), BTreeMap::new());
+        fs::read_dir(original.path.join(path))?.try_for_each(|entry| {
+            self.copy_entry(folder, path, &entry?.file_name(), original, cancel)
+        })
+    }
+
+    fn copy_entry(
+        &mut self,
+        folder: &OwnedFd,
+        path: &Path,
+        name: &OsStr,
+        original: &Original,
+        cancel: &Cancel,
+    ) -> io::Result<()> {
+        if cancel.is_cancelled() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let from = original.path.join(path).join(name);
+        let to = path_of(folder).join(name);
+        let found = from.symlink_metadata()?;
+        let finish = |copy: File, least_mode: u32| {
+            copy.set_permissions(Permissions::from_mode(found.mode() & 0o777 | least_mode))?;
+            copy.set_modified(found.modified()?)?;
+            original.user.map_or(Ok(()), |user| fchown(copy, Some(user.uid), Some(user.gid)))
+        };
+        if found.is_symlink() {
+            symlink(fs::read_link(from)?, to)?;
+        } else if found.is_dir() {
+            fs::create_dir(to)?;
+            let inner = open_folder(folder, name)?;
+            self.fill(&inner, &path.join(name), original, cancel)?;
+            finish(inner.into(), OWN_FOLDER)?;
+        } else {
+            let mut copy = File::create_new(to)?;
+            io::copy(&mut File::open(from)?, &mut copy)?;
+            finish(copy, OWN_FILE)?;
+        }
+        self.0
+            .entry(path.to_owned())
+            .or_default()
+            .insert(name.to_owned(), EntryState::of(folder, name)?);
+        Ok(())
+    }
+}
+
+impl EntryState {
+    fn of(folder: &OwnedFd, name: &OsStr) -> io::Result<EntryState> {
+        let found = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let mode = found.st_mode;
+        Ok(match FileType::from_raw_mode(mode) {
+            FileType::Directory => EntryState::Folder { mode },
+            _ => EntryState::Other { mode, inode: found.st_ino, stamp: Stamp::of(&found) },
+        })
+    }
+}
+
+fn open_folder(above: &OwnedFd, path: &OsStr) -> io::Result<OwnedFd> {
+    open_inside(above.as_fd(), path.as_bytes(), OFlags::DIRECTORY)
+}
