@@ -1,16 +1,17 @@
 //! Warns about job settings that are valid but probably unintended.
 
 use std::ffi::OsStr;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use client::{CheckedDraft, NoteKind, Notes, Tasks};
 use node::display::format_bytes;
-use proto::description::{PATH_BYTES, WORKDIR_INPUT};
+use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 
 use super::builder::{self, Command, Program, Start};
 use super::input::Input;
-use super::rows::FILE_COLUMNS;
+use super::rows::{FILE_COLUMNS, FILE_INPUT};
 use crate::error::Result;
 use crate::flags::start_of;
 use crate::front_end::FrontEnd;
@@ -39,6 +40,27 @@ impl Command {
         self.notes.add(NoteKind::Tasks, single.into_iter().chain(padded));
     }
 
+    /// Warns of a command that is written as for `remuda run`.
+    fn about_habits(&self, words: &[String]) -> Option<String> {
+        let has = |text: &str| words.iter().any(|word| word.contains(text));
+        let has_files = !self.file_patterns.is_empty();
+        let uses_file = has(&input_placeholder(FILE_INPUT));
+        // A script of the user's own may read the task's variables.
+        let has_script = !matches!(self.program, Program::Path(_))
+            || self.local_program().is_some()
+            || self.start != Start::Scratch;
+        let text = if words.iter().any(|word| word == ":::") && !has("parallel") && !has("remuda") {
+            "::: is an ordinary argument here; `remuda run COMMAND ::: ITEMS` runs a task for each item"
+        } else if has_files && uses_file && matches!(self.start, Start::InPlace(_)) {
+            "{file} is a stored copy, also with --in-place, and {path} is the file itself; `remuda run` copies nothing"
+        } else if has_files && !has_script && !has("{") && !has("REMUDA_") {
+            "the command lacks {file}, so no task gets its file as an argument; `remuda run` would append it"
+        } else {
+            return None;
+        };
+        Some(text.to_owned())
+    }
+
     /// Adds the notes that need no cluster.
     pub(super) fn add_notes(&self, draft: &CheckedDraft, notes: &mut Notes) -> Result<()> {
         let program =
@@ -55,11 +77,12 @@ impl Command {
         let code = program_text(&words).filter(|_| program.is_some());
         if let Some((language, code)) = code {
             let is_single = matches!(self.tasks, builder::Tasks::One);
-            notes.add(NoteKind::Program, about_code(language, code, is_single, draft));
+            notes.add(NoteKind::Program, about_code(language, code, is_single, draft)?);
         }
         if has_lines && code.is_none_or(|(language, _)| language == "sh") {
-            notes.add(NoteKind::Program, about_parallel(&words.join(" "), &draft.labels().header));
+            notes.add(NoteKind::Program, about_parallel(&words.join(" "), draft));
         }
+        notes.add(NoteKind::Program, self.about_habits(&words));
         if self.front_end != FrontEnd::Flags && !self.layouts.is_empty() {
             let text =
                 "only the command line fetches outputs for `get`: fetch them when the job is done";
@@ -144,18 +167,18 @@ fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
 }
 
 /// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
-fn about_parallel(command: &str, header: &[String]) -> Option<String> {
+fn about_parallel(command: &str, draft: &CheckedDraft) -> Option<String> {
     let mut words = command.split(|it: char| !it.is_alphanumeric());
     let is_known = words.any(|it| ["parallel", "xargs", "find", "fd", "jq"].contains(&it));
     let found =
         ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
     let found = found.collect::<Vec<_>>().join(" and ");
     (!found.is_empty() && !is_known).then(|| {
-        let own = match header.iter().take(FILE_COLUMNS.len()).eq(FILE_COLUMNS) {
+        let own = match has_file_columns(draft) {
             true => "the file is {file}, and its names are {name} and {stem}",
             false => "the line is {line}, and its number {index}",
         };
-        format!("Remuda does not replace {found}: {own}")
+        format!("unlike `remuda run`, submit does not replace {found}: {own}")
     })
 }
 
@@ -178,26 +201,44 @@ fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
     })
 }
 
-fn about_code(language: &str, code: &str, is_single: bool, draft: &CheckedDraft) -> Vec<String> {
+fn about_code(
+    language: &str,
+    code: &str,
+    is_single: bool,
+    draft: &CheckedDraft,
+) -> Result<Vec<String>> {
+    let code = &code.replace(
+        &input_placeholder(FILE_INPUT),
+        if has_file_columns(draft) { "{file}" } else { "" },
+    );
     let mut notes = Vec::new();
-    let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
-    if has_lines && code.contains("{line}") {
-        let safe = match language {
-            "sh" => "write \"$REMUDA_LINE\"",
-            "python" => "write os.environ[\"REMUDA_LINE\"]",
-            _ => "read the variable REMUDA_LINE",
-        };
-        notes.push(format!("{{line}} is read as program text here: {safe}"));
+    let mut places = vec![("{index}".to_owned(), None)];
+    if matches!(draft.draft().tasks, Tasks::EachLine(_)) {
+        places.push(("{line}".to_owned(), Some(0..usize::MAX)));
     }
-    let mut columns =
-        draft.options().columns.iter().flatten().map(|(_, name)| format!("{{{name}}}"));
-    if let Some(column) = columns.find(|it| code.contains(it)) {
-        let safe = if language == "sh" {
-            format!("write \"$1\" there, and `sh {column}` after the code")
-        } else {
-            "pass it as an argument after the code".into()
-        };
-        notes.push(format!("{column} is read as program text here: {safe}"));
+    let columns =
+        draft.options().columns.iter().flatten().map(|(at, name)| (*at as usize, name.as_str()));
+    // The path of a file ends with its name.
+    let columns = columns.chain(has_file_columns(draft).then_some((1, FILE_INPUT)));
+    places.extend(columns.map(|(at, name)| (format!("{{{name}}}"), Some(at..at + 1))));
+    // Code that is only a placeholder is meant so.
+    places.retain(|(place, _)| code.contains(place) && code != place);
+    for (place, fields) in places {
+        if language == "sh" && code.contains(&format!("${place}")) {
+            notes.push(format!("${place} is not the shell's variable here, because {place} is replaced: rename the variable, or use `remuda run`"));
+        } else if let Some(fields) = fields
+            && needs_quotes(draft, &fields)?
+        {
+            let safe = match (language, place.as_str()) {
+                ("sh", "{line}") => "write \"$REMUDA_LINE\"".to_owned(),
+                ("python", "{line}") => "write os.environ[\"REMUDA_LINE\"]".to_owned(),
+                ("sh", _) => format!(
+                    "write \"$1\" there, and `sh {place}` after the code; `remuda run` quotes by itself"
+                ),
+                _ => "pass it as an argument after the code".to_owned(),
+            };
+            notes.push(format!("{place} is read as program text here: {safe}"));
+        }
     }
     if is_single && code.contains("{index}") {
         notes.push(
@@ -205,7 +246,24 @@ fn about_code(language: &str, code: &str, is_single: bool, draft: &CheckedDraft)
                 .into(),
         );
     }
-    notes
+    Ok(notes)
+}
+
+fn has_file_columns(draft: &CheckedDraft) -> bool {
+    draft.labels().header.iter().take(FILE_COLUMNS.len()).eq(FILE_COLUMNS)
+}
+
+/// Returns true if one of these fields has a value that a shell would not take as it is. A long list is
+/// not read for that.
+fn needs_quotes(draft: &CheckedDraft, fields: &Range<usize>) -> Result<bool> {
+    if draft.task_count() > 1_000_000 {
+        return Ok(true);
+    }
+    let tasks = draft.tasks()?;
+    let rows = tasks.iter().filter_map(|(_, row)| row);
+    let mut values =
+        rows.flat_map(|row| row.split(|byte| *byte == 0).take(fields.end).skip(fields.start));
+    Ok(values.any(|value| node::text::quoted(&String::from_utf8_lossy(value)).as_bytes() != value))
 }
 
 /// Splits shell code into words, omitting the targets of `>`.

@@ -205,7 +205,7 @@ fn rust_submits_a_job_file_and_gets_notes_with_kinds() {
     jobs[1].wait_for_success().unwrap();
     assert_eq!(jobs[1].result(0).unwrap().unwrap().text(), "1\n2\n3\n");
 
-    let job = cluster.submit(Command::new("sh").args(["-c", "echo {line}"]).lines(["a"])).unwrap();
+    let job = cluster.submit(Command::new("sh").args(["-c", "echo {line}"]).lines(["a;"])).unwrap();
     let wanted =
         (NoteKind::Program, r#"{line} is read as program text here: write "$REMUDA_LINE""#);
     assert_eq!(Vec::from_iter(job.notes_with_kinds().iter()), [wanted]);
