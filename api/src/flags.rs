@@ -19,6 +19,7 @@ pub use self::array::Numbers;
 pub use self::common::{ClusterArgs, OutputArgs, local_path};
 pub(crate) use self::directives::has_directives;
 pub use self::layers::variables;
-pub use self::reading::script;
+pub use self::parameters::read as parameter;
 pub(crate) use self::reading::start_of;
+pub use self::reading::{list, script};
 pub use self::submit::Submit;

@@ -62,6 +62,8 @@ pub use self::diagnosis::{Diagnosis, Finding};
 pub use self::events::{Event, EventFilter, Events};
 pub use self::explanation::{Explanation, Reason, UnresponsiveNode};
 pub(crate) use self::failed_workers::FailedWorkers;
+#[doc(hidden)]
+pub use self::failures::error_in;
 pub use self::failures::{FailureGroup, FailureMessage};
 pub use self::files::{Entry, Name, OutputSize};
 pub use self::flow::FlowJob;
@@ -70,7 +72,8 @@ pub use self::histogram::{Distribution, Statistics};
 pub use self::jobs::{JobFilter, JobList, JobSearch, JobStatus, Retried, Submitted};
 pub use self::metrics::Metric;
 pub use self::nodes::Node;
-pub(crate) use self::outcomes::Outcomes;
+#[doc(hidden)]
+pub use self::outcomes::Outcomes;
 pub use self::plan::{Plan, PlannedInput};
 pub use self::pools::Pool;
 pub use self::report::{Report, Scan};

@@ -58,6 +58,8 @@ pub(crate) struct Flags {
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Run a command for each item, here or on a cluster
+    Run(Box<runner::Run>),
     /// Submit a job and print its UUID
     Submit(Box<Submit>),
     /// Wait for a job to finish; exit code 1 if it failed or was cancelled
@@ -186,6 +188,7 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct OneJob {
     /// Job: UUID or unique UUID prefix, name, or `last`
+    #[arg(default_value = "last")]
     pub(crate) job: String,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,

@@ -14,7 +14,8 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let first = std::env::args_os().nth(1);
-    match first.as_ref().and_then(|first| first.to_str()) {
+    let entry = first.as_ref().and_then(|first| first.to_str());
+    match entry {
         Some(worker::spawn::ENTRY) => return worker::spawn::helper_main(),
         Some(worker::spawn::FOREGROUND_ENTRY) => return worker::spawn::foreground_main(),
         Some(::mount::WATCHDOG) => return ::mount::watchdog_main(),
@@ -22,7 +23,12 @@ fn main() -> ExitCode {
         _ => {}
     }
     allocator::keep_block_buffers();
-    match commands::run(flags::parse()) {
+    let ended = match entry {
+        Some(launch::private::SERVERS_ENTRY) => launch::private::servers_main(),
+        Some(launch::private::WORKER_ENTRY) => launch::private::worker_main(),
+        _ => commands::run(flags::parse()),
+    };
+    match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }

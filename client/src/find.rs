@@ -18,6 +18,7 @@ use rustix::fs::FlockOperation;
 use serde::Deserialize;
 
 use crate::credentials::{config_folder, joined_clusters};
+use crate::private_folder;
 
 /// The name of [`ClusterAddresses`] in release 0.1.0.
 pub use self::ClusterAddresses as Found;
@@ -224,6 +225,7 @@ impl ClusterLookup {
                 named.push(last);
                 Err(FindError::Several(named))
             }
+            (None, _) if text == private_folder::NAME => find_local(&private_folder::of_cluster()),
             (None, _) => Err(FindError::Unknown(text.to_owned())),
         }
     }

@@ -78,6 +78,8 @@ mod outputs;
 pub mod owner;
 mod owner_usage;
 mod partial;
+#[doc(hidden)]
+pub mod private_folder;
 mod protection;
 mod referred;
 mod registers;

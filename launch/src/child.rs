@@ -89,7 +89,7 @@ pub(crate) fn last_lines(text: &str) -> String {
     joined.chars().skip(skipped).map(|it| if it.is_control() { ' ' } else { it }).collect()
 }
 
-fn read(file: &File) -> io::Result<String> {
+pub(crate) fn read(file: &File) -> io::Result<String> {
     let length = file.metadata()?.len();
     let mut bytes = vec![0; length.min(OUTPUT_BYTES) as usize];
     file.read_exact_at(&mut bytes, length.saturating_sub(OUTPUT_BYTES))?;

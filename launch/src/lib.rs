@@ -10,5 +10,6 @@ pub mod founding;
 pub mod hosts;
 pub mod identity;
 pub mod pool;
+pub mod private;
 pub mod serve;
 mod units;

@@ -66,8 +66,8 @@ class ProgramArguments(TypedDict, total=False):
 
     # Of the files that match such a pattern, keep only those that the task has made or changed
     only_changed: bool
-    # Replace {input:NAME} in arguments by the path of that input
-    # a job with files of rows, or with the options for single tasks, does that anyway
+    # Refuse an {input:NAME} in arguments that names no input
+    # one that does is always its path
     input_paths: bool
     # Let each task change its inputs
     # the changes are private and end with the task

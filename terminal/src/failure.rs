@@ -64,6 +64,10 @@ impl Failure {
         self.exit == Exit::Unreachable
     }
 
+    pub fn is_reader_gone(&self) -> bool {
+        self.exit == Exit::ReaderGone
+    }
+
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -91,6 +95,10 @@ impl Failure {
     /// Adds a hint on how to fix the problem.
     pub fn hint(self, hint: impl Into<String>) -> Failure {
         Failure { hint: Some(hint.into()), ..self }
+    }
+
+    pub fn followed_by(self, details: &str) -> Failure {
+        Failure { text: self.text + details, ..self }
     }
 
     /// Prefixes the message with the location of the error.

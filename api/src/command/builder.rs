@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use client::{LinesFrom, Notes, ReuseBy, TaskList};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
-use proto::ids::JobId;
+use proto::ids::{FileId, JobId};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -138,6 +138,11 @@ pub(crate) enum Start {
     CopyOf(PathBuf),
     /// A shared folder. The default is the current one.
     InPlace(Option<PathBuf>),
+    /// This folder inside a stored tree, in which every change is an output.
+    Mirror {
+        tree: FileId,
+        folder: PathBuf,
+    },
 }
 
 /// The way in which a job gets its UUID.
@@ -362,6 +367,13 @@ impl Command {
         self.table_in(text)
     }
 
+    /// Runs one task for each of these lines or rows, whatever bytes they have.
+    #[doc(hidden)]
+    pub fn list(&mut self, list: TaskList) -> &mut Command {
+        self.tasks = Tasks::List(Arc::new(list));
+        self
+    }
+
     /// Runs one task for each local file that matches a pattern, such as `photos/**/*.png`. The tasks are
     /// rows with `{name}`, `{stem}` and `{path}`, and each has its file as the input `file`, at `{file}`.
     pub fn each_file(&mut self, pattern: impl Into<String>) -> &mut Command {
@@ -455,6 +467,13 @@ impl Command {
     /// Works like [`Command::in_place`], with the absolute path of another folder.
     pub fn in_place_at(&mut self, folder: impl Into<PathBuf>) -> &mut Command {
         self.start = Start::InPlace(Some(folder.into()));
+        self
+    }
+
+    /// Starts each task in a folder of a stored tree, and keeps all that it changes in the tree.
+    #[doc(hidden)]
+    pub fn mirror(&mut self, tree: FileId, folder: impl Into<PathBuf>) -> &mut Command {
+        self.start = Start::Mirror { tree, folder: folder.into() };
         self
     }
 

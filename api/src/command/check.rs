@@ -184,26 +184,18 @@ impl Command {
             draft.inputs.iter().map(|it| &it.name).chain(options.results.iter().map(|it| &it.name));
         let known = Vec::from_iter(names.map(|it| input_placeholder(it)));
         let used = input_placeholders(self.arguments.iter().map(|it| it.as_encoded_bytes()));
-        let may_fill = options.fills_inputs
+        // In other jobs, such a text that names no input has always been plain text.
+        let is_strict = options.fills_inputs
             || reuses_tasks
             || self.makes_rows()
             || !self.after_each.is_empty()
             || !options.row_inputs.is_empty();
-        match used.iter().find(|it| known.contains(it) != may_fill) {
-            Some(unknown) if may_fill => {
-                return Err(
-                    Error::invalid(format!("{unknown} names no input of the job")).about("inputs")
-                );
-            }
-            Some(text) => {
-                notes.add(
-                    NoteKind::Program,
-                    [format!("{text} stays as it is: --input-paths replaces it")],
-                );
-            }
-            None => {}
+        if let Some(unknown) = used.iter().find(|it| is_strict && !known.contains(it)) {
+            return Err(
+                Error::invalid(format!("{unknown} names no input of the job")).about("inputs")
+            );
         }
-        options.fills_inputs |= may_fill && !used.is_empty();
+        options.fills_inputs |= used.iter().any(|it| known.contains(it));
         Ok(())
     }
 
@@ -341,7 +333,7 @@ impl Command {
         let has_slash = program.as_os_str().as_bytes().contains(&b'/');
         (has_slash && (program.is_relative() || self.uploads_program)).then(|| match &self.start {
             Start::CopyOf(folder) | Start::InPlace(Some(folder)) => folder.join(program),
-            Start::Scratch | Start::InPlace(None) => program.clone(),
+            Start::Scratch | Start::InPlace(None) | Start::Mirror { .. } => program.clone(),
         })
     }
 
@@ -494,6 +486,16 @@ impl Command {
                     from,
                     entry: String::new(),
                 });
+                description::Start::Workdir
+            }
+            Start::Mirror { tree, folder } => {
+                let from = InputFrom::File { file: *tree, path: Vec::new() };
+                draft.inputs.push(DraftInput {
+                    name: WORKDIR_INPUT.into(),
+                    from,
+                    entry: String::new(),
+                });
+                options.mirrored = Some(folder.as_os_str().as_bytes().to_vec());
                 description::Start::Workdir
             }
             Start::CopyOf(other) => {

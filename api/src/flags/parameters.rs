@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 const NUMBERS: i64 = 10_000_000;
 
 /// Parses `NAME=A,B,…`. A value may be a range of whole numbers such as `1..5` or `01..12`, and `\,` is a comma.
-pub(super) fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
+pub fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
     let wrong = |why: &str| {
         Error::invalid(format!("--param {text:?} {why}"))
             .with_hint("write NAME=VALUE,VALUE or NAME=FIRST..LAST")

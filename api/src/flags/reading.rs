@@ -38,7 +38,7 @@ pub fn script(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Reads a list that comes from standard input or a pipe. A file is read later.
-pub(super) fn list(flag: &str, path: &Path) -> Result<LinesFrom> {
+pub fn list(flag: &str, path: &Path) -> Result<LinesFrom> {
     if path == Path::new("-") {
         return standard_input(flag, LIST_BYTES).map(LinesFrom::Memory);
     }

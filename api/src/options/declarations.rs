@@ -114,8 +114,7 @@ declare! {
         outputs: Kind::Texts("GLOB") => job.outputs, output;
         /// Of the files that match such a pattern, keep only those that the task has made or changed
         only_changed: Kind::Switch => options.keeps_only_changed, only_changed(bool);
-        /// Replace {input:NAME} in arguments by the path of that input; a job with files of rows, or with
-        /// the options for single tasks, does that anyway
+        /// Refuse an {input:NAME} in arguments that names no input; one that does is always its path
         input_paths: Kind::Switch => options.fills_inputs, input_paths(bool);
         /// Let each task change its inputs; the changes are private and end with the task
         writable_inputs: Kind::Switch => job.writable_inputs, writable_inputs(bool);

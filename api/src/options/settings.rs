@@ -129,6 +129,13 @@ impl Limits {
         Limits::default()
     }
 
+    /// Returns the limits that are set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     /// Lets each task have its worker to itself.
     pub fn all_cpus(&mut self) -> &mut Limits {
         self.settings.give("cpus", json!(ALL_CPUS));

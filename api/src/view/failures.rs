@@ -177,7 +177,8 @@ const CLOSINGS: [&str; 7] = [
 ];
 
 /// Returns the last line of a standard error, or the error above it if that line says nothing.
-fn error_in(text: &str) -> String {
+#[must_use]
+pub fn error_in(text: &str) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
     let is_closing = |line: &&str| CLOSINGS.iter().any(|it| line.starts_with(it));
     let names_error = |line: &&str| {

@@ -14,7 +14,8 @@ use crate::error::Result;
 const PAGE: u64 = 1_000;
 
 /// The runs of equal outcome that cover a range of tasks, in order.
-pub(crate) struct Outcomes<'a> {
+#[doc(hidden)]
+pub struct Outcomes<'a> {
     client: &'a Client,
     job: JobId,
     runs: VecDeque<OutcomeRun>,
@@ -23,8 +24,9 @@ pub(crate) struct Outcomes<'a> {
     pub(crate) finished_count: u64,
 }
 
+#[doc(hidden)]
 impl Outcomes<'_> {
-    pub(crate) fn new(client: &Client, job: JobId, tasks: Range<u64>) -> Outcomes<'_> {
+    pub fn new(client: &Client, job: JobId, tasks: Range<u64>) -> Outcomes<'_> {
         Outcomes { client, job, runs: VecDeque::new(), unread: tasks, finished_count: 0 }
     }
 
@@ -51,7 +53,7 @@ impl Outcomes<'_> {
     }
 
     /// Returns the run that contains `task`. Tasks must be requested in increasing order.
-    pub(crate) fn of(&mut self, task: u64) -> Result<OutcomeRun> {
+    pub fn of(&mut self, task: u64) -> Result<OutcomeRun> {
         let run = self.find(|it| it.as_ref().map_or(true, |run| task < run.tasks.end));
         let run = run.ok_or(ClientError::NoTask { job: self.job, task: TaskIndex(task) })??;
         self.runs.push_front(run.clone());

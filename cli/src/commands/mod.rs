@@ -30,7 +30,6 @@ mod jobs;
 mod kv;
 mod lock;
 mod logs;
-mod lookout;
 mod masters;
 mod mount;
 mod names;

@@ -27,7 +27,7 @@ pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
         return list_tasks(&job_to_read(&cluster, &job)?, as_json);
     }
     job_of(&source).map(|job| job_to_read(&cluster, &job)).transpose()?;
-let entries = cluster.list(&source)?;
+    let entries = cluster.list(&source)?;
     if as_json { json::print(&entries) } else { output::print(&entries_table(entries)) }
 }
 

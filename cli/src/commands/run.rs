@@ -26,6 +26,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         let _ = node::descriptors::raise();
     }
     match flags.command {
+        Command::Run(flags) => runner::run(&flags),
         Command::Submit(flags) => submit::run(*flags),
         Command::Wait(flags) => jobs::wait(&flags),
         Command::Status(flags) => jobs::status(&flags),

@@ -1,11 +1,12 @@
 //! Waits for jobs to finish, with a progress bar and an eye on Ctrl-C.
 
-use super::lookout::Lookout;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
 use client::{Client, Interest, JobUpdate, Lineage};
 use node::clock::Clock;
 use node::stop::Stop;
+use remuda::view::FailureMessage;
+use terminal::lookout::Lookout;
 
 use proto::time::Duration;
 
@@ -24,6 +25,8 @@ const BAR_PAUSE: Duration = Duration::from_millis(50);
 
 /// The interval between checks of a job's dependencies.
 const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
+
+const EXAMPLES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits for each job in turn, with a progress bar on a terminal. Fails if one does not succeed or
 /// depends on a failed job.
@@ -47,7 +50,7 @@ pub(super) fn wait_for_outcome(
             continue;
         }
         while let Some(part) = awaited_part(&whole) {
-            if let Some(stuck) = await_end(client, job, part, &stop)? {
+            if let Some(stuck) = await_end(cluster, job, part, &stop)? {
                 outcome = outcome.and(Err(stuck));
                 continue 'jobs;
             }
@@ -65,10 +68,30 @@ pub(super) fn wait_for_outcome(
             output::notes(job.part_note()?);
         }
         if summary.state != proto::status::JobState::Done {
-            outcome = outcome.and_then(|()| Ok(job.wait_for_success().map(drop)?));
+            outcome = outcome.and_then(|()| {
+                job.wait_for_success()
+                    .map(drop)
+                    .map_err(|error| Failure::from(error).followed_by(&examples(job)))
+            });
         }
     }
     Ok(outcome)
+}
+
+/// Returns the row and the error of a task for each of the commonest failures.
+fn examples(job: &Job) -> String {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let job = job.clone();
+    // Storage may be away, and the failure is known without it.
+    _ = std::thread::Builder::new()
+        .spawn(move || _ = sender.send(job.failures().unwrap_or_default()));
+    let groups = receiver.recv_timeout(EXAMPLES_TIMEOUT.to_std()).unwrap_or_default();
+    let messages = groups.iter().filter_map(|group| group.messages.first()).take(3);
+    let example = |message: &FailureMessage| {
+        let parts = message.row.iter().chain([&message.text]).filter(|part| !part.is_empty());
+        Vec::from_iter(parts.map(|part| format!("{part:.200}"))).join(": ")
+    };
+    messages.map(example).filter(|text| !text.is_empty()).map(|text| format!("; {text}")).collect()
 }
 
 fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
@@ -78,11 +101,12 @@ fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
 
 /// Unlike [`Job::wait`], this outlasts an outage of the masters. Returns the reason if the job is stuck.
 fn await_end(
-    client: &Client,
+    cluster: &Cluster,
     handle: &Job,
     mut shown: JobSummary,
     stop: &Stop,
 ) -> Result<Option<Failure>, Failure> {
+    let client = cluster.client();
     let (job, clock) = (handle.id(), Clock::start());
     let mut progress = Progress::tasks(shown.task_count);
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
@@ -109,7 +133,9 @@ fn await_end(
                 Err(_) => {}
             }
         }
-        lookout.look(clock.now(), client, shown.job);
+        output::notes(
+            lookout.look(clock.now(), cluster, shown.job).into_iter().map(|finding| finding.text),
+        );
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;
             if !update.is_last && shown.done_count + shown.failed_count > count {

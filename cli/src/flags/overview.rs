@@ -13,7 +13,7 @@ use super::Flags;
 
 /// All visible commands, grouped by purpose.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Try it", &["dev", "bench"]),
+    ("Try it", &["run", "dev", "bench"]),
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
     (
         "Monitor jobs",
@@ -29,6 +29,12 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Set up a cluster", &["up", "down", "pool", "serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "token", "secret", "revoke"]),
     ("This program", &["completion", "man", "help"]),
+];
+
+/// The arguments that `-h` shows, for the commands whose whole help does not fit on a screen.
+const SHORT_HELP: [(&str, &[&str]); 2] = [
+    ("run", &["words", "jobs", "keep_order", "tag", "resume", "dry_run", "param", "cluster"]),
+    ("submit", &["command", "name", "wait", "each_file", "table", "workdir", "outputs", "cpus"]),
 ];
 
 /// Returns the command-line definition for parsing, completion and help.
@@ -55,14 +61,18 @@ pub(crate) fn parse() -> Flags {
     Flags::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 
-/// Improves clap's errors for a value that is not UTF-8, and for a program without a preceding `--`.
+/// Shortens `-h`, and improves clap's errors for a value that is not UTF-8, and for a program without a preceding `--`.
 fn explained(mut error: Error) -> Error {
+    if error.kind() == ErrorKind::DisplayHelp && std::env::args_os().any(|word| word == "-h") {
+        return with_short_help(command()).try_get_matches().err().unwrap_or(error);
+    }
     if error.kind() == ErrorKind::InvalidUtf8 {
         return not_utf8().unwrap_or(error);
     }
     let before = match std::env::args_os().nth(1).unwrap_or_default().to_str() {
         Some("submit") => Some("submit"),
         Some("lock") => Some("lock NAME"),
+        Some("run") => return with_advice(error),
         _ => None,
     };
     if let Some(before) = before
@@ -71,6 +81,36 @@ fn explained(mut error: Error) -> Error {
         && !word.starts_with('-')
     {
         let tip = format!("put -- before the program and its arguments: {before} -- {word}");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
+/// Clap's own short help would make the long one three times as long.
+fn with_short_help(command: Command) -> Command {
+    SHORT_HELP.into_iter().fold(command, |command, (name, shown)| {
+        let shorten = |argument: clap::Arg| {
+            let is_shown = shown.contains(&argument.get_id().as_str());
+            argument.hide(!is_shown).help_heading(None)
+        };
+        command.mut_subcommand(name, |whole| {
+            whole.mut_args(shorten).after_help("--help has all flags, and examples.")
+        })
+    })
+}
+
+/// Says what `remuda run` has in place of another tool's flag.
+fn with_advice(mut error: Error) -> Error {
+    if error.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
+    {
+        let advice = runner::advice(flag);
+        if advice.is_some() {
+            error.remove(ContextKind::SuggestedArg);
+        }
+        let tip = advice.unwrap_or(
+            "the flags of your program follow its name; `remuda run --help` lists those of Remuda",
+        );
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error

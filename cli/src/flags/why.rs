@@ -14,6 +14,7 @@ use terminal::quantity::number;
                 are listed.")]
 pub(crate) struct Explain {
     /// Job: UUID or unique UUID prefix, name, or `last`
+    #[arg(default_value = "last")]
     pub(crate) job: String,
     /// Index of one task, from 0 [default: the whole job]
     #[arg(value_parser = number(0..=TASKS_PER_JOB - 1, "default: the job as a whole"))]

@@ -118,7 +118,7 @@ impl Plan {
             }
         }
         let closed = before.map_or(flags.closed, |plan| plan.closed);
-        let (inherit_env, is_head) = (flags.inherit_env, flags.head.is_some());
+        let (inherit_env, is_head) = (flags.inherit_env, flags.head.is_some() || flags.is_private);
         Ok((Plan { slots, inputs, machines, closed, inherit_env, is_head, processes }, listeners))
     }
 

@@ -46,7 +46,7 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILED_STARTS: u64 = 3;
 
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(20);
 
 const GITIGNORE: &str = ".gitignore";
 
@@ -67,7 +67,8 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
     }
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     // Commands must not pick a cluster that a program has started for itself.
-    let listed = flags.parent.is_none().then_some(made.cluster);
+    let is_for_program = flags.parent.is_some() || flags.is_private;
+    let listed = (!is_for_program).then_some(made.cluster);
     let entry = listed.map(|it| Entry::add(&registry::folder(), it, &made.folder)).transpose()?;
     let common = listed.and_then(|it| registry::add_common(it, &made.folder));
     // Of two copies that start together, at least one now finds the other.
@@ -78,10 +79,10 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
     let programs = programs(&made)?;
     let report = report(&made, &programs, restart);
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
-    let reported = match (flags.detached, flags.parent) {
+    let reported = match (flags.detached, is_for_program) {
         (true, _) => ReadyNotice::DetachingParent,
-        (false, Some(_)) => ReadyNotice::Program,
-        (false, None) => ReadyNotice::Person,
+        (false, true) => ReadyNotice::Program,
+        (false, false) => ReadyNotice::Person,
     };
     std::thread::spawn(move || {
         if let Err(failure) = announce(&waiting, reported, restart, &asked) {

@@ -72,6 +72,9 @@ pub struct DevStart {
     /// End when this process ends, which must be the one that started this one
     #[arg(long, value_name = "PID", hide = true)]
     pub parent: Option<u32>,
+    /// True for the servers of `remuda run`, which run no tasks of users.
+    #[arg(skip)]
+    pub is_private: bool,
 }
 
 /// Where a local cluster lives.

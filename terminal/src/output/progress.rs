@@ -1,8 +1,11 @@
 //! Draws progress bars for long operations, only on a terminal.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+use node::clock::Clock;
+use proto::time::{Duration, Instant};
 use remuda::Transferred;
 
 /// The redraw rate. This is a rough choice that looks smooth.
@@ -34,6 +37,11 @@ impl Progress {
     /// Creates a line for a walk over blocks, whose total is known only at its end.
     pub fn walk() -> Progress {
         Progress::new(ProgressBar::no_length(), WALK)
+    }
+
+    /// Creates a line for an upload of files.
+    pub fn files() -> Progress {
+        Progress::new(ProgressBar::no_length(), FILES)
     }
 
     pub fn show_walk(&self, block_count: u64, byte_count: u64) {
@@ -132,6 +140,54 @@ impl remuda::remote::Watcher for RemoteBar {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
+    }
+}
+
+/// The bar of a run, between whose updates tasks print.
+#[derive(Debug)]
+pub struct RunBar {
+    clock: Clock,
+    shown: Option<Progress>,
+    hidden_until: Instant,
+    pub task_count: u64,
+}
+
+impl RunBar {
+    /// The bar stays away so long after each output, or it would flicker.
+    const QUIET: Duration = Duration::from_millis(300);
+
+    pub fn new(clock: Clock) -> RunBar {
+        RunBar { clock, shown: None, hidden_until: clock.now() + RunBar::QUIET, task_count: 0 }
+    }
+
+    pub fn hide(&mut self) {
+        self.shown = None;
+        self.hidden_until = self.clock.now() + RunBar::QUIET;
+    }
+
+    pub fn show(&mut self, ended: u64, failed: u64) {
+        // A bar would overwrite the unfinished line of a task.
+        if self.task_count <= ended
+            || self.clock.now() < self.hidden_until
+            || super::notes::IS_LINE_OPEN.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        let progress = self.shown.get_or_insert_with(|| {
+            Progress::new(
+                ProgressBar::new(self.task_count).with_position(ended),
+                &TASKS.replace(" ({rate})", ""),
+            )
+        });
+        if progress.is_visible() {
+            progress.bar.set_length(self.task_count);
+            progress.bar.set_message(if failed > 0 {
+                format!(", {failed} failed")
+            } else {
+                String::new()
+            });
+            progress.bar.set_position(ended);
+        }
     }
 }
 

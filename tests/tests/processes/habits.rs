@@ -17,6 +17,11 @@ fn placeholders_are_filled_in_outputs_and_noted_elsewhere() {
         ("--table sheet --env D={dose} -- true", "{dose} is not replaced in the variable D"),
         ("--input {index}=sheet -- true", "not replaced in the name of the input"),
         ("--each-line sheet -- flac {} -o {.}.flac", "does not replace {} and {.}"),
+        ("--each-file sheet -- sh -c 'echo ${file}'", "${file} is not the shell's variable"),
+        ("--each-file 'out/1/*.bam' -- sh -c 'cat {file}'", "{file} is read as program text"),
+        ("--each-file sheet --in-place -- gzip {file}", "{path} is the file itself"),
+        ("--each-file sheet -- md5sum", "lacks {file}"),
+        ("-- echo ::: a", "`remuda run COMMAND ::: ITEMS`"),
         ("--array 008-010 -- true", "drops the zeros of 008"),
         ("--mem 4000 -- true", "written as 4000M"),
     ] {
@@ -71,4 +76,16 @@ fn reuse_in_place_compares_the_program() {
     };
     ["old", "new", "new"].into_iter().for_each(run);
     cluster.prints("cat ran", "old\nnew\n");
+}
+
+#[test]
+fn harmless_values_in_code_get_no_note() {
+    Cluster::small().prints("submit --param n=1..2 -- sh -c 'echo {n}' 2>&1; echo 'echo a' | submit --each-line - -- sh -c {line} 2>&1", "");
+}
+
+#[test]
+fn a_wait_names_the_failed_row_with_its_error_and_the_reason_of_a_stuck_job() {
+    let cluster = Cluster::small();
+    cluster.says("submit --param n=1,0 -- expr 1 / {n}", 1, "n=0: expr: division by zero");
+    cluster.prints("remuda submit --resource fpga=1 -- true >&2; remuda wait 2>said & until grep -q fpga said; do sleep 0.1; done; kill $!", "");
 }

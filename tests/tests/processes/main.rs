@@ -84,6 +84,7 @@ mod registers;
 mod released;
 mod replicas;
 mod resources;
+mod run;
 mod rust_api;
 mod samples;
 mod second_runs;

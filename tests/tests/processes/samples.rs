@@ -32,7 +32,7 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
         "run --param f=x.fq --input r=a/{f} -- sh -c 'test ! -L $0 && cat $0' {input:r}",
         "1\n",
     );
-    cluster.prints("run --input-paths --input reads=a/x.fq -- cat {input:reads}", "1\n");
+    cluster.prints("run --input reads=a/x.fq -- cat {input:reads}", "1\n");
 }
 
 #[test]

@@ -46,6 +46,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("bench", &["proto", "node", "client", "remuda", "worker", "terminal", "launch"]),
+    ("runner", &["proto", "node", "client", "remuda", "terminal", "launch"]),
     ("cli", EVERY_CRATE),
     ("cluster-tests", EVERY_CRATE),
 ];
@@ -66,6 +67,7 @@ const EVERY_CRATE: &[&str] = &[
     "worker",
     "terminal",
     "launch",
+    "runner",
     "bench",
 ];
 
@@ -76,7 +78,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("zmq", &["node", "cluster-tests"]),
     ("zmq-sys", &["node"]),
     ("fuser", &["mount"]),
-    ("clap", &["remuda", "terminal", "launch", "bench", "cli", "cluster-tests"]),
+    ("clap", &["remuda", "terminal", "launch", "runner", "bench", "cli", "cluster-tests"]),
     ("pyo3", &["python"]),
     ("tokio", &["remuda", "gateway", "transfer", "cluster-tests"]),
     ("object_store", &["transfer"]),

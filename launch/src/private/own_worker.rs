@@ -1,0 +1,128 @@
+//! The worker of one run. As the run's child it has that shell's environment and limits, and ends with it.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use client::{Client, private_folder};
+use node::stop::Stop;
+use rustix::process::{Pid, Signal, kill_process};
+use terminal::failure::{Context, Failure};
+use worker::FolderLifetime;
+
+use super::servers::Servers;
+use crate::{child, serve};
+
+/// The first argument that makes this program such a worker. Its configuration is its standard input.
+pub const WORKER_ENTRY: &str = "--private-worker";
+
+/// Dropping this value stops the worker.
+#[derive(Debug)]
+pub struct OwnWorker {
+    process: Child,
+    stderr: File,
+    /// Its name, until the masters list that.
+    awaited_name: Option<String>,
+}
+
+impl OwnWorker {
+    /// Starts a worker that has `name` also as a label. The calling thread must outlive it.
+    pub fn start(
+        servers: &Servers,
+        name: &str,
+        slot_count: u32,
+        cpu_milli: u32,
+        variables: Vec<(String, OsString)>,
+    ) -> Result<OwnWorker, Failure> {
+        let socket = |ending: &str| {
+            let master = PathBuf::from(&servers.addresses[0]);
+            master.with_file_name(format!("{name}{ending}")).display().to_string()
+        };
+        let data = servers.folder.join(name).display().to_string();
+        let listen = socket("");
+        let telemetry = socket(".pub");
+        let masters = servers.addresses.clone();
+        let user = rustix::process::geteuid().as_raw().to_string();
+        let labels = toml::Table::from_iter([(name.to_owned(), true.into())]);
+        let config = toml::toml! {
+            [node]
+            name = name
+            data = data
+            listen = listen
+            telemetry = telemetry
+            masters = masters
+
+            [worker]
+            slots = slot_count
+            cpu_milli = cpu_milli
+            user = user
+            inputs = "materialise"
+            resources = labels
+        };
+        let spawn = || -> std::io::Result<OwnWorker> {
+            let stderr = child::input(b"")?;
+            let mut command = Command::new(std::env::current_exe()?);
+            command.arg(WORKER_ENTRY).arg(std::process::id().to_string());
+            command.envs(variables).env(private_folder::VARIABLE, private_folder::of_runs());
+            // On a cluster, the files in that folder come to this one.
+            command.env("REMUDA_OUTPUTS", std::env::current_dir()?);
+            command
+                .stdin(child::input(config.to_string().as_bytes())?)
+                .stdout(Stdio::null())
+                .stderr(stderr.try_clone()?);
+            // Ctrl-C must reach only the run, which then stops the worker.
+            Ok(OwnWorker {
+                process: command.process_group(0).spawn()?,
+                stderr,
+                awaited_name: Some(name.to_owned()),
+            })
+        };
+        spawn().context(|| "start a worker".into())
+    }
+
+    /// Returns true once the masters have listed the worker. Fails if it has ended.
+    pub fn has_joined(&mut self, client: &Client) -> Result<bool, Failure> {
+        if let Ok(Some(status)) = self.process.try_wait() {
+            let said = child::last_lines(&child::read(&self.stderr).unwrap_or_default());
+            return Err(Failure::failed(
+                format!("the worker of this run has ended ({status}) {said}").trim_end(),
+            ));
+        }
+        self.awaited_name.take_if(|name| {
+            client
+                .roster()
+                .is_ok_and(|roster| roster.nodes.iter().any(|node| roster.name(node.node) == *name))
+        });
+        Ok(self.awaited_name.is_none())
+    }
+
+    /// Stops the running tasks, and waits until the worker has reported the finished ones.
+    pub fn stop(&mut self) {
+        if let Ok(None) = self.process.try_wait() {
+            _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
+            _ = self.process.wait();
+        }
+    }
+}
+
+impl Drop for OwnWorker {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Runs the worker until its run stops it or ends.
+pub fn worker_main() -> Result<(), Failure> {
+    serve::end_with(std::env::args().nth(2).and_then(|pid| pid.parse().ok()).unwrap_or(0))?;
+    let mut config: worker::config::Config =
+        serve::load_file(Path::new("/proc/self/fd/0"))?.settings;
+    config.worker.is_attached = true;
+    // A low limit is enough for a few slots.
+    _ = node::descriptors::raise();
+    let data = config.node.data.clone();
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    worker::run_as(config, FolderLifetime::Once, &stop).context(|| "run a worker".into())?;
+    worker::remove_data(&data).context(|| format!("remove {}", data.display()))
+}

@@ -1,0 +1,350 @@
+//! The loop of a run: submits tasks as slots need them, and takes their results as they end.
+//!
+//! `intake.rs` holds the tasks that have no job yet. `results.rs` prints and fetches, `live.rs` serves
+//! `--line-buffer`, and `adoption.rs` takes over the jobs of a run that has died.
+
+mod adoption;
+mod intake;
+mod live;
+mod results;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use client::Results;
+use node::clock::Clock;
+use node::stop::Stop;
+use proto::ids::{FileId, JobId};
+use proto::segment::Output;
+use proto::time::{Duration, Instant};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+use terminal::lookout::{Lookout, Subject};
+use terminal::output::{self, progress::RunBar};
+
+use self::intake::{BATCH_TASKS, Intake};
+use crate::flags::Run;
+use crate::journal::{Journal, Journals, Key};
+use crate::printer::{Live, Printer};
+use crate::site::{Kind, Site};
+use crate::tally::{Tally, shown};
+use crate::tasks::{Task, Tasks};
+
+/// The longest delay in noticing a new item, or Ctrl-C.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// The most tasks that `-k` holds behind a slow one.
+const HELD_TASKS: usize = 100_000;
+
+/// The finished jobs that a run leaves. Thousands would push those of other users out of the cluster.
+const KEPT_JOBS: usize = 100;
+
+const CANCEL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+pub(crate) struct EventLoop<'a> {
+    flags: &'a Run,
+    site: Site<'a>,
+    journal: Journal,
+    clock: Clock,
+    stop: Stop,
+    results: Results,
+    jobs: BTreeMap<JobId, OpenJob>,
+    closed_jobs: VecDeque<JobId>,
+    /// The tasks that are not printed yet, by their positions in the run.
+    entries: BTreeMap<u64, Entry>,
+    next_position: u64,
+    /// The entries that have not ended.
+    unfinished_count: usize,
+    /// The bytes of the streams in all entries.
+    held_bytes: u64,
+    is_cancelled: bool,
+    live_due: Instant,
+    lookout: Lookout,
+    printer: Printer,
+    progress: RunBar,
+    tally: Tally,
+}
+
+#[derive(Clone, Copy, Default)]
+struct OpenJob {
+    first_position: u64,
+    entry_count: usize,
+    tree: Option<FileId>,
+    /// True if an earlier run has submitted it. What it has not done runs again.
+    is_adopted: bool,
+    has_failures: bool,
+    has_unwritten_files: bool,
+}
+
+struct Entry {
+    job: JobId,
+    task: u64,
+    label: Vec<u8>,
+    /// The keys that are yet to be recorded as done.
+    keys: Vec<Key>,
+    live: Option<Box<Live>>,
+    state: State,
+}
+
+enum State {
+    Unfinished,
+    Ended(Vec<Output>),
+    /// Its streams are read again when its turn has come.
+    Stored,
+}
+
+impl<'a> EventLoop<'a> {
+    pub(crate) fn new(
+        flags: &'a Run,
+        site: Site<'a>,
+        journal: Journal,
+    ) -> Result<EventLoop<'a>, Failure> {
+        let clock = Clock::start();
+        Ok(EventLoop {
+            flags,
+            site,
+            journal,
+            clock,
+            stop: Stop::on_signals().context(|| "watch for signals".into())?,
+            results: Results::default(),
+            jobs: BTreeMap::new(),
+            closed_jobs: VecDeque::new(),
+            entries: BTreeMap::new(),
+            next_position: 0,
+            unfinished_count: 0,
+            held_bytes: 0,
+            is_cancelled: false,
+            live_due: clock.now(),
+            lookout: Lookout::new(clock.now()),
+            printer: Printer::new(flags.tag),
+            progress: RunBar::new(clock),
+            tally: Tally::default(),
+        })
+    }
+
+    pub(crate) fn run(
+        mut self,
+        tasks: Tasks,
+        has_pipe: bool,
+        journals: &Journals,
+    ) -> Result<(), Failure> {
+        let mut ended = self.run_all(tasks, has_pipe, journals);
+        let is_reader_gone = ended.as_ref().is_err_and(Failure::is_reader_gone);
+        self.progress.hide();
+        if is_reader_gone || self.site.is_local() {
+            ended = ended.and(self.cancel());
+        } else if !self.jobs.is_empty() && !self.is_cancelled {
+            output::note(
+                "the submitted tasks go on in the cluster; --resume fetches their results",
+            );
+        }
+        ended = ended.and(self.journal.end());
+        drop(self.site);
+        if is_reader_gone {
+            // Unlike a listing, a run that ends so has left work undone.
+            node::stop::die_of(rustix::process::Signal::PIPE.as_raw());
+        }
+        let mut failures = self.tally.conclude(self.flags.halt);
+        failures.extend(ended.err());
+        if self.stop.is_requested() {
+            output::note(&format!(
+                "stopped after {} done tasks; --resume runs the others",
+                self.tally.done_count
+            ));
+            failures.push(Failure::interrupted(&self.stop));
+        }
+        Failure::last_of(failures)
+    }
+
+    fn run_all(
+        &mut self,
+        mut tasks: Tasks,
+        has_pipe: bool,
+        journals: &Journals,
+    ) -> Result<(), Failure> {
+        let cluster = self.site.cluster.clone();
+        let mut workers =
+            self.flags.line_buffer.then(|| cluster.client().workers()).transpose().or_fail()?;
+        if self.flags.resume {
+            self.adopt(journals)?;
+            while !self.jobs.is_empty() {
+                self.attend(workers.as_mut())?;
+            }
+            // The user decides about these files first. Another attempt would write over them.
+            if self.tally.unwritten.count > 0 {
+                return Ok(());
+            }
+            tasks.history = journals.read()?;
+        }
+        let mut intake = Intake::start(tasks, has_pipe);
+        while !intake.is_exhausted() && !self.is_stopping() {
+            intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
+            let batch = intake.take(self.room(&intake));
+            self.submit(batch)?;
+            self.progress.task_count = self.tally.task_count + intake.len() as u64;
+            if intake.is_exhausted() && intake.failure.is_none() {
+                self.journal.end_items()?;
+            }
+            self.attend(workers.as_mut())?;
+        }
+        while !self.jobs.is_empty() {
+            self.attend(workers.as_mut())?;
+        }
+        intake.failure.map_or(Ok(()), Err)
+    }
+
+    /// Returns true if no further task may start. Somebody else may have cancelled a job.
+    fn is_stopping(&self) -> bool {
+        self.stop.is_requested()
+            || self.tally.cancelled_count > 0
+            || self.flags.halt.is_some_and(|halt| self.tally.has_reached(halt))
+    }
+
+    /// Returns the most tasks of the next job.
+    fn room(&self, intake: &Intake) -> usize {
+        let slot_count = self.site.slot_count;
+        if self.entries.len() - self.unfinished_count > HELD_TASKS {
+            return 0;
+        }
+        // A task that waits at a worker would start before the news of a failure is here.
+        if self.flags.halt.is_some() {
+            return slot_count.saturating_sub(self.unfinished_count);
+        }
+        let backlog = match slot_count {
+            // Jobs take turns, and one slot must keep the order of the items.
+            1 => 0,
+            _ if intake.len() >= BATCH_TASKS => 2 * slot_count + BATCH_TASKS / 10,
+            _ => 2 * slot_count,
+        };
+        if self.unfinished_count <= backlog { usize::MAX } else { 0 }
+    }
+
+    fn submit(&mut self, mut tasks: Vec<Task>) -> Result<(), Failure> {
+        self.tally.task_count += tasks.len() as u64;
+        for task in tasks.extract_if(.., |task| task.refusal.is_some()) {
+            self.tally.failures.add(format!(
+                "{}: {}",
+                shown(&task.label),
+                task.refusal.unwrap_or_default()
+            ));
+        }
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let job = client::new_job_id().or_fail()?;
+        self.journal.add_job(job, tasks.iter().map(|task| &*task.keys))?;
+        self.progress.hide();
+        let tree = self.site.submit(job, &tasks)?;
+        self.follow(job, OpenJob { tree, ..OpenJob::default() }, (0..).zip(tasks).collect());
+        Ok(())
+    }
+
+    /// Begins to wait for some tasks of a job.
+    fn follow(&mut self, job: JobId, open: OpenJob, tasks: Vec<(u64, Task)>) {
+        let first_position = self.next_position;
+        self.results.add(
+            job,
+            &node::logic::ranges::joined(tasks.iter().map(|(task, _)| *task..task + 1)),
+            false,
+        );
+        self.jobs.insert(job, OpenJob { first_position, entry_count: tasks.len(), ..open });
+        self.unfinished_count += tasks.len();
+        for (task, Task { label, keys, .. }) in tasks {
+            self.entries.insert(
+                first_position + task,
+                Entry { job, task, label, keys, live: None, state: State::Unfinished },
+            );
+            self.next_position = first_position + task + 1;
+        }
+    }
+
+    /// Waits a moment for results, and does all that is due.
+    fn attend(&mut self, workers: Option<&mut client::Workers<'_>>) -> Result<(), Failure> {
+        let halts_now = self
+            .flags
+            .halt
+            .is_some_and(|halt| halt.stops_running_tasks && self.tally.has_reached(halt));
+        if self.stop.is_requested() || halts_now {
+            self.cancel()?;
+        }
+        let pause = if self.jobs.is_empty() { Duration::ZERO } else { PAUSE };
+        match self
+            .results
+            .next(self.site.cluster.client(), pause)
+            .map_err(|(_, error)| error)
+            .or_fail()?
+        {
+            Some(arrival) => self.take_results(arrival)?,
+            None if self.is_cancelled => {}
+            None => self.check_health()?,
+        }
+        if let Some(workers) = workers.filter(|_| !self.is_cancelled) {
+            self.print_live(workers)?;
+        }
+        self.progress
+            .show(self.tally.done_count + self.tally.failures.count, self.tally.failures.count);
+        self.journal.flush(self.clock.now())
+    }
+
+    fn check_health(&mut self) -> Result<(), Failure> {
+        self.printer.check_reader()?;
+        let Some(oldest) = self.entries.values().next() else { return Ok(()) };
+        if let Kind::Local { worker, .. } = &mut self.site.kind
+            && !worker.has_joined(self.site.cluster.client())?
+        {
+            self.lookout = Lookout::new(self.clock.now());
+        }
+        for finding in self.lookout.look(self.clock.now(), &self.site.cluster, oldest.job) {
+            // No other worker will come.
+            if finding.subject == Subject::Stuck && self.site.is_local() && self.site.has_demands()
+            {
+                return Err(Failure::usage("this machine lacks what a task needs").hint(
+                    "ask for less with --mem and --resource, or name a cluster with --cluster",
+                ));
+            }
+            self.progress.hide();
+            output::note(&finding.text);
+        }
+        Ok(())
+    }
+
+    fn cancel(&mut self) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.is_cancelled, true) {
+            return Ok(());
+        }
+        // The masters would refuse the results that it still has after a cancellation.
+        if let Kind::Local { worker, .. } = &mut self.site.kind {
+            worker.stop();
+        }
+        let cluster = self.site.cluster.with_timeout(CANCEL_TIMEOUT);
+        for job in self.jobs.keys().map(|job| cluster.job_with_id(job.to_uuid())) {
+            if let Err(error) = job.cancel()
+                && !job.status()?.state.is_final()
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets a printed task, and with the last one its job.
+    fn release(&mut self, job: JobId) -> Result<(), Failure> {
+        let open = self.jobs.get_mut(&job).expect("each entry has its job");
+        open.entry_count -= 1;
+        if open.entry_count > 0 {
+            return Ok(());
+        }
+        if !open.has_unwritten_files {
+            self.journal.close_job(job)?;
+            self.closed_jobs.extend((!open.has_failures).then_some(job));
+        }
+        self.jobs.remove(&job);
+        if self.closed_jobs.len() > KEPT_JOBS
+            && self.tally.unwritten.count + self.tally.hidden.count == 0
+            && let Some(oldest) = self.closed_jobs.pop_front()
+        {
+            // Otherwise it expires by itself.
+            _ = self.site.cluster.job_with_id(oldest.to_uuid()).forget();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! Takes the results of ended tasks: fetches their files, prints their streams, and records them as done.
+
+use client::logic::answers::OutcomeRun;
+use client::{Arrival, Client, output_length};
+use proto::description::DELETION_NOTICE;
+use proto::ids::{JobId, TaskIndex};
+use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
+use proto::status::{OutputKind, TaskState};
+use remuda::view::{Cause, Outcomes, error_in, failure_text, plain_text};
+use terminal::connect::OrFail;
+use terminal::failure::Failure;
+
+use super::{EventLoop, State};
+use crate::download::{Obstacle, Origin};
+use crate::printer::STREAMS;
+use crate::site::Kind;
+use crate::tally::shown;
+
+/// The most bytes of streams that `-k` holds in memory.
+const HELD_BYTES: u64 = 16 << 20;
+
+impl EventLoop<'_> {
+    pub(super) fn take_results(&mut self, arrival: Arrival) -> Result<(), Failure> {
+        let cluster = self.site.cluster.clone();
+        let mut outcomes = Outcomes::new(cluster.client(), arrival.job, arrival.tasks.clone());
+        let mut written = arrival.outputs.into_iter().peekable();
+        let first_position = self.jobs[&arrival.job].first_position;
+        for task in arrival.tasks {
+            let mut outputs = written
+                .next_if(|next| next.task_index == task)
+                .map(|next| next.outputs)
+                .unwrap_or_default();
+            cluster.client().expand(&mut outputs).or_fail()?;
+            let position = first_position + task;
+            let outcome = outcomes.of(task)?;
+            let is_done = self.judge(position, &outcome, &mut outputs)?;
+            outputs.retain(|output| STREAMS.contains(&output.kind));
+            self.hold(position, outputs, is_done)?;
+            if !self.flags.keep_order {
+                self.print(position)?;
+            }
+            while let Some((&first, entry)) = self.entries.first_key_value()
+                && !matches!(entry.state, State::Unfinished)
+            {
+                self.print(first)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a task, and fetches its files. Returns true if `--resume` has nothing to do for it.
+    fn judge(
+        &mut self,
+        position: u64,
+        outcome: &OutcomeRun,
+        outputs: &mut Vec<Output>,
+    ) -> Result<bool, Failure> {
+        let entry = self.entries.get_mut(&position).expect("each task arrives once");
+        let open = self.jobs.get_mut(&entry.job).expect("each entry has its job");
+        if outcome.earlier_attempts > 0
+            && let Some(live) = &entry.live
+        {
+            // The printed lines may be those of an attempt that does not count.
+            let attempt =
+                attempt_of(self.site.cluster.client(), entry.job, entry.task).or_fail()?;
+            if attempt != Some(live.attempt) {
+                entry.live = None;
+            }
+        }
+        let deleted = outputs.iter_mut().filter(|_| open.tree.is_some()).find_map(take_deletions);
+        match outcome.state {
+            TaskState::Done => {
+                self.tally.task_count += u64::from(open.is_adopted);
+                self.tally.done_count += 1;
+                deleted.into_iter().for_each(|names| self.tally.deletions.add(names));
+                let origin =
+                    open.tree.map(|tree| Origin { job: entry.job, task: entry.task, tree });
+                return origin.map_or(Ok(true), |origin| self.fetch(outputs, origin));
+            }
+            _ if open.is_adopted => outputs.clear(),
+            TaskState::Failed => {
+                open.has_failures = true;
+                let place = if self.site.is_local() {
+                    String::new()
+                } else {
+                    format!(" (job:{}/{})", entry.job, entry.task)
+                };
+                let how = failure_text(outcome.exit_code, Cause::of(outcome.cause));
+                let line = last_error(self.site.cluster.client(), outputs)?;
+                self.tally.failures.add(format!("{}{place}: {how}{line}", shown(&entry.label)));
+            }
+            _ => self.tally.cancelled_count += u64::from(!self.is_cancelled),
+        }
+        Ok(false)
+    }
+
+    /// Returns false if a file cannot be written.
+    fn fetch(&mut self, outputs: &[Output], origin: Origin) -> Result<bool, Failure> {
+        let Kind::Mirrored { download, .. } = &mut self.site.kind else { return Ok(false) };
+        let mut has_all = true;
+        for output in outputs {
+            match download.write(output, origin) {
+                Ok(()) => {}
+                Err(Obstacle::Hidden) => self.tally.hidden.add(origin.address_of(output)),
+                Err(Obstacle::Cluster(error)) => return Err(error).or_fail(),
+                Err(Obstacle::Refused(why)) => {
+                    has_all = false;
+                    self.tally.unwritten.add(format!("{}: {why}", origin.address_of(output)));
+                }
+            }
+        }
+        self.jobs.entry(origin.job).and_modify(|open| open.has_unwritten_files |= !has_all);
+        Ok(has_all)
+    }
+
+    fn hold(&mut self, position: u64, streams: Vec<Output>, is_done: bool) -> Result<(), Failure> {
+        let entry = self.entries.get_mut(&position).expect("each task arrives once");
+        self.unfinished_count -= 1;
+        if !is_done {
+            entry.keys.clear();
+        }
+        // Standard output may be the result, so such a task is done only when that is printed.
+        if streams.iter().all(|stream| stream.kind != OutputKind::Stdout) {
+            self.journal.add_done(&std::mem::take(&mut entry.keys))?;
+        }
+        entry.state = if self.held_bytes > HELD_BYTES && !streams.is_empty() {
+            State::Stored
+        } else {
+            self.held_bytes += packed_bytes(&streams);
+            State::Ended(streams)
+        };
+        Ok(())
+    }
+
+    fn print(&mut self, position: u64) -> Result<(), Failure> {
+        let client = self.site.cluster.client();
+        let entry = self.entries.remove(&position).expect("each task is printed once");
+        let streams = match entry.state {
+            State::Ended(streams) => {
+                self.held_bytes -= packed_bytes(&streams);
+                streams
+            }
+            State::Stored | State::Unfinished => {
+                client.task_outputs(entry.job, TaskIndex(entry.task)).or_fail()?
+            }
+        };
+        let live = entry.live.unwrap_or_default();
+        for (kind, read) in STREAMS.into_iter().zip(live.streams) {
+            if let Some(stream) = streams.iter().find(|stream| stream.kind == kind) {
+                self.progress.hide();
+                self.printer.print_stored(client, stream, read.printed_bytes, &entry.label)?;
+            }
+        }
+        self.journal.add_done(&entry.keys)?;
+        self.release(entry.job)
+    }
+}
+
+fn packed_bytes(streams: &[Output]) -> u64 {
+    streams
+        .iter()
+        .filter(|stream| matches!(stream.content, OutputContent::Packed(_)))
+        .map(output_length)
+        .sum()
+}
+
+/// Returns the attempt whose outcome a task has.
+fn attempt_of(client: &Client, job: JobId, task: u64) -> Result<Option<u64>, client::ClientError> {
+    let Some(section) = client.sections(job, task..task + 1).next_section()? else {
+        return Ok(None);
+    };
+    Ok(section
+        .entries()?
+        .into_iter()
+        .find(|entry| { entry.task_index } == task)
+        .map(|entry| entry.attempt))
+}
+
+/// Removes the worker's notice of deleted files from a short standard error, and returns their names.
+fn take_deletions(output: &mut Output) -> Option<String> {
+    let (OutputKind::Stderr, OutputContent::Packed(text)) = (output.kind, &mut output.content)
+    else {
+        return None;
+    };
+    let line = text.split_inclusive(|byte| *byte == b'\n').next_back()?;
+    let names = shown(
+        line.strip_prefix(NOTICE_PREFIX.as_bytes())?
+            .strip_prefix(DELETION_NOTICE.as_bytes())?
+            .trim_ascii_end(),
+    );
+    text.truncate(text.len() - line.len());
+    Some(names)
+}
+
+/// Returns a colon and the last line of a task's standard error, if it has one.
+fn last_error(client: &Client, outputs: &[Output]) -> Result<String, Failure> {
+    let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
+        return Ok(String::new());
+    };
+    let end =
+        client.read_output_piece(stderr, output_length(stderr).saturating_sub(4_096)).or_fail()?;
+    let line = error_in(&plain_text(&end));
+    Ok(if line.is_empty() { line } else { format!(": {line:.300}") })
+}

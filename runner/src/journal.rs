@@ -1,0 +1,301 @@
+//! Remembers which items of a command in a folder are done, for `--resume`.
+//!
+//! Each run appends to a file of its own, which holds only digests and the UUIDs of jobs. A run without
+//! `--resume` makes its items undone. If it has not come to the end of its items, that holds for all.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use node::clock::time_of_day;
+use proto::digest::Digest;
+use proto::ids::JobId;
+use proto::status::BlockKind;
+use proto::time::{Duration, Instant};
+use terminal::failure::{Context, Failure};
+
+const KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
+const CLEANING_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+
+/// Linux writes files to their disk within 35 s. So after a power loss, a task has its files if two
+/// ticks have followed it.
+const TICK_INTERVAL: Duration = Duration::from_secs(40);
+
+/// The digest of an item. It is short, because `--resume` holds millions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Key([u8; 12]);
+
+/// A record is one of these letters, and 16 bytes.
+mod kind {
+    /// The first record, with the machine's boot.
+    pub(super) const FRESH: u8 = b'F';
+    pub(super) const RESUMED: u8 = b'R';
+    /// The job of the following tasks.
+    pub(super) const JOB: u8 = b'J';
+    /// The first key of a task, and a further one.
+    pub(super) const TASK: u8 = b'T';
+    pub(super) const MORE: u8 = b'M';
+    pub(super) const DONE: u8 = b'D';
+    /// A job from which nothing is left to fetch.
+    pub(super) const CLOSED: u8 = b'C';
+    pub(super) const ALL_SUBMITTED: u8 = b'A';
+    pub(super) const TICK: u8 = b'K';
+    pub(super) const END: u8 = b'E';
+}
+
+/// The folder with the journals of one command.
+pub(crate) struct Journals(PathBuf);
+
+/// The journal of this run. Its lock shows that the run is alive.
+pub(crate) struct Journal {
+    file: BufWriter<File>,
+    tick_due: Instant,
+}
+
+/// What earlier runs have left.
+#[derive(Default)]
+pub(crate) struct History {
+    /// How often each item is done, because a list may have it twice.
+    done: HashMap<Key, u32>,
+    /// The jobs whose results may not have been fetched, with the keys of each task.
+    pub(crate) open_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
+}
+
+impl Key {
+    pub(crate) fn of<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Key {
+        Key::from_number(
+            Digest::of(BlockKind::Content, &Vec::from_iter(texts).join(&0)).file_id().0,
+        )
+    }
+
+    fn from_number(number: u128) -> Key {
+        Key(std::array::from_fn(|position| number.to_le_bytes()[position]))
+    }
+
+    fn number(self) -> u128 {
+        self.0.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
+    }
+}
+
+impl Journals {
+    /// Machines that share a home folder may have other files at one path, so each has its own journals.
+    pub(crate) fn of(folder: &Path, command: &[Vec<u8>]) -> Journals {
+        let host = node::machine::host_name();
+        let place = [host.as_bytes(), folder.as_os_str().as_encoded_bytes()];
+        let key = Key::of(place.into_iter().chain(command.iter().map(Vec::as_slice)));
+        Journals(client::private_folder::of_runs().join(format!("journals/{:024x}", key.number())))
+    }
+
+    pub(crate) fn begin(&self, is_resumed: bool) -> Result<Journal, Failure> {
+        let create = || -> io::Result<File> {
+            self.remove_old();
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            let file = File::create_new(self.0.join(format!(
+                "{:020}-{}",
+                time_of_day().0,
+                std::process::id()
+            )))?;
+            file.lock().map(|()| file)
+        };
+        let file = create().context(|| format!("write to {}", self.0.display()));
+        let file = file.map_err(|failure| {
+            failure.hint(format!("{} chooses another folder", client::private_folder::VARIABLE))
+        })?;
+        let mut journal = Journal { file: BufWriter::new(file), tick_due: Instant(0) };
+        journal
+            .add(if is_resumed { kind::RESUMED } else { kind::FRESH }, node::machine::id("").0)?;
+        journal.flush(Instant(0))?;
+        Ok(journal)
+    }
+
+    pub(crate) fn read(&self) -> Result<History, Failure> {
+        let mut history = History::default();
+        for path in entries_of(&self.0) {
+            history.add(&path).context(|| format!("read {}", path.display()))?;
+        }
+        Ok(history)
+    }
+
+    /// Removes the old journals of all commands, once a day.
+    fn remove_old(&self) {
+        let is_older = |path: &Path, age: Duration| {
+            let modified = path.metadata().and_then(|found| found.modified()).unwrap_or(UNIX_EPOCH);
+            modified + age.to_std() < UNIX_EPOCH + time_of_day().to_std()
+        };
+        let mark = self.0.with_file_name("cleaned");
+        if is_older(&mark, CLEANING_INTERVAL) && File::create(mark).is_ok() {
+            for folder in entries_of(&self.0.with_file_name("")) {
+                // Without a later journal, an earlier one could count again.
+                let removed = entries_of(&folder)
+                    .into_iter()
+                    .take_while(|path| is_older(path, KEPT) && fs::remove_file(path).is_ok());
+                if removed.count() > 0 {
+                    _ = fs::remove_dir(folder);
+                }
+            }
+        }
+    }
+}
+
+impl Journal {
+    /// Records a job before it is submitted.
+    pub(crate) fn add_job<'a>(
+        &mut self,
+        job: JobId,
+        tasks: impl Iterator<Item = &'a [Key]>,
+    ) -> Result<(), Failure> {
+        self.add(kind::JOB, job.0)?;
+        for (position, key) in tasks.flat_map(|keys| keys.iter().enumerate()) {
+            self.add(if position == 0 { kind::TASK } else { kind::MORE }, key.number())?;
+        }
+        self.flush(Instant(0))
+    }
+
+    pub(crate) fn add_done(&mut self, keys: &[Key]) -> Result<(), Failure> {
+        keys.iter().try_for_each(|key| self.add(kind::DONE, key.number()))
+    }
+
+    pub(crate) fn close_job(&mut self, job: JobId) -> Result<(), Failure> {
+        self.add(kind::CLOSED, job.0)
+    }
+
+    pub(crate) fn end_items(&mut self) -> Result<(), Failure> {
+        self.add(kind::ALL_SUBMITTED, 0)
+    }
+
+    pub(crate) fn end(mut self) -> Result<(), Failure> {
+        self.add(kind::END, 0)?;
+        self.flush(Instant(0))
+    }
+
+    pub(crate) fn flush(&mut self, now: Instant) -> Result<(), Failure> {
+        if self.tick_due < now {
+            self.tick_due = now + TICK_INTERVAL;
+            self.add(kind::TICK, 0)?;
+        }
+        self.file.flush().context(writing)
+    }
+
+    fn add(&mut self, kind: u8, number: u128) -> Result<(), Failure> {
+        self.file.write_all(&[&[kind][..], &number.to_le_bytes()].concat()).context(writing)
+    }
+}
+
+impl History {
+    /// Returns true if an item is done, and counts that against one of its repetitions.
+    pub(crate) fn take(&mut self, key: Key) -> bool {
+        self.done.get_mut(&key).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+    }
+
+    fn add(&mut self, path: &Path) -> io::Result<()> {
+        let trusted_count = self.undo_items(path)?;
+        let is_alive = File::open(path)?.try_lock_shared().is_err();
+        let mut job = JobId(0);
+        for (position, (kind, number)) in records(path)?.enumerate() {
+            let key = Key::from_number(number);
+            match kind {
+                kind::JOB => job = JobId(number),
+                kind::TASK | kind::MORE if !is_alive => {
+                    let tasks = self.open_jobs.entry(job).or_default();
+                    match tasks.last_mut().filter(|_| kind == kind::MORE) {
+                        Some(keys) => keys.push(key),
+                        None => tasks.push(vec![key]),
+                    }
+                }
+                kind::DONE if position < trusted_count => *self.done.entry(key).or_default() += 1,
+                kind::CLOSED => _ = self.open_jobs.remove(&JobId(number)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets what a fresh run has replaced. Returns the number of records whose files are on the disk.
+    fn undo_items(&mut self, path: &Path) -> io::Result<usize> {
+        let (first, boot) = records(path)?.next().unwrap_or_default();
+        let is_fresh = first != kind::RESUMED;
+        let mut may_have_lost_power = boot != node::machine::id("").0;
+        let mut has_all_items = false;
+        let mut last_ticks = [0, 0];
+        for (position, (kind, number)) in records(path)?.enumerate() {
+            match kind {
+                kind::TASK | kind::MORE if is_fresh => {
+                    _ = self.done.remove(&Key::from_number(number))
+                }
+                kind::ALL_SUBMITTED => has_all_items = true,
+                kind::TICK => last_ticks = [last_ticks[1], position],
+                kind::END => may_have_lost_power = false,
+                _ => {}
+            }
+        }
+        if is_fresh {
+            self.open_jobs.clear();
+        }
+        if is_fresh && !has_all_items {
+            self.done.clear();
+        }
+        Ok(if may_have_lost_power { last_ticks[0] } else { usize::MAX })
+    }
+}
+
+fn writing() -> String {
+    "write the journal for --resume".to_owned()
+}
+
+fn entries_of(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::from_iter(
+        fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()),
+    );
+    paths.sort();
+    paths
+}
+
+/// Reads the records up to a torn end.
+fn records(path: &Path) -> io::Result<impl Iterator<Item = (u8, u128)>> {
+    let mut file = BufReader::new(File::open(path)?);
+    Ok(std::iter::from_fn(move || {
+        let mut record = [0; 17];
+        file.read_exact(&mut record).ok()?;
+        let [kind, number @ ..] = record;
+        Some((kind, u128::from_le_bytes(number)))
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the done items after runs such as `F T1 D1`. Their boot is not this one.
+    fn done_after(runs: &[&str]) -> Vec<u128> {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, run) in runs.iter().enumerate() {
+            let record = |word: &str| {
+                [&word.as_bytes()[..1], &word[1..].parse::<u128>().unwrap_or(1).to_le_bytes()]
+                    .concat()
+            };
+            fs::write(
+                folder.path().join(name.to_string()),
+                Vec::from_iter(run.split(' ').flat_map(record)),
+            )
+            .unwrap();
+        }
+        let mut history = Journals(folder.path().to_owned()).read().unwrap();
+        [1, 1, 2, 3].into_iter().filter(|number| history.take(Key::from_number(*number))).collect()
+    }
+
+    #[test]
+    fn a_fresh_run_makes_its_items_undone_and_all_if_it_has_not_seen_their_end() {
+        let first = "F T1 D1 T1 T2 A D1 D2 E";
+        assert_eq!(done_after(&[first, "R T3 D3 E"]), [1, 1, 2, 3]);
+        assert_eq!(done_after(&[first, "F T1 T3 A D3 E"]), [2, 3]);
+        assert_eq!(done_after(&[first, "F T3 D3 E"]), [3]);
+    }
+
+    #[test]
+    fn the_last_tasks_before_a_power_loss_do_not_count() {
+        assert_eq!(done_after(&["F T1 T2 T3 A D1 K D2 K D3"]), [1]);
+    }
+}

@@ -1,0 +1,29 @@
+//! `remuda run`: does for each item what the user would have typed in the current folder.
+//!
+//! `items` and `template` give the `tasks`. The loop in `event_loop` submits them in batches, as ordinary
+//! jobs, to a `site`: this machine, or a cluster that gets an `upload` of the folder. Their streams go to
+//! the `printer`, their files through `download`, and their keys into the `journal` for `--resume`.
+
+mod batch;
+mod download;
+mod event_loop;
+mod flags;
+mod functions;
+mod items;
+mod journal;
+mod lines;
+mod other_flags;
+mod placeholder;
+mod printer;
+mod selection;
+mod shell;
+mod site;
+mod start;
+mod tally;
+mod tasks;
+mod template;
+mod upload;
+
+pub use crate::flags::Run;
+pub use crate::other_flags::advice;
+pub use crate::start::run;

@@ -1,0 +1,150 @@
+//! The placeholders of a command, and the items that fill them.
+
+/// One combination of the values of all sources.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Item {
+    /// The values of `{1}`, `{2}` and so on.
+    pub(crate) values: Vec<Vec<u8>>,
+    /// The values of columns and parameters.
+    pub(crate) named: Vec<Vec<u8>>,
+}
+
+/// The placeholders that the sources of items offer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Offer {
+    pub(crate) names: Vec<(String, Placeholder)>,
+    /// The highest number of a value. A higher one in braces is text, as in a regular expression.
+    pub(crate) width: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Placeholder {
+    pub(crate) field: Field,
+    pub(crate) part: Part,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Field {
+    All,
+    /// It counts from 1 through all items of a task, and from -1 backwards.
+    Numbered(isize),
+    /// Positions in the two lists of an item.
+    Value(usize),
+    Named(usize),
+    TaskNumber,
+}
+
+/// A part of a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Whole,
+    WithoutExtension,
+    Name,
+    Folder,
+    Stem,
+}
+
+const ENDINGS: [(&str, Part); 5] = [
+    ("", Part::Whole),
+    (".", Part::WithoutExtension),
+    ("/", Part::Name),
+    ("//", Part::Folder),
+    ("/.", Part::Stem),
+];
+
+impl Item {
+    pub(crate) fn of(value: Vec<u8>) -> Item {
+        Item { values: vec![value], named: Vec::new() }
+    }
+
+    pub(crate) fn with(&self, other: &Item) -> Item {
+        Item {
+            values: [&*self.values, &other.values].concat(),
+            named: [&*self.named, &other.named].concat(),
+        }
+    }
+
+    /// Returns the values of `{}`.
+    pub(crate) fn plain(&self) -> &[Vec<u8>] {
+        if self.values.is_empty() { &self.named } else { &self.values }
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &[u8]> {
+        self.values.iter().chain(&self.named).map(Vec::as_slice)
+    }
+}
+
+impl Offer {
+    /// Returns the placeholder that has this text between its braces.
+    pub(crate) fn find(&self, text: &str) -> Option<Placeholder> {
+        ENDINGS.into_iter().find_map(|(ending, part)| {
+            let head = text.strip_suffix(ending)?;
+            let field =
+                match self.names.iter().find(|(name, _)| name == head) {
+                    Some((_, named)) if part == Part::Whole => return Some(*named),
+                    Some((_, named)) => Some(named.field).filter(|_| named.part == Part::Whole)?,
+                    None if head.is_empty() => Field::All,
+                    None if text == "#" => Field::TaskNumber,
+                    None => Field::Numbered(head.parse().ok().filter(|number: &isize| {
+                        (1..=self.width).contains(&number.unsigned_abs())
+                    })?),
+                };
+            Some(Placeholder { field, part })
+        })
+    }
+}
+
+impl Placeholder {
+    /// Returns true if each item of a task gives it another value.
+    pub(crate) fn is_per_item(self) -> bool {
+        matches!(self.field, Field::All | Field::Named(_) | Field::Value(_))
+    }
+
+    /// Returns the values for one of a task's `items`.
+    pub(crate) fn values<'a>(
+        self,
+        item: &'a Item,
+        items: &'a [Item],
+        task_number: &'a str,
+    ) -> Vec<&'a [u8]> {
+        let mut numbered = items.iter().flat_map(Item::plain);
+        let value = match self.field {
+            Field::TaskNumber => return vec![task_number.as_bytes()],
+            Field::All => return item.plain().iter().map(|value| self.part.of(value)).collect(),
+            Field::Value(position) => item.values.get(position),
+            Field::Named(position) => item.named.get(position),
+            Field::Numbered(number @ 1..) => numbered.nth(number.unsigned_abs() - 1),
+            Field::Numbered(number) => numbered.nth_back(number.unsigned_abs() - 1),
+        };
+        vec![value.map_or(&[], |value| self.part.of(value))]
+    }
+}
+
+impl Part {
+    fn of(self, path: &[u8]) -> &[u8] {
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        let extension_bytes =
+            name.iter().rposition(|byte| *byte == b'.').map_or(0, |dot| name.len() - dot);
+        match self {
+            Part::Whole => path,
+            Part::WithoutExtension => &path[..path.len() - extension_bytes],
+            Part::Name => name,
+            Part::Stem => &name[..name.len() - extension_bytes],
+            Part::Folder => {
+                let path = without_last_slashes(path);
+                let slash = path.iter().rposition(|byte| *byte == b'/');
+                slash.map_or(b".", |slash| without_last_slashes(&path[..=slash]))
+            }
+        }
+    }
+}
+
+/// Keeps the slash of the root.
+fn without_last_slashes(mut path: &[u8]) -> &[u8] {
+    while path.len() > 1
+        && let Some(rest) = path.strip_suffix(b"/")
+    {
+        path = rest;
+    }
+    path
+}

@@ -1,0 +1,258 @@
+//! Decides which files of this machine go to a cluster: the current folder, and what the user names.
+//!
+//! Each entry keeps its real path from `/`, so that `../data` and links lead to the same files there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata};
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+
+use terminal::failure::{Context, Failure};
+
+/// The most that is sent without `--allow-large`.
+const MOST_BYTES: u64 = 1 << 30;
+const MOST_ENTRIES: usize = 100_000;
+
+const KEY_FOLDERS: [&str; 4] = [".ssh", ".gnupg", ".aws", ".kube"];
+/// A larger file is not searched for a private key.
+const KEY_BYTES: u64 = 16 << 10;
+
+/// Python rebuilds this cache, and each task would write it differently.
+pub(crate) const PYTHON_CACHE: &str = "__pycache__";
+
+/// Each machine has its own files there.
+const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
+
+/// The most links in one path, as in Linux.
+const LINKS: usize = 40;
+
+/// A path from the current folder, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Named {
+    pub(crate) path: PathBuf,
+    /// True for a word of the command. It brings no folder from elsewhere, as in `cd ..`.
+    pub(crate) is_word: bool,
+}
+
+pub(crate) struct Selection {
+    pub(crate) folder: PathBuf,
+    allows_large: bool,
+    /// The entries, with all folders above them.
+    pub(crate) entries: BTreeMap<PathBuf, Metadata>,
+    /// The entries that are new or have changed since the caller has emptied this set.
+    pub(crate) unsent: BTreeSet<PathBuf>,
+    pub(crate) byte_count: u64,
+    /// The entries that are left out against the user's expectation, with the reasons.
+    pub(crate) left_out: BTreeSet<String>,
+    walked: BTreeSet<PathBuf>,
+}
+
+/// Returns the path that a value may name. A worker has no absolute paths of this machine, so such a value
+/// becomes relative.
+pub(crate) fn name_item(value: &mut Vec<u8>, folder: &Path) -> Option<Named> {
+    let path = Path::new(OsStr::from_bytes(value));
+    if path.is_absolute() {
+        if !(path.starts_with(folder) || path.exists()) || is_of_kernel(path) {
+            return None;
+        }
+        // The shell may know the current folder by a path with links.
+        let real = path
+            .parent()
+            .zip(path.file_name())
+            .and_then(|(parent, name)| Some(parent.canonicalize().ok()?.join(name)));
+        let slash: &[u8] = if value.ends_with(b"/") { b"/" } else { b"" };
+        *value = [relative(real.as_deref().unwrap_or(path), folder).as_os_str().as_bytes(), slash]
+            .concat();
+    }
+    Some(Named { path: OsStr::from_bytes(value).into(), is_word: false })
+}
+
+/// Returns the relative paths that the words of a command may name.
+pub(crate) fn named_in(words: &[Vec<u8>]) -> impl Iterator<Item = Named> {
+    let parts = words.iter().flat_map(|word| {
+        word.split(|byte| crate::shell::ends_word(*byte) || b"'\"=".contains(byte))
+    });
+    let paths = parts
+        .chain(words.iter().map(Vec::as_slice))
+        .filter(|part| part.first().is_some_and(|first| *first != b'/'));
+    paths.map(|path| Named { path: OsStr::from_bytes(path).into(), is_word: true })
+}
+
+/// Returns the way from a folder to a path. It begins with a dot, so that it is no flag.
+pub(crate) fn relative(path: &Path, folder: &Path) -> PathBuf {
+    let shared = folder.iter().zip(path).take_while(|(left, right)| left == right).count();
+    let way: PathBuf =
+        folder.iter().skip(shared).map(|_| "..".as_ref()).chain(path.iter().skip(shared)).collect();
+    if way.starts_with("..") { way } else { Path::new(".").join(way) }
+}
+
+pub(crate) fn is_hidden(name: &OsStr) -> bool {
+    name.as_bytes().starts_with(b".") && name != "." && name != ".."
+}
+
+impl Selection {
+    pub(crate) fn of(folder: &Path, allows_large: bool) -> Result<Selection, Failure> {
+        let mut selection = Selection {
+            folder: folder.to_owned(),
+            allows_large,
+            entries: BTreeMap::new(),
+            unsent: BTreeSet::new(),
+            byte_count: 0,
+            left_out: BTreeSet::new(),
+            walked: BTreeSet::new(),
+        };
+        if selection.follow(Path::new("/"), folder, LINKS)?.is_none() {
+            return Err(Failure::usage(format!(
+                "{} lies among keys, which are never sent",
+                folder.display()
+            )));
+        }
+        selection.walk(folder)?;
+        Ok(selection)
+    }
+
+    /// Lets the folders that are named from now on be read again, except for the current one.
+    pub(crate) fn forget_walks(&mut self) {
+        self.walked.retain(|folder| *folder == self.folder);
+    }
+
+    /// Adds a path as it is now.
+    pub(crate) fn add(&mut self, named: &Named) -> Result<(), Failure> {
+        let folder = self.folder.clone();
+        let Some(real) = self.follow(&folder, &named.path, LINKS)? else { return Ok(()) };
+        // A venv works only as a whole.
+        let program = folder.join(&named.path);
+        let venv =
+            program.ancestors().take_while(|above| *above != folder).find(|above| is_venv(above));
+        if let Some(venv) = venv.and_then(|venv| venv.canonicalize().ok()) {
+            self.walk(&venv)?;
+        }
+        if real.is_dir() && (!named.is_word || real.starts_with(&folder)) {
+            self.walk(&real)?;
+        }
+        Ok(())
+    }
+
+    /// Adds each folder and link on a path, and its end. Returns the real path of that.
+    fn follow(
+        &mut self,
+        start: &Path,
+        path: &Path,
+        links_left: usize,
+    ) -> Result<Option<PathBuf>, Failure> {
+        let mut real = start.to_owned();
+        for part in path.components() {
+            match part {
+                Component::CurDir => {}
+                Component::ParentDir => _ = real.pop(),
+                Component::RootDir | Component::Prefix(_) => real.push(part),
+                Component::Normal(name) => {
+                    let inner = real.join(name);
+                    if !self.insert(&inner)? {
+                        return Ok(None);
+                    }
+                    let target = match fs::read_link(&inner) {
+                        Err(_) => Some(inner),
+                        Ok(target) if links_left == 0 || is_of_worker(&target) => None,
+                        Ok(target) => self.follow(&real, &target, links_left - 1)?,
+                    };
+                    let Some(target) = target else { return Ok(None) };
+                    real = target;
+                }
+            }
+        }
+        Ok(Some(real))
+    }
+
+    fn walk(&mut self, folder: &Path) -> Result<(), Failure> {
+        if !self.walked.insert(folder.to_owned()) {
+            return Ok(());
+        }
+        let home =
+            std::env::home_dir().and_then(|home| home.canonicalize().ok()).unwrap_or("/".into());
+        if folder == home || folder == Path::new("/") {
+            self.refuse_large(&format!("all of {}", folder.display()))?;
+        }
+        let failed = || format!("list {}", folder.display());
+        for entry in fs::read_dir(folder).context(failed)? {
+            let entry = entry.context(failed)?;
+            let path = entry.path();
+            let name = entry.file_name();
+            let is_folder = entry.file_type().context(failed)?.is_dir();
+            let needs_naming = is_hidden(&name)
+                || is_folder && (name == PYTHON_CACHE || is_venv(&path) || is_of_kernel(&path));
+            if !needs_naming && self.insert(&path)? && is_folder {
+                self.walk(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds one entry. Returns false if it does not exist, or must not be sent.
+    fn insert(&mut self, path: &Path) -> Result<bool, Failure> {
+        let Ok(found) = path.symlink_metadata() else { return Ok(false) };
+        let version =
+            |entry: &Metadata| (!entry.is_dir()).then(|| (entry.len(), entry.modified().ok()));
+        if self.entries.get(path).is_some_and(|old| version(old) == version(&found)) {
+            return Ok(true);
+        }
+        if !(found.is_file() || found.is_dir() || found.is_symlink()) {
+            return Ok(false);
+        }
+        if let Some(reason) = reason_to_keep(path, &found) {
+            self.left_out.insert(format!("{:?} ({reason})", relative(path, &self.folder)));
+            return Ok(false);
+        }
+        self.byte_count += if found.is_file() { found.len() } else { 0 };
+        self.entries.insert(path.to_owned(), found);
+        self.unsent.insert(path.to_owned());
+        if self.byte_count > MOST_BYTES || self.entries.len() > MOST_ENTRIES {
+            self.refuse_large("more than 1 GiB or 100,000 files")?;
+        }
+        Ok(true)
+    }
+
+    fn refuse_large(&self, what: &str) -> Result<(), Failure> {
+        let hint = "run in a smaller folder, or allow it with --allow-large; if the workers share this folder, use --in-place";
+        if self.allows_large {
+            Ok(())
+        } else {
+            Err(Failure::usage(format!("this would send {what} to the cluster")).hint(hint))
+        }
+    }
+}
+
+/// Returns true if a link to this target means the worker's own file, as that of a venv to its Python.
+pub(crate) fn is_of_worker(target: &Path) -> bool {
+    is_of_kernel(target)
+        || ["/usr", "/bin", "/lib", "/etc"].iter().any(|folder| target.starts_with(folder))
+}
+
+fn is_of_kernel(path: &Path) -> bool {
+    KERNEL_FOLDERS.iter().any(|folder| path.starts_with(folder)) && !path.starts_with("/dev/shm")
+}
+
+fn is_venv(folder: &Path) -> bool {
+    ["pyvenv.cfg", "conda-meta"].iter().any(|mark| folder.join(mark).exists())
+}
+
+fn reason_to_keep(path: &Path, found: &Metadata) -> Option<&'static str> {
+    if KEY_FOLDERS.iter().any(|name| path.ends_with(name)) || node::keys::holds_keys(path) {
+        return Some("keys");
+    }
+    if !found.is_file() {
+        return None;
+    }
+    let Ok(mut file) = File::open(path) else { return Some("not readable") };
+    let mut text = String::new();
+    let is_key = found.len() <= KEY_BYTES
+        && file.read_to_string(&mut text).is_ok()
+        && text.lines().any(|line| {
+            // A cloud's service account has its key in JSON.
+            (line.starts_with("-----BEGIN ") || line.contains("\"private_key\":"))
+                && line.contains(" PRIVATE KEY")
+        });
+    is_key.then_some("keys")
+}

@@ -1,0 +1,322 @@
+//! Finds out how a shell reads a place in its text, and quotes a value for that place.
+//!
+//! It knows quotes, comments, command substitution and `sh -c`. Any other construct makes the place
+//! unknown, which takes only values that need no quotes.
+
+const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quoting {
+    Bare,
+    Single,
+    Double,
+    Backticks,
+    BackticksInDouble,
+    /// A comment, or the place after a backslash. Braces there are no placeholder.
+    Inert,
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Place {
+    /// One for each time that a shell reads the place, the last first.
+    pub(crate) layers: Vec<Quoting>,
+    /// Another program that then reads it as code.
+    pub(crate) interpreter: Option<String>,
+}
+
+/// A program that takes a word as code.
+pub(crate) enum Reader {
+    Shell,
+    Other(String),
+}
+
+impl Place {
+    /// Returns the place at the end of a shell's text.
+    pub(crate) fn after(text: &[u8]) -> Place {
+        Scanner { rest: text }.commands(false).err().unwrap_or_default()
+    }
+
+    pub(crate) fn is(&self, quoting: Quoting) -> bool {
+        self.layers.first() == Some(&quoting)
+    }
+
+    /// Returns the text that gives these values, with blanks between them, or `None` if none is known.
+    /// `must_part` keeps even a plain value from joining the syntax around it.
+    pub(crate) fn spell(&self, values: &[&[u8]], must_part: bool) -> Option<Vec<u8>> {
+        let Some((last, earlier)) = self.layers.split_first() else {
+            return Some(values.join(&b' '));
+        };
+        let spelled =
+            values.iter().map(|value| last.spell(value, must_part)).collect::<Option<Vec<_>>>()?;
+        earlier.iter().try_fold(spelled.join(&b' '), |text, layer| layer.spell(&text, false))
+    }
+
+    fn inside(mut self, quoting: Quoting) -> Place {
+        self.layers.push(quoting);
+        self
+    }
+
+    fn of(quoting: Quoting) -> Place {
+        Place::default().inside(quoting)
+    }
+}
+
+impl Quoting {
+    fn spell(self, value: &[u8], must_part: bool) -> Option<Vec<u8>> {
+        let escaped = |special: &[u8]| {
+            value
+                .iter()
+                .flat_map(|byte| special.contains(byte).then_some(b'\\').into_iter().chain([*byte]))
+                .collect()
+        };
+        match self {
+            Quoting::Inert | Quoting::Unknown => is_plain(value).then(|| value.to_vec()),
+            _ if is_plain(value) && !must_part => Some(value.to_vec()),
+            Quoting::Bare => Some([b"'", &*in_single_quotes(value), b"'"].concat()),
+            Quoting::Single => Some(in_single_quotes(value)),
+            Quoting::Double => Some([b"\"'", &*in_single_quotes(value), b"'\""].concat()),
+            Quoting::Backticks => Some(escaped(b"\\`$")),
+            Quoting::BackticksInDouble => Some(escaped(b"\\`$\"")),
+        }
+    }
+}
+
+/// Returns true if a value needs no quotes.
+pub(crate) fn is_plain(value: &[u8]) -> bool {
+    !value.is_empty()
+        && value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:+@%".contains(byte))
+}
+
+pub(crate) fn ends_word(byte: u8) -> bool {
+    b" \t\n;|&<>()".contains(&byte)
+}
+
+/// Returns the text of a command with these words.
+pub(crate) fn line_of(words: &[Vec<u8>]) -> Vec<u8> {
+    Place::of(Quoting::Bare)
+        .spell(&Vec::from_iter(words.iter().map(Vec::as_slice)), false)
+        .unwrap_or_default()
+}
+
+fn in_single_quotes(value: &[u8]) -> Vec<u8> {
+    Vec::from_iter(value.split(|byte| *byte == b'\'')).join(&b"'\\''"[..])
+}
+
+/// Returns the program that reads the word after these as code.
+pub(crate) fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
+    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
+    let mut reader = None;
+    for (position, word) in words.iter().enumerate() {
+        let name = word
+            .rsplit('/')
+            .next()?
+            .trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        let rest = &words[position + 1..];
+        let is_short = |word: &str| word.starts_with(['-', '+']) && !word.starts_with("--");
+        let follows = |letters: &[char]| {
+            rest.last().is_some_and(|flag| is_short(flag) && flag.ends_with(letters))
+        };
+        // `with_value` are the flags that take the next word.
+        let has_only_flags = |with_value: &[char]| {
+            let mut pairs = words[position..].windows(2);
+            !follows(with_value)
+                && pairs.all(|pair| {
+                    pair[1].starts_with(['-', '+'])
+                        || is_short(&pair[0]) && pair[0].ends_with(with_value)
+                })
+        };
+        let is_code = match name {
+            _ if SHELLS.contains(&name) => {
+                has_only_flags(&['o', 'O'])
+                    && rest.iter().any(|flag| is_short(flag) && flag.contains('c'))
+            }
+            "python" | "pypy" | "fish" | "csh" | "tcsh" | "su" | "flock" | "psql" => {
+                follows(&['c'])
+            }
+            "perl" | "ruby" | "node" | "Rscript" | "R" | "julia" | "lua" | "mysql" | "gnuplot" => {
+                follows(&['e', 'E'])
+            }
+            "php" => follows(&['r']),
+            "awk" | "gawk" | "mawk" => has_only_flags(&['v', 'F']),
+            "sed" => has_only_flags(&[]) && !follows(&['f']) || follows(&['e']),
+            "ssh" | "sqlite" => !rest.is_empty(),
+            "eval" | "trap" => position == 0,
+            _ => false,
+        };
+        match is_code {
+            true if SHELLS.contains(&name) => reader = Some(Reader::Shell),
+            true => return Some(Reader::Other(name.to_owned())),
+            false => {}
+        }
+    }
+    reader
+}
+
+/// Reads shell text. Each method consumes one construct, or fails with the place at which the text ends.
+struct Scanner<'a> {
+    rest: &'a [u8],
+}
+
+/// The simple command that is being read, without its quotes.
+#[derive(Default)]
+struct Words {
+    whole: Vec<Vec<u8>>,
+    open: Option<Vec<u8>>,
+    /// True if the next word is the target of a redirection, and so no argument.
+    is_redirected: bool,
+}
+
+impl Words {
+    fn push(&mut self, bytes: &[u8]) {
+        self.open.get_or_insert_default().extend(bytes);
+    }
+
+    fn end_word(&mut self) {
+        if let Some(word) = self.open.take()
+            && !std::mem::take(&mut self.is_redirected)
+        {
+            self.whole.push(word);
+        }
+    }
+
+    fn place(&self, quoting: Quoting) -> Place {
+        match reader_after(&self.whole).filter(|_| !self.is_redirected) {
+            Some(Reader::Shell) => {
+                Place::after(self.open.as_deref().unwrap_or_default()).inside(quoting)
+            }
+            Some(Reader::Other(name)) => Place { interpreter: Some(name), ..Place::of(quoting) },
+            None => Place::of(quoting),
+        }
+    }
+}
+
+impl<'a> Scanner<'a> {
+    fn commands(&mut self, is_in_parentheses: bool) -> Result<(), Place> {
+        let mut words = Words::default();
+        let mut has_here_document = false;
+        loop {
+            let byte = self.next().ok_or_else(|| words.place(Quoting::Bare))?;
+            if b"<>".contains(&byte) {
+                // The number of a descriptor is no argument.
+                words.open.take_if(|word| word.iter().all(u8::is_ascii_digit));
+            }
+            if ends_word(byte) {
+                words.end_word();
+            }
+            // The patterns of `case` end with a parenthesis too.
+            if byte == b'\n' && has_here_document
+                || is_in_parentheses && words.whole.last().is_some_and(|word| word == b"case")
+            {
+                return Err(Place::of(Quoting::Unknown));
+            }
+            match byte {
+                b' ' | b'\t' => {}
+                b')' if is_in_parentheses => return Ok(()),
+                b'\n' | b';' | b'|' | b'&' | b')' => words = Words::default(),
+                b'(' => self.parentheses()?,
+                b'<' | b'>' => {
+                    has_here_document |= byte == b'<' && self.takes(b'<') && !self.takes(b'<');
+                    words.is_redirected = self.takes(b'&') || !self.rest.starts_with(b"(");
+                }
+                b'#' if words.open.is_none() => {
+                    self.until(b'\n');
+                    self.rest.first().ok_or(Place::of(Quoting::Inert))?;
+                }
+                b'\\' if self.takes(b'\n') => {}
+                b'\\' => words.push(&[self.next().ok_or(Place::of(Quoting::Inert))?]),
+                b'\'' => {
+                    words.push(self.until(b'\''));
+                    self.next().ok_or_else(|| words.place(Quoting::Single))?;
+                }
+                b'"' => self.double_quotes(&mut words)?,
+                // Its escapes could give another shell any text.
+                b'$' if self.takes(b'\'') => {
+                    let content = self.until(b'\'');
+                    if content.ends_with(b"\\")
+                        || self.next().is_none()
+                        || matches!(reader_after(&words.whole), Some(Reader::Shell))
+                    {
+                        return Err(Place::of(Quoting::Unknown));
+                    }
+                    words.push(content);
+                }
+                _ => words.push(&[self.expansion(byte, Quoting::Backticks)?]),
+            }
+        }
+    }
+
+    fn double_quotes(&mut self, words: &mut Words) -> Result<(), Place> {
+        words.push(b"");
+        loop {
+            match self.next().ok_or_else(|| words.place(Quoting::Double))? {
+                b'"' => return Ok(()),
+                b'\\' => words.push(&self.escape(b"\\`$\"")?),
+                byte => words.push(&[self.expansion(byte, Quoting::BackticksInDouble)?]),
+            }
+        }
+    }
+
+    /// Skips the expansion that `byte` begins, and returns a letter for its result. Returns any other byte.
+    fn expansion(&mut self, byte: u8, backticks: Quoting) -> Result<u8, Place> {
+        match byte {
+            b'`' => self.backticks(backticks)?,
+            b'$' if self.takes(b'(') => self.parentheses()?,
+            b'$' if self.takes(b'{') => self.brackets(b'{', b'}', 1)?,
+            b'$' if self.takes(b'[') => self.brackets(b'[', b']', 1)?,
+            b'$' if self.takes(b'$') => {}
+            _ => return Ok(byte),
+        }
+        Ok(b'x')
+    }
+
+    fn parentheses(&mut self) -> Result<(), Place> {
+        if self.takes(b'(') { self.brackets(b'(', b')', 2) } else { self.commands(true) }
+    }
+
+    /// Skips arithmetic, or the expansion of a variable. Quotes there have rules of their own.
+    fn brackets(&mut self, opening: u8, closing: u8, mut depth: usize) -> Result<(), Place> {
+        while depth > 0 {
+            let byte = self
+                .next()
+                .filter(|byte| !b"'\"`\\".contains(byte))
+                .ok_or(Place::of(Quoting::Unknown))?;
+            depth = depth + usize::from(byte == opening) - usize::from(byte == closing);
+        }
+        Ok(())
+    }
+
+    fn backticks(&mut self, quoting: Quoting) -> Result<(), Place> {
+        let mut inner = Vec::new();
+        loop {
+            match self.next().ok_or_else(|| Place::after(&inner).inside(quoting))? {
+                b'`' => return Ok(()),
+                b'\\' if quoting == Quoting::Backticks => inner.extend(self.escape(b"\\`$")?),
+                b'\\' => inner.extend(self.escape(b"\\`$\"")?),
+                byte => inner.push(byte),
+            }
+        }
+    }
+
+    /// Returns what a backslash and the next byte give, if it escapes only the `special` ones.
+    fn escape(&mut self, special: &[u8]) -> Result<Vec<u8>, Place> {
+        Ok(match self.next().ok_or(Place::of(Quoting::Inert))? {
+            b'\n' => Vec::new(),
+            byte if special.contains(&byte) => vec![byte],
+            byte => vec![b'\\', byte],
+        })
+    }
+
+    fn next(&mut self) -> Option<u8> {
+        self.rest.split_off_first().copied()
+    }
+
+    fn takes(&mut self, byte: u8) -> bool {
+        self.rest.first() == Some(&byte) && self.next().is_some()
+    }
+
+    fn until(&mut self, end: u8) -> &'a [u8] {
+        let length = self.rest.iter().take_while(|byte| **byte != end).count();
+        self.rest.split_off(..length).unwrap_or_default()
+    }
+}

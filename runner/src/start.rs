@@ -1,0 +1,72 @@
+//! Checks the flags of a run, and then prints its commands or executes them.
+
+use terminal::failure::{Context, Failure};
+use terminal::output;
+
+use crate::event_loop::EventLoop;
+use crate::flags::Run;
+use crate::items::{self, Sources};
+use crate::journal::Journals;
+use crate::placeholder::Field;
+use crate::site::{Kind, Site};
+use crate::tasks::{Grouping, Tasks};
+use crate::template::{Surroundings, Template};
+use crate::{functions, tally};
+
+/// Runs `remuda run`.
+pub fn run(flags: &Run) -> Result<(), Failure> {
+    let folder = std::env::current_dir().context(|| "find the current folder".into())?;
+    let typed = items::command_of(flags);
+    let mut sources = Sources::of(flags)?;
+    let grouping = match flags.max_args {
+        None if flags.fill => Grouping::Fill,
+        count => Grouping::Count(count.unwrap_or(1)),
+    };
+    let mut template = template_of(&typed, &sources, grouping)?;
+    // Beside the names of columns, `{}` can only mean the lines of a pipe.
+    if sources.has_only_columns()
+        && template.uses(|field| field == Field::All)
+        && template.uses(|field| matches!(field, Field::Named(_)))
+    {
+        sources.add_stdin()?;
+        template = template_of(&typed, &sources, grouping)?;
+    }
+    let has_pipe = sources.has_pipe;
+    let mut tasks = Tasks::new(sources.combine()?, template, grouping);
+    let journals = Journals::of(&folder, &typed);
+    if flags.dry_run {
+        tasks.slot_count = flags.jobs.map_or(tasks.slot_count, |count| count as usize);
+        if flags.resume {
+            tasks.history = journals.read()?;
+        }
+        return print_commands(tasks);
+    }
+    let site = Site::open(flags, &folder)?;
+    tasks.slot_count = site.slot_count;
+    tasks.mirrored = matches!(site.kind, Kind::Mirrored { .. }).then_some(folder);
+    EventLoop::new(flags, site, journals.begin(flags.resume)?)?.run(tasks, has_pipe, &journals)
+}
+
+fn template_of(
+    typed: &[Vec<u8>],
+    sources: &Sources,
+    grouping: Grouping,
+) -> Result<Template, Failure> {
+    let items_per_task = if let Grouping::Count(count) = grouping { count } else { 1 };
+    let around = Surroundings {
+        offer: &sources.offer(items_per_task),
+        has_groups: grouping != Grouping::Count(1),
+        is_function: typed.first().is_some_and(|program| functions::find(program).is_some()),
+    };
+    Template::parse(typed, &around)
+}
+
+fn print_commands(mut tasks: Tasks) -> Result<(), Failure> {
+    while let Some(task) = tasks.next().transpose()? {
+        if let Some(why) = task.refusal {
+            return Err(Failure::failed(format!("{}: {why}", tally::shown(&task.label))));
+        }
+        output::print_bytes(&[&tasks.template.line_of(&task.words)[..], b"\n"].concat())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! Counts how the tasks of a run have ended, and says at the end what has gone wrong.
+
+use remuda::view::plain_text;
+use terminal::failure::Failure;
+use terminal::output;
+
+use crate::flags::Halt;
+
+/// The most cases of one kind that are named.
+const NAMED: usize = 10;
+
+#[derive(Default)]
+pub(crate) struct Tally {
+    pub(crate) task_count: u64,
+    pub(crate) done_count: u64,
+    pub(crate) cancelled_count: u64,
+    pub(crate) failures: Cases,
+    /// The files that stay in the cluster against the user's wish, and because they are hidden.
+    pub(crate) unwritten: Cases,
+    pub(crate) hidden: Cases,
+    /// The tasks that have deleted files in their mirror.
+    pub(crate) deletions: Cases,
+}
+
+#[derive(Default)]
+pub(crate) struct Cases {
+    pub(crate) count: u64,
+    first: Vec<String>,
+}
+
+impl Cases {
+    pub(crate) fn add(&mut self, text: String) {
+        self.count += 1;
+        self.first.extend((self.first.len() < NAMED).then_some(text));
+    }
+
+    fn under(&self, heading: &str) -> Option<String> {
+        let part = if self.count > NAMED as u64 {
+            format!("; the first {NAMED} of {}", self.count)
+        } else {
+            String::new()
+        };
+        let separator = if self.count == 1 { " " } else { "\n  " };
+        (self.count > 0)
+            .then(|| format!("{heading}{part}:{separator}{}", self.first.join(separator)))
+    }
+}
+
+/// Returns an item or a path for a message.
+pub(crate) fn shown(label: &[u8]) -> String {
+    format!("{:.200}", plain_text(label).replace('\n', "\\n"))
+}
+
+impl Tally {
+    pub(crate) fn has_reached(&self, halt: Halt) -> bool {
+        u64::from(halt.counts_failures) * self.failures.count
+            + u64::from(halt.counts_successes) * self.done_count
+            >= halt.task_count
+    }
+
+    /// Prints the notes, and returns the failures.
+    pub(crate) fn conclude(&self, halt: Option<Halt>) -> Vec<Failure> {
+        output::notes(self.deletions.first.first().map(|names| {
+            format!(
+                "{} of the tasks deleted files, such as {names}; nothing is deleted here",
+                self.deletions.count
+            )
+        }));
+        output::notes(
+            self.hidden.under("hidden files stay in the cluster, unless --include names them"),
+        );
+        let unwritten = self
+            .unwritten
+            .under("not written here; `remuda get ADDRESS PATH` fetches each version");
+        let cancelled = (self.cancelled_count > 0)
+            .then(|| format!("{} tasks were cancelled; --resume runs them", self.cancelled_count));
+        let halt = halt.filter(|halt| self.has_reached(*halt));
+        let heading = match halt {
+            Some(_) => {
+                format!("halted after {} failed and {} done", self.failures.count, self.done_count)
+            }
+            None => format!("{} of {} tasks failed", self.failures.count, self.task_count),
+        };
+        // A search for a success expects failures.
+        let failed =
+            self.failures.under(&heading).filter(|_| halt.is_none_or(|halt| halt.counts_failures));
+        [unwritten, cancelled, failed].into_iter().flatten().map(Failure::failed).collect()
+    }
+}

@@ -1,0 +1,189 @@
+//! Groups items into tasks, leaves out those that are done, and fills in their commands.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+
+use proto::limits::ARGUMENT_BYTES;
+use terminal::failure::Failure;
+use terminal::output;
+
+use crate::items::Items;
+use crate::journal::{History, Key};
+use crate::placeholder::{Field, Item};
+use crate::selection::{self, Named};
+use crate::template::Template;
+
+/// The length at which `-X` begins another command. Bash gets it as one argument.
+const FILLED_BYTES: usize = ARGUMENT_BYTES - 4_096;
+
+/// The most commands whose items `-X` holds back, to share them evenly.
+const HELD_COMMANDS: usize = 8;
+
+#[derive(Debug, Default)]
+pub(crate) struct Task {
+    /// Its items, for people.
+    pub(crate) label: Vec<u8>,
+    pub(crate) keys: Vec<Key>,
+    pub(crate) words: Vec<Vec<u8>>,
+    /// The reason why it has no command.
+    pub(crate) refusal: Option<String>,
+    /// The paths that a cluster must get for it, or may send back.
+    pub(crate) named: Vec<Named>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Grouping {
+    /// This many items make a task. With 0, each item makes one and is not passed.
+    Count(usize),
+    /// As many as fit.
+    Fill,
+}
+
+pub(crate) struct Tasks {
+    pub(crate) template: Template,
+    pub(crate) history: History,
+    pub(crate) slot_count: usize,
+    /// The current folder, if tasks run in a mirror of it.
+    pub(crate) mirrored: Option<PathBuf>,
+    items: std::iter::Fuse<Items>,
+    grouping: Grouping,
+    /// The items that `-X` has read ahead, each with its bytes in a command.
+    held: VecDeque<(Item, usize)>,
+    /// The most items of a task of `-X`, once it is known for those that are held.
+    share: usize,
+    task_count: u64,
+    has_warned: bool,
+}
+
+impl Tasks {
+    pub(crate) fn new(items: Items, template: Template, grouping: Grouping) -> Tasks {
+        Tasks {
+            template,
+            history: History::default(),
+            slot_count: crate::flags::core_count() as usize,
+            mirrored: None,
+            items: items.fuse(),
+            grouping,
+            held: VecDeque::new(),
+            share: 0,
+            task_count: 0,
+            has_warned: false,
+        }
+    }
+
+    fn next_task(&mut self) -> Result<Option<Task>, Failure> {
+        loop {
+            let mut items: Vec<Item> = match self.grouping {
+                Grouping::Count(count) => {
+                    self.items.by_ref().take(count.max(1)).collect::<Result<_, _>>()?
+                }
+                Grouping::Fill => self.fitting_items()?,
+            };
+            if items.is_empty() {
+                return Ok(None);
+            }
+            self.task_count += 1;
+            let keys = self.undone_keys(&mut items);
+            if !keys.is_empty() {
+                return Ok(Some(self.task_of(items, keys)));
+            }
+        }
+    }
+
+    fn undone_keys(&mut self, items: &mut Vec<Item>) -> Vec<Key> {
+        // Another run may group these items in another way.
+        if self.grouping == Grouping::Fill
+            && !self.template.uses(|field| field == Field::TaskNumber)
+        {
+            items.retain(|item| {
+                !self.history.take(self.template.key_of(std::slice::from_ref(item), 0))
+            });
+            return items.chunks(1).map(|item| self.template.key_of(item, 0)).collect();
+        }
+        Vec::from_iter(
+            Some(self.template.key_of(items, self.task_count))
+                .filter(|key| !self.history.take(*key)),
+        )
+    }
+
+    fn task_of(&mut self, mut items: Vec<Item>, keys: Vec<Key>) -> Task {
+        let label = Vec::from_iter(items.iter().flat_map(Item::all)).join(&b' ');
+        let mut task = Task { label, keys, ..Task::default() };
+        if self.grouping == Grouping::Count(0) {
+            items.clear();
+        }
+        if let Some(folder) = &self.mirrored {
+            let values =
+                items.iter_mut().flat_map(|item| item.values.iter_mut().chain(&mut item.named));
+            task.named.extend(values.filter_map(|value| selection::name_item(value, folder)));
+        }
+        match self.template.fill(&items, self.task_count) {
+            Err(why) => task.refusal = Some(why),
+            Ok(filled) if filled.words.iter().any(|word| word.len() > ARGUMENT_BYTES) => {
+                task.refusal = Some(format!(
+                    "the command is longer than the {ARGUMENT_BYTES} bytes that Linux takes"
+                ));
+            }
+            Ok(filled) => {
+                output::notes(
+                    filled.warning.filter(|_| !std::mem::replace(&mut self.has_warned, true)),
+                );
+                task.words = filled.words;
+            }
+        }
+        if self.mirrored.is_some() {
+            task.named.extend(selection::named_in(&task.words));
+        }
+        task
+    }
+
+    fn fitting_items(&mut self) -> Result<Vec<Item>, Failure> {
+        let fixed_bytes = self.bytes_of(&[]);
+        if self.held.is_empty() {
+            let mut held_bytes = 0;
+            while held_bytes < FILLED_BYTES * HELD_COMMANDS
+                && let Some(item) = self.items.next().transpose()?
+            {
+                // Each of its words also needs a blank, which a single item does not show.
+                let twice = [item.clone(), item.clone()];
+                let bytes = self.bytes_of(&twice).saturating_sub(self.bytes_of(&twice[1..])).max(1);
+                held_bytes += bytes;
+                self.held.push_back((item, bytes));
+            }
+            self.share = self.held.len().div_ceil(self.slot_count);
+        }
+        let mut items = Vec::new();
+        let mut total_bytes = fixed_bytes;
+        while items.len() < self.share
+            && let Some((item, bytes)) = self
+                .held
+                .pop_front_if(|(_, bytes)| items.is_empty() || total_bytes + *bytes <= FILLED_BYTES)
+        {
+            total_bytes += bytes;
+            items.push(item);
+        }
+        Ok(items)
+    }
+
+    fn bytes_of(&self, items: &[Item]) -> usize {
+        self.template
+            .fill(items, self.task_count)
+            .map_or(0, |filled| filled.words.iter().map(Vec::len).sum())
+    }
+}
+
+impl Template {
+    /// The filled command counts too, because `{#}` and the names of columns decide what the values mean.
+    fn key_of(&self, items: &[Item], task_number: u64) -> Key {
+        let words = self.fill(items, task_number).unwrap_or_default().words;
+        Key::of(items.iter().flat_map(Item::all).chain(words.iter().map(Vec::as_slice)))
+    }
+}
+
+impl Iterator for Tasks {
+    type Item = Result<Task, Failure>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_task().transpose()
+    }
+}

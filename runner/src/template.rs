@@ -1,0 +1,414 @@
+//! Turns the user's command and the items of a task into a program with its arguments.
+
+use std::ops::Range;
+
+use terminal::failure::Failure;
+
+use crate::placeholder::{Field, Item, Offer, Placeholder};
+use crate::shell::{self, Place, Quoting, Reader};
+
+/// The words that are syntax in a shell, and so a mistake among arguments.
+const OPERATORS: [&str; 12] =
+    ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1"];
+
+/// The commands of bash that are no programs.
+const BUILT_IN: [&str; 14] = [
+    ".", "cd", "command", "declare", "eval", "exec", "exit", "export", "let", "source", "time",
+    "type", "ulimit", "umask",
+];
+
+/// The placeholders of `remuda submit`. Without their source they are mistakes.
+const OF_SUBMIT: [&str; 7] = ["line", "index", "file", "path", "name", "stem", "dir"];
+
+#[derive(Debug)]
+pub(crate) struct Template {
+    words: Vec<Word>,
+    form: Form,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    /// The only word is text for bash.
+    Text,
+    /// Workers start the first word.
+    Program,
+    /// Bash starts the words: the first is no installed program, or tasks differ in their number.
+    Words { assignment_count: usize },
+}
+
+#[derive(Debug)]
+enum Word {
+    Argument(Chunk),
+    Code(Vec<Chunk>),
+}
+
+/// A text that is repeated for each item of a task, if it has a value of theirs.
+#[derive(Debug)]
+struct Chunk(Vec<Piece>);
+
+#[derive(Debug)]
+enum Piece {
+    Text(Vec<u8>),
+    Value(Slot),
+}
+
+#[derive(Clone, Debug)]
+struct Slot {
+    range: Range<usize>,
+    placeholder: Placeholder,
+    place: Place,
+    must_part: bool,
+}
+
+/// What the meaning of a command depends on.
+pub(crate) struct Surroundings<'a> {
+    pub(crate) offer: &'a Offer,
+    /// True if a task may have several items.
+    pub(crate) has_groups: bool,
+    /// True if the first word is an exported function.
+    pub(crate) is_function: bool,
+}
+
+/// The command of one task.
+#[derive(Debug, Default)]
+pub(crate) struct Filled {
+    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) warning: Option<String>,
+}
+
+struct Filling<'a> {
+    items: &'a [Item],
+    task_number: String,
+    warning: Option<String>,
+}
+
+impl Template {
+    pub(crate) fn parse(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
+        let template = Template::as_typed(typed, around)?;
+        if template.slots().next().is_some() {
+            return Ok(template);
+        }
+        let [text] = typed else {
+            return Template::as_typed(&[typed, &[b"{}".to_vec()]].concat(), around);
+        };
+        let text = text.trim_ascii_end();
+        let begins_command = text.last().is_none_or(|last| {
+            b";|&".contains(last) && Place::after(&text[..text.len() - 1]).is(Quoting::Bare)
+        });
+        if begins_command || Place::after(text).is(Quoting::Inert) {
+            return Err(Failure::usage(
+                "the command has no placeholder, and no item can follow its end",
+            )
+            .hint("write {} where the item belongs"));
+        }
+        Template::as_typed(&[[text, b" {}"].concat()], around)
+    }
+
+    fn as_typed(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
+        match typed {
+            [] => {
+                return Ok(Template {
+                    words: vec![Word::argument(b"{}", None, around)?],
+                    form: Form::Text,
+                });
+            }
+            [text] => {
+                return Ok(Template { words: vec![Word::code(text, around)?], form: Form::Text });
+            }
+            _ => refuse_operators(typed)?,
+        }
+        let mut words = Vec::new();
+        for (position, text) in typed.iter().enumerate() {
+            words.push(match shell::reader_after(&typed[..position]) {
+                Some(Reader::Other(name)) => Word::argument(text, Some(&name), around)?,
+                // With `sh -c {}`, the user says that the items are code.
+                Some(Reader::Shell)
+                    if braces_at(text).is_none_or(|inner| {
+                        inner.len() + 2 < text.len() || around.offer.find(inner).is_none()
+                    }) =>
+                {
+                    Word::code(text, around)?
+                }
+                _ => Word::argument(text, None, around)?,
+            });
+        }
+        let program = &typed[0];
+        let is_installed = shell::is_plain(program)
+            && (program.starts_with(b"/") || !program.contains(&b'/'))
+            && !around.is_function
+            && BUILT_IN.iter().all(|name| name.as_bytes() != program);
+        let assignment_count =
+            typed.iter().take_while(|word| split_assignment(word).is_some()).count();
+        let form = match is_installed && !around.has_groups && around.offer.width != usize::MAX {
+            true => Form::Program,
+            false => Form::Words { assignment_count },
+        };
+        Ok(Template { words, form })
+    }
+
+    pub(crate) fn uses(&self, is_wanted: impl Fn(Field) -> bool) -> bool {
+        self.slots().any(|slot| is_wanted(slot.placeholder.field))
+    }
+
+    /// Returns a task's command. All have the same program, and the same number of arguments.
+    pub(crate) fn fill(&self, items: &[Item], task_number: u64) -> Result<Filled, String> {
+        let mut filling = Filling { items, task_number: task_number.to_string(), warning: None };
+        let mut words = Vec::new();
+        for word in &self.words {
+            match word {
+                Word::Argument(chunk) => words.extend(filling.repeat(chunk)?),
+                Word::Code(chunks) => {
+                    let texts = chunks.iter().map(|chunk| Ok(filling.repeat(chunk)?.join(&b' ')));
+                    words.push(texts.collect::<Result<Vec<_>, String>>()?.concat());
+                }
+            }
+        }
+        let text = match self.form {
+            Form::Program => return Ok(Filled { words, warning: filling.warning }),
+            Form::Text => words.join(&b' '),
+            Form::Words { assignment_count } => {
+                let spell = |(position, word): (usize, &Vec<u8>)| {
+                    let (name, value) = split_assignment(word)
+                        .filter(|_| position < assignment_count)
+                        .unwrap_or((b"", word));
+                    [name, &shell::line_of(&[value.to_vec()])].concat()
+                };
+                Vec::from_iter(words.iter().enumerate().map(spell)).join(&b' ')
+            }
+        };
+        Ok(Filled { words: vec![b"bash".to_vec(), b"-c".to_vec(), text], warning: filling.warning })
+    }
+
+    /// Returns filled words as the user would type them.
+    pub(crate) fn line_of(&self, words: &[Vec<u8>]) -> Vec<u8> {
+        if self.form == Form::Program {
+            shell::line_of(words)
+        } else {
+            words.last().cloned().unwrap_or_default()
+        }
+    }
+
+    fn slots(&self) -> impl Iterator<Item = &Slot> {
+        let chunks = self.words.iter().flat_map(|word| match word {
+            Word::Argument(chunk) => std::slice::from_ref(chunk),
+            Word::Code(chunks) => chunks,
+        });
+        chunks.flat_map(Chunk::slots)
+    }
+}
+
+impl Word {
+    fn argument(
+        text: &[u8],
+        interpreter: Option<&str>,
+        around: &Surroundings<'_>,
+    ) -> Result<Word, Failure> {
+        let place = Place { layers: Vec::new(), interpreter: interpreter.map(str::to_owned) };
+        let slots = take_slots(&mut text.to_vec(), &|_| place.clone(), around.offer)?;
+        Ok(Word::Argument(Chunk::of(text, 0..text.len(), &slots)))
+    }
+
+    fn code(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
+        let mut masked = text.to_vec();
+        let slots = take_slots(&mut masked, &Place::after, around.offer)?;
+        let mut chunks = Vec::new();
+        let mut start = 0;
+        for slot in slots.iter().filter(|slot| around.has_groups && slot.placeholder.is_per_item())
+        {
+            if slot.range.start >= start {
+                let word = word_around(&masked, &slot.range).ok_or_else(|| {
+                    Failure::usage("-n and -X cannot repeat the word around a placeholder here")
+                        .hint(
+                            "give it a word of its own, as in 'for f in {}; do work \"$f\"; done'",
+                        )
+                })?;
+                chunks.push(Chunk::of(text, start..word.start, &slots));
+                start = word.end;
+                chunks.push(Chunk::of(text, word, &slots));
+            }
+        }
+        chunks.push(Chunk::of(text, start..text.len(), &slots));
+        Ok(Word::Code(chunks))
+    }
+}
+
+impl Chunk {
+    fn of(text: &[u8], range: Range<usize>, slots: &[Slot]) -> Chunk {
+        let mut pieces = Vec::new();
+        let mut start = range.start;
+        for slot in slots.iter().filter(|slot| range.contains(&slot.range.start)) {
+            pieces.extend([
+                Piece::Text(text[start..slot.range.start].to_vec()),
+                Piece::Value(slot.clone()),
+            ]);
+            start = slot.range.end;
+        }
+        pieces.push(Piece::Text(text[start..range.end].to_vec()));
+        pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
+        Chunk(pieces)
+    }
+
+    fn slots(&self) -> impl Iterator<Item = &Slot> {
+        self.0
+            .iter()
+            .filter_map(|piece| if let Piece::Value(slot) = piece { Some(slot) } else { None })
+    }
+}
+
+impl Filling<'_> {
+    fn repeat(&mut self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, String> {
+        if !chunk.slots().any(|slot| slot.placeholder.is_per_item()) {
+            return self.fill(chunk, &Item::default());
+        }
+        Ok(self
+            .items
+            .iter()
+            .map(|item| self.fill(chunk, item))
+            .collect::<Result<Vec<_>, _>>()?
+            .concat())
+    }
+
+    /// Returns one text, unless the chunk is an argument that only stands for several values.
+    fn fill(&mut self, chunk: &Chunk, item: &Item) -> Result<Vec<Vec<u8>>, String> {
+        let mut text = Vec::new();
+        for piece in &chunk.0 {
+            let slot = match piece {
+                Piece::Value(slot) => slot,
+                Piece::Text(literal) => {
+                    text.extend(literal);
+                    continue;
+                }
+            };
+            let values = slot.placeholder.values(item, self.items, &self.task_number);
+            if let Some(name) = &slot.place.interpreter
+                && let Some(value) = values.iter().find(|value| could_harm(value))
+            {
+                let value = String::from_utf8_lossy(value);
+                self.warning = Some(format!(
+                    "{name} reads {value:?} as a part of its code: pass the value as an argument of its own"
+                ));
+            }
+            if chunk.0.len() == 1 && slot.place.layers.is_empty() {
+                return Ok(values.into_iter().map(<[u8]>::to_vec).collect());
+            }
+            let unsafe_place = "no quotes are safe at its place in the command; begin that with `f={};` and use \"$f\"";
+            text.extend(slot.place.spell(&values, slot.must_part).ok_or(unsafe_place)?);
+        }
+        Ok(vec![text])
+    }
+}
+
+fn could_harm(value: &[u8]) -> bool {
+    value.iter().any(|byte| b"'\"`\\$;|&<>(){}\n".contains(byte))
+}
+
+/// Finds the placeholders in a text, and overwrites them with letters.
+fn take_slots(
+    text: &mut [u8],
+    place_after: &dyn Fn(&[u8]) -> Place,
+    offer: &Offer,
+) -> Result<Vec<Slot>, Failure> {
+    let mut slots = Vec::new();
+    for start in 0..text.len() {
+        let before = &text[..start];
+        let Some(inner) = braces_at(&text[start..]).filter(|_| !before.ends_with(b"$")) else {
+            continue;
+        };
+        let place = place_after(before);
+        match offer.find(inner) {
+            _ if place.is(Quoting::Inert) => {}
+            None if place.interpreter.is_some()
+                || place.is(Quoting::Single)
+                || place.is(Quoting::Unknown) => {}
+            // Formats of curl and rpm, and revisions of git, have such braces.
+            None if before.last().is_some_and(|last| b"%@^".contains(last)) => {}
+            None => refuse_look_alike(inner, offer)?,
+            Some(placeholder) => {
+                let range = start..start + inner.len() + 2;
+                let follows_variable =
+                    before.iter().rfind(|byte| !is_of_name(**byte)) == Some(&b'$');
+                let could_be_descriptor =
+                    text.get(range.end).is_some_and(|next| b"<>".contains(next));
+                text[range.clone()].fill(b'x');
+                slots.push(Slot {
+                    range,
+                    placeholder,
+                    place,
+                    must_part: follows_variable || could_be_descriptor,
+                });
+            }
+        }
+    }
+    Ok(slots)
+}
+
+/// Returns what stands between the braces with which a text begins.
+fn braces_at(text: &[u8]) -> Option<&str> {
+    let rest = text.strip_prefix(b"{")?;
+    str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'}')?]).ok()
+}
+
+/// Fails for braces that are surely meant as a placeholder.
+fn refuse_look_alike(inner: &str, offer: &Offer) -> Result<(), Failure> {
+    let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(is_of_name);
+    let hint = if inner == "%" {
+        "to give each task a GPU of its own, use --resource gpu=1".to_owned()
+    } else if inner.trim_start_matches(char::is_numeric).starts_with('=') {
+        "change the item in bash, as in 'f={}; echo \"${f%.tar.gz}\"'".to_owned()
+    } else if OF_SUBMIT.contains(&inner) || is_word && !offer.names.is_empty() {
+        let names = String::from_iter(offer.names.iter().map(|(name, _)| format!(" {{{name}}}")));
+        format!(
+            "there are {{}} {{.}} {{/}} {{//}} {{/.}} {{#}}{names}; in a command of one word, '{{{inner}}}' in single quotes stays text"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(format!("{{{inner}}} is not a placeholder of this run")).hint(hint))
+}
+
+fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
+    let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word)));
+    let Some(operator) = words.iter().find(|word| OPERATORS.contains(&&***word)) else {
+        return Ok(());
+    };
+    let spell = |word: &str| match OPERATORS.contains(&word)
+        || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes())
+    {
+        true => word.to_owned(),
+        false => node::text::quoted(word),
+    };
+    let text = Vec::from_iter(words.iter().map(|word| spell(word))).join(" ");
+    Err(Failure::usage(format!(
+        "several words are a program and its arguments, so no shell would read the {operator}"
+    ))
+    .hint(format!("write the command as one word: remuda run {}", node::text::quoted(&text))))
+}
+
+/// Returns the word of the shell that contains `inner`, if a blank and another such word can follow it.
+fn word_around(text: &[u8], inner: &Range<usize>) -> Option<Range<usize>> {
+    let layers_at = |position: usize| Place::after(&text[..position]).layers;
+    let is_break = |position: &usize| {
+        shell::ends_word(text[*position]) && Place::after(&text[..*position]).is(Quoting::Bare)
+    };
+    let start = (0..inner.start).rfind(is_break).map_or(0, |position| position + 1);
+    let mut end = (inner.end..text.len()).find(is_break).unwrap_or(text.len());
+    // The last word of `sh -c '…'` ends before the quote.
+    while layers_at(end) != layers_at(start) && b"'\"`".contains(&text[end - 1]) {
+        end -= 1;
+    }
+    let touches_substitution = text[..start].ends_with(b")") || text[end..].starts_with(b"(");
+    (layers_at(end) == layers_at(start) && !touches_substitution).then_some(start..end)
+}
+
+/// Splits `NAME=VALUE` after the sign.
+fn split_assignment(word: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = word.iter().take_while(|byte| is_of_name(**byte)).count();
+    (length > 0 && word.get(length) == Some(&b'=')).then(|| word.split_at(length + 1))
+}
+
+fn is_of_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,137 @@
+//! Compares filled commands with what a real bash makes of them.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::process::Command;
+
+use super::*;
+
+fn template(typed: &[&str], has_groups: bool) -> Result<Template, Failure> {
+    let typed = Vec::from_iter(typed.iter().map(|word| word.as_bytes().to_vec()));
+    let offer = &Offer { names: Vec::new(), width: 1 };
+    Template::parse(&typed, &Surroundings { offer, has_groups, is_function: false })
+}
+
+fn filled(typed: &[&str], values: &[&[u8]]) -> Result<Filled, String> {
+    let items = Vec::from_iter(values.iter().map(|value| Item::of(value.to_vec())));
+    template(typed, items.len() > 1).unwrap().fill(&items, 7)
+}
+
+fn printed(typed: &[&str], values: &[&[u8]]) -> String {
+    let words = filled(typed, values).unwrap().words;
+    let mut words = words.iter().map(|word| OsStr::from_bytes(word));
+    let output = Command::new(words.next().unwrap()).args(words).output().unwrap();
+    [output.stdout, output.stderr].concat().escape_ascii().to_string()
+}
+
+#[test]
+fn a_value_stays_text_at_every_place() {
+    let commands: [&[&str]; 19] = [
+        &["printf", "%s."],
+        &["A={}", "sh", "-c", "printf %s. \"$A\" # {}"],
+        &["printf %s."],
+        &["printf %s \"{}.\""],
+        &["printf %s '{}.'"],
+        &["printf %s. $nothing{}"],
+        &["printf %s. {}>&1"],
+        &["printf %s \"$(printf %s. \"{}\")\""],
+        &["printf %s \"`printf %s. {}`\""],
+        &["x=`printf %s. \"{}\"`; printf %s \"${x}\""],
+        &["# it's\n: $((1<<2)) ${x:-a} $'\\t' a#b <<<x\nprintf %s. {}"],
+        &["case a in a) printf %s. {};; esac"],
+        &["sh", "-c", "printf %s. {}"],
+        &["env", "bash", "-eo", "pipefail", "-c", "--", "printf %s. \"{}\""],
+        &["sh", "-c", "printf %s. \"$1\"", "_", "{}"],
+        &["sh -c 'printf %s. {}'"],
+        &["true && /bin/sh 2>&1 -ec \"printf %s. '{}'\""],
+        &["sh -c 'printf %s. \"$0\"' {}"],
+        &["sh", "-c", "bash -c 'printf %s. \"{}\"'"],
+    ];
+    let values: [&[u8]; 11] = [
+        b"2",
+        b"",
+        b"a  b",
+        b"';echo no;'",
+        b"\";echo no;\"",
+        b"$(echo no)`echo no`",
+        b"\\",
+        b"\\\necho no\n",
+        b"\xff{}{line}",
+        b"~ * ) #",
+        b"\\\"\\'\\$x",
+    ];
+    for command in commands {
+        for value in values {
+            assert_eq!(
+                printed(command, &[value]),
+                format!("{}.", value.escape_ascii()),
+                "{command:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_unknown_place_takes_only_plain_values() {
+    for text in [
+        "echo $(({}))",
+        "echo ${x:-{}}",
+        "cat <<E\n{}\nE",
+        "echo $'{}'",
+        "echo \"$(case a in a) echo {};; esac)\"",
+    ] {
+        assert_eq!(printed(&[text], &[b"12"]), "12\\n");
+        assert!(filled(&[text], &[b"$(x)"]).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn placeholders_take_parts_of_paths_and_leave_other_braces() {
+    let text = "printf '%s ' {.} {/} {//} {/.} {#} {1/} a{2} ${1} \\{} x{a,b}";
+    assert_eq!(
+        printed(&[text], &[b"d.x/f.tar.gz"]),
+        "d.x/f.tar f.tar.gz d.x f.tar 7 f.tar.gz a{2} {} xa xb "
+    );
+    assert_eq!(printed(&["printf", "%s,", "{//}"], &[b"f", b"/f", b"a//b/", b"/"]), ".,/,a,/,");
+}
+
+#[test]
+fn the_word_around_a_placeholder_is_repeated_for_each_item() {
+    let commands: [&[&str]; 3] = [
+        &["printf", "[%s]", "p/{}"],
+        &["d=p; printf '[%s]' \"$d\"/{}|cat"],
+        &["sh -c 'printf \"[%s]\" \"p/{}\"'"],
+    ];
+    for command in commands {
+        assert_eq!(printed(command, &[b"a b", b"c"]), "[p/a b][p/c]", "{command:?}");
+    }
+    assert!(template(&["echo $(pwd)/{}"], true).is_err());
+}
+
+#[test]
+fn other_interpreters_get_a_warning_only_for_a_value_that_could_harm() {
+    let warns = |typed: &[&str], value: &[u8]| filled(typed, &[value]).unwrap().warning.is_some();
+    assert!(
+        warns(&["python3", "-c", "open('{}')"], b"it's")
+            && warns(&["awk 'BEGIN { print \"{}\" }'"], b"\"")
+    );
+    assert!(!warns(&["python3", "-c", "open('{}')"], b"a b"));
+    assert!(
+        !warns(&["sed", "-i", "s/a/b/"], b"it's") && !warns(&["awk -v f={} 1 {} >{}"], b"it's")
+    );
+}
+
+#[test]
+fn habits_that_would_do_something_else_are_refused() {
+    let commands: [&[&str]; 6] = [
+        &["cat", "{}", "|", "wc"],
+        &["echo {%}"],
+        &["echo {= s/a// =}"],
+        &["cat", "{file}"],
+        &["true;"],
+        &["true # x"],
+    ];
+    for command in commands {
+        assert!(template(command, false).is_err(), "{command:?}");
+    }
+}

@@ -1,0 +1,118 @@
+//! Stores the selected files of this machine as a tree, and brings it up to date for each job.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use client::Client;
+use node::display::format_bytes;
+use node::text::first_few;
+use proto::ids::FileId;
+use proto::tree::{Entry, Folder, ModificationTime, Node};
+use terminal::connect::OrFail;
+use terminal::failure::{Context, Failure};
+use terminal::output;
+use terminal::output::progress::Progress;
+
+use crate::selection::{Named, Selection, is_of_worker, relative};
+
+pub(crate) struct Upload {
+    cluster_name: String,
+    selection: Selection,
+    files: BTreeMap<PathBuf, Node>,
+    tree: Option<FileId>,
+}
+
+impl Upload {
+    pub(crate) fn new(selection: Selection, cluster_name: &str) -> Upload {
+        Upload {
+            cluster_name: cluster_name.to_owned(),
+            selection,
+            files: BTreeMap::new(),
+            tree: None,
+        }
+    }
+
+    /// Returns a tree that also has these paths. The items of a pipe may be newer than the first tree.
+    pub(crate) fn tree_with(
+        &mut self,
+        named: &BTreeSet<&Named>,
+        client: &Client,
+    ) -> Result<FileId, Failure> {
+        named.iter().try_for_each(|named| self.selection.add(named))?;
+        self.selection.forget_walks();
+        let unsent = std::mem::take(&mut self.selection.unsent);
+        let paths = Vec::from_iter(
+            unsent
+                .iter()
+                .filter(|path| self.selection.entries[*path].is_file())
+                .map(PathBuf::as_path),
+        );
+        if self.tree.is_none() {
+            let size = format_bytes(self.selection.byte_count);
+            output::note(&format!(
+                "sending {} files ({size}) to the cluster {}, whose members can read them",
+                paths.len(),
+                self.cluster_name
+            ));
+        }
+        let left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
+        output::notes((!left_out.is_empty()).then(|| format!("not sent: {}", first_few(left_out))));
+        if let Some(tree) = self.tree.filter(|_| unsent.is_empty()) {
+            return Ok(tree);
+        }
+        let bar = Progress::files();
+        let (nodes, changed) = client
+            .put_files(&paths, &mut |so_far| bar.show_walk(so_far.files, so_far.bytes))
+            .or_fail()?;
+        drop(bar);
+        output::notes((!changed.is_empty()).then(|| {
+            format!(
+                "changed during the upload, so tasks may see only a part: {}",
+                first_few(changed)
+            )
+        }));
+        self.files.extend(paths.into_iter().map(Path::to_owned).zip(nodes));
+        let tree = client.put_folder(&self.root()?).or_fail()?.file;
+        Ok(*self.tree.insert(tree))
+    }
+
+    fn root(&self) -> Result<Folder, Failure> {
+        let mut listings = BTreeMap::<&Path, Vec<Entry>>::new();
+        let folder_of = |entries: Option<Vec<Entry>>| {
+            Folder::new(entries.unwrap_or_default()).context(|| "store this folder".into())
+        };
+        // In this order, a folder follows all that it holds.
+        for (path, found) in self.selection.entries.iter().rev() {
+            let parent = path.parent().unwrap_or(path);
+            let node = if found.is_dir() {
+                Node::Folder(folder_of(listings.remove(&**path))?)
+            } else if found.is_file() {
+                self.files[path].clone()
+            } else {
+                let Ok(mut target) = std::fs::read_link(path) else { continue };
+                if target.is_absolute()
+                    && !is_of_worker(&target)
+                    && self.selection.entries.contains_key(&target)
+                {
+                    target = relative(&target, parent);
+                }
+                Node::Link { target: target.into_os_string().into_vec() }
+            };
+            // Programs such as make compare the times of files. Those of folders would make each tree a new one.
+            let modified = (!found.is_dir()).then_some(ModificationTime {
+                seconds: found.mtime(),
+                nanoseconds: found.mtime_nsec() as u32,
+            });
+            let name = path.file_name().unwrap_or_default().as_bytes().to_vec();
+            listings.entry(parent).or_default().push(Entry {
+                name,
+                mode: (found.mode() & 0o777) as u16,
+                modified,
+                node,
+            });
+        }
+        folder_of(listings.remove(Path::new("/")))
+    }
+}

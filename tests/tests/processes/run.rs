@@ -1,0 +1,6 @@
+//! Tests `remuda run`, on this machine and on clusters.
+
+mod cluster;
+mod local;
+mod odd_names;
+mod project;

@@ -1,0 +1,85 @@
+//! Tests what a run sends to a cluster, and what it writes here.
+
+use crate::cluster::Cluster;
+
+#[track_caller]
+fn prints(inputs: &str, script: &str, wanted: &str) {
+    let cluster = Cluster::start(&[
+        "--masters",
+        "1",
+        "--storage",
+        "1",
+        "--workers",
+        "1",
+        "--slots",
+        "2",
+        "--inputs",
+        inputs,
+    ]);
+    super::project::prints(&cluster, "--cluster $PWD", script, wanted);
+}
+
+#[test]
+fn changes_come_home_and_no_task_sees_those_of_another() {
+    for inputs in ["auto", "materialise"] {
+        prints(
+            inputs,
+            r#"umask 022; mkdir old; echo 1 >a; echo 2 >b; echo 3 >old/c; chmod 600 a; echo far >../far
+            run -kj1 'cat a b old/c | xargs; echo {} >>{}; mv old new-{}; cp new-{}/c stdout; ln -s {} to-{}; mkdir -p e/{}' ::: a b 2>../said
+            cat to-a to-b new-b/c old/c stdout | xargs; stat -c %a a stdout; ls e; grep -c 'deleted files, such as "old"' ../said
+            run cat ::: ../far $TOP/far
+            { echo a; await test -e a.gz; echo late >late; echo late; } | run gzip -k; zcat late.gz"#,
+            "1 2 3\n1 2 3\n1 a 2 b 3 3 3\n600\n644\na\nb\n1\nfar\nfar\nlate\n",
+        );
+    }
+}
+
+#[test]
+fn a_worker_without_mounts_copies_the_folder_once_for_all_tasks_of_a_slot() {
+    prints(
+        "materialise",
+        "touch large; run -j1 'stat -c %z large; sleep 0.05; touch' ::: 1 2 3 | uniq | wc -l",
+        "1\n",
+    );
+}
+
+#[test]
+fn no_version_of_a_file_is_lost() {
+    prints(
+        "auto",
+        r#"versions() { grep -o 'job:[^: ]*' ../said | xargs -n1 remuda cat | sort | xargs; }
+        run 'echo {} >same' ::: a b 2>../said || versions
+        echo old >text; edit="echo theirs >{}; echo mine >$PWD/text; echo >>$TOP/ran"
+        run "$edit" ::: text 2>../said || echo $(versions) $(cat text)
+        mv text mine; run --resume "$edit" ::: text; cat text; wc -l <../ran
+        run 'echo half >{}; false' ::: part 2>../said || remuda cat job:last/0/part; test ! -e part"#,
+        "a b\ntheirs mine\ntheirs\n1\nhalf\n",
+    );
+}
+
+#[test]
+fn only_what_is_meant_travels() {
+    prints(
+        "auto",
+        r#"mkdir venv .git ../elsewhere; touch venv/pyvenv.cfg .env .named plain; export A=a B=b
+        echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$B; }; export -f f g
+        run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read' ../said
+        run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
+        run touch ::: ../outside || test ! -e ../outside
+        run "mkdir d; touch d/{}; ln -s ../elsewhere $PWD/d" ::: x || ls ../elsewhere | wc -l
+        HOME=$PWD run true ::: a || echo $?; truncate -s 2G large; run true ::: a || echo $?
+        run --in-place rm ::: large 2>&1; test ! -e large"#,
+        ".named plain\na\n1\n0\n2\n2\n",
+    );
+}
+
+#[test]
+fn resume_fetches_what_the_cluster_has_done_since_the_run_was_killed() {
+    prints(
+        "auto",
+        r#"work="echo >>$TOP/ran; until test -e $TOP/go; do sleep 0.1; done; echo {} | tee {}"
+        remuda run $WHERE "$work" ::: a b c & await test -e ../ran; kill -9 $!; wait $! || touch ../go
+        run -k --resume "$work" ::: a b c d | xargs; cat * | xargs; wc -l <../ran"#,
+        "a b c d\na b c d\n4\n",
+    );
+}

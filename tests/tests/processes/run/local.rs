@@ -1,0 +1,73 @@
+//! Tests runs on this machine, without a cluster of the user's.
+
+use crate::closed_site::Site;
+
+#[track_caller]
+fn prints(script: &str, wanted: &str) {
+    super::project::prints(&Site::empty().home, "", script, wanted);
+}
+
+#[test]
+fn tasks_have_this_shell_and_no_released_command_finds_their_cluster() {
+    prints(
+        r#"export WORD=confidential TMPDIR=$PWD; ulimit -Sn 333; umask 027; twice() { echo $1$1; }; export -f twice
+        run 'echo ${#WORD} $(ulimit -n) $(umask) ${PWD##*/} ${TMPDIR##*/} $(twice {})' ::: a 2>&1
+        run -kj1 "remuda run -k twice ::: {} c" ::: b 2>&1
+        run 'remuda jobs --cluster local --unfinished | wc -l; remuda jobs 2>&1 | grep -c "none runs"; ! grep -rs $WORD' ::: $TOP/state
+        run -j12 'touch {}; until test $(ls | wc -l) = 12; do sleep 0.1; done' ::: {1..12} 2>&1"#,
+        "12 333 0027 project project aa\nbb\ncc\n2\n1\n",
+    );
+}
+
+#[test]
+fn items_come_from_all_sources() {
+    prints(
+        r#"printf '\357\273\277a\r\nb\r\n\r\n' >list; printf 's;n\r\nx;1\r\n' >sheet
+        show() { run --dry-run "$@" 2>&1 | paste -sd,; }
+        show e ::: 1 2 :::: list; show e {2}{1} ::: 1 2 :::+ x y; show --table sheet --param k=1..2 e {s}{k}
+        show --each-file 'l*' e {stem} {dir}; show --array 1,5 e {index}; show --param k=7 e {k} {} <list
+        printf 'a b\0' | show -0 e; printf 'a\tb' | show --colsep '\t' e {2}; show ::: 'a | b'
+        seq 3 | show -n2 e -{}; seq 4 | show -Xj2 e; show -n0 e f ::: 1; run e 2>&1
+        seq 100000 | run -X echo | wc -w; show -m e | grep -c -e '-X gives'"#,
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n100000\n1\n",
+    );
+}
+
+#[test]
+fn output_is_whole_and_comes_as_early_as_asked() {
+    prints(
+        r#"{ echo a; await test -s out; echo b; } | run echo >out; cat out
+        run -kj2 --tag 'touch {}; until test -e 2; do sleep 0.3; done; echo x' ::: 1 2
+        run --line-buffer 'printf "c\nd"; until test -s live; do sleep 0.1; done; echo' ::: e >live; cat live
+        run -j2 'yes {} | head -c 20M' ::: f g | uniq -c | sort | xargs
+        run -j1 'echo {}; sleep {}' ::: 0 600 | head -1"#,
+        "a\nb\n1\tx\n2\tx\nc\nde\n10485760 f 10485760 g\n0\n",
+    );
+}
+
+#[test]
+fn a_failure_is_named_and_resume_runs_only_what_is_not_done() {
+    prints(
+        r#"work='echo {} >>ran; cat {}'; touch a c
+        run -j1 "$work" ::: a b c 2>said || echo $? $(tail -1 said)
+        touch b; run -j1 --resume "$work" ::: a b c a; xargs <ran; rm ran
+        run -j1 --halt now,fail=1 "$work" ::: a x c 2>said || xargs <ran
+        run --timeout 0.2 sleep ::: 600 2>&1 | grep -c time_limit
+        run 'echo >>once; kill -9 $PPID; :' ::: a 2>said || wc -l <once"#,
+        "1 error: 1 of 3 tasks failed: b: exit code 1: cat: b: No such file or directory\na b c b a\na x\n1\n1\n",
+    );
+}
+
+#[test]
+fn tasks_end_with_their_run_and_resume_goes_on() {
+    prints(
+        r#"work='echo {} >>ran; test -e {} || { echo $$ >pid; exec sleep 600; }; echo {}'
+        for signal in TERM KILL; do
+            rm -f *; touch a c; remuda run -j1 "$work" ::: a b c >out &
+            await test -s pid -a -s out; sleep 0.5; kill -$signal $!; wait $! || echo $?
+            await test ! -e /proc/$(cat pid); await has_no_servers
+            touch b; run -j1 --resume "$work" ::: a b c >out; xargs <ran
+        done"#,
+        "143\na b b c\n137\na b b c\n",
+    );
+}
