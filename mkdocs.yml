@@ -35,6 +35,7 @@ nav:
       - start/python.md
       - start/coming-from.md
   - Guides:
+      - guides/run.md
       - guides/jobs.md
       - guides/samples.md
       - guides/second-runs.md
@@ -83,6 +84,7 @@ nav:
       - concepts/glossary.md
   - Reference:
       - reference/commands.md
+      - reference/run.md
       - reference/options.md
       - reference/variables.md
       - reference/settings.md

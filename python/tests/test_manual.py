@@ -22,8 +22,9 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
     There, `…` stands for any text within a line, and the widths of columns do not count.
     """
     blocks = BLOCK.findall(page.read_text())
-    lines = ["set -e", "trap 'jobs -p | xargs -r kill; remuda dev stop || :' EXIT"]
-    if "remuda dev" not in blocks[0][0]:
+    stop = f"remuda dev stop || remuda dev stop --dir {tmp_path}/.remuda || :"
+    lines = ["set -e", f"trap 'jobs -p | xargs -r kill; {stop}' EXIT"]
+    if not any("remuda dev" in code for code, _ in blocks[:2]):
         lines.append("remuda dev --detach --masters 1 --storage 1 --workers 1 --slots 2")
         # `explain` knows the worker only once its balancer has heard from it.
         lines.append("remuda submit --wait -- true")
@@ -34,6 +35,7 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
     for name in ("XDG_RUNTIME_DIR", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME"):
         env[name] = str(tmp_path)
     env["REMUDA_SEARCH_ROOT"] = str(tmp_path)
+    env["REMUDA_RUN_IDLE"] = "1s"
     command = ["timeout", "100", "bash", "-c", "\n".join(lines)]
     done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True)
     printed = [
