@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use client::{Client, ClientError};
@@ -117,9 +117,7 @@ impl Download {
         let in_tree =
             name.strip_prefix(MIRROR_ROOT).map_or_else(|_| self.folder.join(name), Path::to_owned);
         let seen = self.seen_at(origin.tree, &in_tree)?;
-        let is_program = |mode: u16| mode & 0o100 != 0;
-        let keeps_mode =
-            seen.as_ref().is_some_and(|(_, mode)| is_program(*mode) == is_program(output.mode));
+        let keeps_mode = seen.as_ref().is_some_and(|(_, mode)| *mode == output.mode);
         let seen = seen.map(|(content, _)| content);
         if keeps_mode && seen.as_ref() == Some(&new) {
             return Ok(());
@@ -150,6 +148,7 @@ impl Download {
             Content::Link(target) => symlink(target, &arrived)?,
             _ => self.client.get_output(output, &arrived, &mut |_| {})?,
         }
+        let mut mode = Permissions::from_mode(u32::from(output.mode) & 0o777);
         // A download can take long, so this look comes after it.
         if let Ok(found) = path.symlink_metadata() {
             let now = content_of(path, &found)?;
@@ -161,18 +160,12 @@ impl Download {
                 };
                 return Err(Obstacle::Refused(why.into()));
             }
-            if found.is_file() && output.kind == OutputKind::File {
-                // A worker shows all files as readable for everybody.
-                let execute_bits = if keeps_mode {
-                    found.mode()
-                } else {
-                    u32::from(output.mode) & found.mode() >> 2
-                };
-                fs::set_permissions(
-                    &arrived,
-                    Permissions::from_mode(found.mode() & 0o666 | execute_bits & 0o111),
-                )?;
+            if keeps_mode && found.is_file() {
+                mode = found.permissions();
             }
+        }
+        if output.kind == OutputKind::File {
+            fs::set_permissions(&arrived, mode)?;
         }
         fs::rename(arrived, path)?;
         self.written.insert(path.to_owned(), (new, origin));

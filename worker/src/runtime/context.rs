@@ -117,7 +117,7 @@ impl RuntimeContext {
             last_unfit: Arc::default(),
             told: Arc::default(),
             contact: Arc::default(),
-            spare_copies: Arc::new(SpareCopies::new(clock, spawner.folder())),
+            spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
             attachment: None,
             stream_files: Arc::default(),
             storage: Arc::new(StorageView::new(clock, &client)),

@@ -12,7 +12,7 @@ use crate::spawn::TaskUser;
 pub(super) const OWN_FOLDER: u32 = 0o700;
 
 /// The permissions that the owner of a copy always gets on its files.
-pub(super) const OWN_FILE: u32 = 0o600;
+const OWN_FILE: u32 = 0o600;
 
 /// The limits of an input that each task may copy, although it might read none of it.
 const SMALL_BYTES: u64 = 2 << 20;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
-use proto::description::{MIRROR_ROOT, WORKDIR_INPUT};
+use proto::description::{InputSource, MIRROR_ROOT, WORKDIR_INPUT};
 use proto::status::Cause;
 use rustix::fs::OFlags;
 
@@ -45,6 +45,7 @@ impl Mirror {
         view: &JobInputs,
         folder: &TaskFolder,
         spares: &SpareCopies,
+        has_several_users: bool,
         cancel: &Cancel,
     ) -> Result<Mirror, RunError> {
         let path = view.inputs.join(WORKDIR_INPUT);
@@ -62,24 +63,24 @@ impl Mirror {
             opened => opened.map(|_| true)?,
         };
         let input = view.spec.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT);
-        let Some(input) = input.filter(|_| has_start) else {
+        let Some(&InputSource::Tree { tree, .. }) =
+            input.filter(|_| has_start).map(|input| &input.source)
+        else {
             return Err(RunError::Task(
                 Cause::InputFailed,
                 "the job lacks the folder in which its tasks start".into(),
             ));
         };
-        let original = Original { path, source: input.source.clone(), user: folder.user() };
+        let original = Original { path, tree, user: folder.user() };
         let root = folder.work();
         fs::create_dir(&root)?;
-        // Fetched inputs are read-only by their modes, which an overlay would pass on to the results.
-        let has_modes =
-            !original.path.join(OsStr::from_bytes(start)).metadata()?.permissions().readonly();
+        // Fetched inputs and those for several users have other modes, which an overlay would pass on to the results.
+        let has_modes = !has_several_users
+            && !original.path.join(OsStr::from_bytes(start)).metadata()?.permissions().readonly();
         let layer = has_modes.then(|| WritableInputs::layer(&root, &original.path, folder));
         let way = match layer.transpose()?.flatten() {
             Some(layer) => Way::Layer(layer),
-            None => {
-                Way::Copy(spares.provide(&original, &root, cancel).map_err(RunError::of_copying)?)
-            }
+            None => Way::Copy(spares.provide(&original, &root, cancel)?),
         };
         Ok(Mirror {
             root,

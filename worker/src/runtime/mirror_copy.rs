@@ -9,18 +9,21 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
+use std::os::unix::fs::{PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use client::{Client, ClientError};
 use node::clock::Clock;
 use node::descriptors::path_of;
-use proto::description::InputSource;
+use proto::ids::FileId;
 use proto::time::{Duration, Instant};
+use proto::tree::{Folder, Node};
 use rustix::fs::{AtFlags, FileType, OFlags, statat};
 
 use super::cancel::Cancel;
-use super::copy::{OWN_FILE, OWN_FOLDER, give};
+use super::copy::{OWN_FOLDER, give};
+use super::error::RunError;
 use super::inside::{open_inside, open_root};
 use super::removal::{clear_except, remove_folder};
 use super::stamp::Stamp;
@@ -40,13 +43,17 @@ pub(super) struct Changes {
 #[derive(Debug)]
 pub(super) struct Original {
     pub(super) path: PathBuf,
-    pub(super) source: InputSource,
+    pub(super) tree: FileId,
     pub(super) user: Option<TaskUser>,
 }
 
-/// The entries of each folder, as they were before the task.
 #[derive(Debug, Default)]
-pub(super) struct MirrorCopy(BTreeMap<PathBuf, BTreeMap<OsString, EntryState>>);
+pub(super) struct MirrorCopy {
+    /// The entries of each folder, as they were before the task.
+    folders: BTreeMap<PathBuf, BTreeMap<OsString, EntryState>>,
+    /// The stored modes. An input shows others, with which the result of a private file would be public.
+    modes: BTreeMap<PathBuf, u32>,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum EntryState {
@@ -57,6 +64,7 @@ enum EntryState {
 /// The copies that no task has now.
 #[derive(Debug)]
 pub(crate) struct SpareCopies {
+    client: Arc<Client>,
     clock: Clock,
     /// The folder of all tasks, which the worker clears at its start.
     folder: PathBuf,
@@ -72,8 +80,8 @@ struct Spare {
 }
 
 impl SpareCopies {
-    pub(super) fn new(clock: Clock, folder: &Path) -> SpareCopies {
-        SpareCopies { clock, folder: folder.to_owned(), spares: Mutex::default() }
+    pub(super) fn new(clock: Clock, client: Arc<Client>, folder: &Path) -> SpareCopies {
+        SpareCopies { clock, client, folder: folder.to_owned(), spares: Mutex::default() }
     }
 
     /// Puts a spare copy or a new one in the place of the empty folder `root`.
@@ -82,20 +90,27 @@ impl SpareCopies {
         original: &Original,
         root: &Path,
         cancel: &Cancel,
-    ) -> io::Result<MirrorCopy> {
+    ) -> Result<MirrorCopy, RunError> {
         let fits = |spare: &mut Spare| {
-            spare.original.source == original.source && spare.original.user == original.user
+            spare.original.tree == original.tree && spare.original.user == original.user
         };
         let spare = self.lock().extract_if(.., fits).next();
         if let Some(spare) = spare {
-            return fs::rename(spare.path, root).map(|()| spare.copy);
+            fs::rename(spare.path, root)?;
+            return Ok(spare.copy);
         }
         // Each new copy takes the room of an old one, so there are never more than slots.
         let other = self.lock().pop();
         other.map(|spare| remove_folder(&spare.path)).transpose()?;
         let mut copy = MirrorCopy::default();
+        let client = &self.client;
+        let read = client
+            .read_tree(original.tree)
+            .and_then(|tree| copy.read_modes(&tree, Path::new(""), client));
+        read.map_err(|error| RunError::Outage(node::log::chain(&error)))?;
         fs::set_permissions(root, Permissions::from_mode(OWN_FOLDER))?;
-        copy.fill(&open_root(root)?, Path::new(""), original, cancel)?;
+        copy.fill(&open_root(root)?, Path::new(""), original, cancel)
+            .map_err(RunError::of_copying)?;
         give(root, original.user)?;
         Ok(copy)
     }
@@ -128,7 +143,7 @@ impl MirrorCopy {
         path: &Path,
         changes: &mut Changes,
     ) -> io::Result<()> {
-        let old = &self.0[path];
+        let old = &self.folders[path];
         let mut names = BTreeSet::new();
         for entry in fs::read_dir(path_of(folder))? {
             let name = entry?.file_name();
@@ -162,10 +177,30 @@ impl MirrorCopy {
             let folder = open_folder(&root, path.as_os_str())?;
             clear_except(&folder, &|name| !names.contains(OsStr::from_bytes(name)))?;
             for name in names {
-                if self.0[path].contains_key(name) {
+                if self.folders[path].contains_key(name) {
                     self.copy_entry(&folder, path, name, original, cancel)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn read_modes(
+        &mut self,
+        folder: &Folder,
+        path: &Path,
+        client: &Client,
+    ) -> Result<(), ClientError> {
+        for entry in folder.entries() {
+            let path = path.join(OsStr::from_bytes(&entry.name));
+            match &entry.node {
+                Node::Folder(inner) => self.read_modes(inner, &path, client)?,
+                Node::Tree { tree, .. } => {
+                    self.read_modes(&client.read_tree(*tree)?, &path, client)?
+                }
+                Node::File { .. } | Node::Link { .. } => {}
+            }
+            self.modes.insert(path, u32::from(entry.mode) & 0o777);
         }
         Ok(())
     }
@@ -177,7 +212,7 @@ impl MirrorCopy {
         original: &Original,
         cancel: &Cancel,
     ) -> io::Result<()> {
-        self.0.insert(path.to_owned(), BTreeMap::new());
+        self.folders.insert(path.to_owned(), BTreeMap::new());
         fs::read_dir(original.path.join(path))?.try_for_each(|entry| {
             self.copy_entry(folder, path, &entry?.file_name(), original, cancel)
         })
@@ -197,8 +232,9 @@ impl MirrorCopy {
         let from = original.path.join(path).join(name);
         let to = path_of(folder).join(name);
         let found = from.symlink_metadata()?;
-        let finish = |copy: File, least_mode: u32| {
-            copy.set_permissions(Permissions::from_mode(found.mode() & 0o777 | least_mode))?;
+        let mode = self.modes.get(&path.join(name)).copied().unwrap_or(OWN_FOLDER);
+        let finish = |copy: File, mode: u32| {
+            copy.set_permissions(Permissions::from_mode(mode))?;
             copy.set_modified(found.modified()?)?;
             original.user.map_or(Ok(()), |user| fchown(copy, Some(user.uid), Some(user.gid)))
         };
@@ -208,13 +244,13 @@ impl MirrorCopy {
             fs::create_dir(to)?;
             let inner = open_folder(folder, name)?;
             self.fill(&inner, &path.join(name), original, cancel)?;
-            finish(inner.into(), OWN_FOLDER)?;
+            finish(inner.into(), mode | OWN_FOLDER)?;
         } else {
             let mut copy = File::create_new(to)?;
             io::copy(&mut File::open(from)?, &mut copy)?;
-            finish(copy, OWN_FILE)?;
+            finish(copy, mode)?;
         }
-        self.0
+        self.folders
             .entry(path.to_owned())
             .or_default()
             .insert(name.to_owned(), EntryState::of(folder, name)?);

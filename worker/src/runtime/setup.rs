@@ -12,6 +12,7 @@ use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::Invocation;
+use super::mirror::Mirror;
 use super::pattern;
 use super::per_task_inputs::PerTaskInputs;
 use super::software::{Software, Wish};
@@ -93,7 +94,20 @@ impl Setup {
         });
         let resumed = resumed.transpose()?;
         notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));
-        stage.set_start(task.spec, view, folder, &context.spare_copies, cancel)?;
+        if let Some(start) = &options.mirrored
+            && let Some(view) = view
+        {
+            let mirror = Mirror::provide(
+                start,
+                view,
+                folder,
+                &context.spare_copies,
+                context.runs_as_owners,
+                cancel,
+            );
+            stage.sources.mirror = Some(mirror?);
+        }
+        stage.set_start(task.spec, view, folder, cancel)?;
         if options.keeps_only_changed {
             stage.record_old_files(folder, context.clock, cancel)?;
         }

@@ -15,8 +15,6 @@ use super::error::RunError;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use super::listing::{Listing, Sources};
-use super::mirror::Mirror;
-use super::mirror_copy::SpareCopies;
 use super::per_task_inputs::{HeldInputs, PerTaskInputs};
 use super::writable_inputs::WritableInputs;
 use crate::inputs::dates::Dates;
@@ -122,14 +120,9 @@ impl Stage {
         spec: &JobSpec,
         view: Option<&JobInputs>,
         folder: &TaskFolder,
-        spares: &SpareCopies,
         cancel: &Cancel,
     ) -> Result<(), RunError> {
-        if let Some(start) = &spec.options.mirrored
-            && let Some(view) = view
-        {
-            let mirror =
-                self.sources.mirror.insert(Mirror::provide(start, view, folder, spares, cancel)?);
+        if let Some(mirror) = &self.sources.mirror {
             self.sources.start = Some(mirror.root.join(&mirror.start));
             return Ok(());
         }
