@@ -17,7 +17,7 @@ pub(crate) fn command_of(tasks: &[Task]) -> remuda::Result<Command> {
     let mut header = vec![ITEM.to_owned()];
     let mut positions = Vec::new();
     for (position, word) in first.iter().enumerate().skip(1) {
-        if tasks.iter().all(|task| task.words[position] == task.label) {
+        if tasks.iter().all(|task| task.words[position] == task.short_label()) {
             command.arg(format!("{{{ITEM}}}"));
         // A worker would look for its own placeholders in an argument, but not in a column.
         } else if !word.contains(&b'{') && tasks.iter().all(|task| task.words[position] == *word) {
@@ -35,7 +35,7 @@ pub(crate) fn command_of(tasks: &[Task]) -> remuda::Result<Command> {
     }
     let row = |task: &Task| {
         let columns = positions.iter().map(|position| &*task.words[*position]);
-        Vec::from_iter([&*task.label].into_iter().chain(columns)).join(&0)
+        Vec::from_iter([task.short_label()].into_iter().chain(columns)).join(&0)
     };
     command.list(TaskList::of(Some(header), tasks.iter().map(row))?);
     Ok(command)

@@ -179,7 +179,11 @@ impl<'a> EventLoop<'a> {
         while !intake.is_exhausted() && !self.is_stopping() {
             intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
             let batch = intake.take(self.room(&intake));
-            self.submit(batch)?;
+            match self.flags.halt {
+                // The end of a job is known at once, and that of one of its tasks within two seconds.
+                Some(_) => batch.into_iter().try_for_each(|task| self.submit(vec![task]))?,
+                None => self.submit(batch)?,
+            }
             self.progress.task_count = self.tally.task_count + intake.len() as u64;
             if intake.is_exhausted() && intake.failure.is_none() {
                 self.journal.end_items()?;
@@ -288,8 +292,8 @@ impl<'a> EventLoop<'a> {
     fn check_health(&mut self) -> Result<(), Failure> {
         self.printer.check_reader()?;
         let Some(oldest) = self.entries.values().next() else { return Ok(()) };
-        if let Kind::Local { worker, .. } = &mut self.site.kind
-            && !worker.has_joined(self.site.cluster.client())?
+        if let Kind::Local { worker, servers } = &mut self.site.kind
+            && !servers.check().and_then(|()| worker.has_joined(self.site.cluster.client()))?
         {
             self.lookout = Lookout::new(self.clock.now());
         }
@@ -312,8 +316,9 @@ impl<'a> EventLoop<'a> {
             return Ok(());
         }
         // The masters would refuse the results that it still has after a cancellation.
-        if let Kind::Local { worker, .. } = &mut self.site.kind {
+        if let Kind::Local { worker, servers } = &mut self.site.kind {
             worker.stop();
+            servers.check()?;
         }
         let cluster = self.site.cluster.with_timeout(CANCEL_TIMEOUT);
         for job in self.jobs.keys().map(|job| cluster.job_with_id(job.to_uuid())) {

@@ -9,6 +9,7 @@ mod download;
 mod event_loop;
 mod flags;
 mod functions;
+mod habits;
 mod items;
 mod journal;
 mod lines;

@@ -47,6 +47,8 @@ pub(crate) struct Selection {
     /// The entries that are left out against the user's expectation, with the reasons.
     pub(crate) left_out: BTreeSet<String>,
     walked: BTreeSet<PathBuf>,
+    /// The hidden entries and venvs that walks have passed over.
+    unnamed: BTreeSet<PathBuf>,
 }
 
 /// Returns the path that a value may name. A worker has no absolute paths of this machine, so such a value
@@ -102,6 +104,7 @@ impl Selection {
             byte_count: 0,
             left_out: BTreeSet::new(),
             walked: BTreeSet::new(),
+            unnamed: BTreeSet::new(),
         };
         if selection.follow(Path::new("/"), folder, LINKS)?.is_none() {
             return Err(Failure::usage(format!(
@@ -131,6 +134,16 @@ impl Selection {
         }
         if real.is_dir() && (!named.is_word || real.starts_with(&folder)) {
             self.walk(&real)?;
+            // An archive of such an item would lack them.
+            let inside = self
+                .unnamed
+                .range(real.clone()..)
+                .take_while(|path| !named.is_word && path.starts_with(&real));
+            let missing = inside
+                .filter(|path| !self.entries.contains_key(*path) && !path.ends_with(PYTHON_CACHE));
+            self.left_out.extend(
+                missing.map(|path| format!("{:?} (needs --include)", relative(path, &folder))),
+            );
         }
         Ok(())
     }
@@ -183,7 +196,9 @@ impl Selection {
             let is_folder = entry.file_type().context(failed)?.is_dir();
             let needs_naming = is_hidden(&name)
                 || is_folder && (name == PYTHON_CACHE || is_venv(&path) || is_of_kernel(&path));
-            if !needs_naming && self.insert(&path)? && is_folder {
+            if needs_naming {
+                self.unnamed.insert(path);
+            } else if self.insert(&path)? && is_folder {
                 self.walk(&path)?;
             }
         }

@@ -3,7 +3,7 @@
 //! It knows quotes, comments, command substitution and `sh -c`. Any other construct makes the place
 //! unknown, which takes only values that need no quotes.
 
-const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
+const SHELLS: [&str; 8] = ["$SHELL", "$BASH", "sh", "bash", "dash", "ash", "ksh", "zsh"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quoting {
@@ -86,6 +86,35 @@ impl Quoting {
 pub(crate) fn is_plain(value: &[u8]) -> bool {
     !value.is_empty()
         && value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:+@%".contains(byte))
+}
+
+/// Returns true if a text may give what it prints to a shell.
+pub(crate) fn pipes_into_shell(text: &[u8]) -> bool {
+    String::from_utf8_lossy(text)
+        .split('|')
+        .skip(1)
+        .any(|command| SHELLS.contains(&command.trim().rsplit('/').next().unwrap_or_default()))
+}
+
+/// Returns true if a text may compute with a value.
+pub(crate) fn has_arithmetic(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text);
+    ["((", "[[", "]=", "]}", "let ", "declare ", "local ", "typeset "]
+        .iter()
+        .any(|mark| text.contains(mark))
+}
+
+/// Returns true for a value such as `a[$(command)]`. Bash runs that in arithmetic, in spite of any quotes.
+pub(crate) fn has_command_in_subscript(value: &[u8]) -> bool {
+    let value = String::from_utf8_lossy(value);
+    value
+        .split_once('[')
+        .and_then(|(_, rest)| rest.rsplit_once(']'))
+        .is_some_and(|(subscript, _)| subscript.contains(['$', '`']))
+}
+
+pub(crate) fn is_of_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
 pub(crate) fn ends_word(byte: u8) -> bool {
@@ -241,7 +270,7 @@ impl<'a> Scanner<'a> {
                     }
                     words.push(content);
                 }
-                _ => words.push(&[self.expansion(byte, Quoting::Backticks)?]),
+                _ => self.expansion(byte, Quoting::Backticks, &mut words)?,
             }
         }
     }
@@ -252,22 +281,29 @@ impl<'a> Scanner<'a> {
             match self.next().ok_or_else(|| words.place(Quoting::Double))? {
                 b'"' => return Ok(()),
                 b'\\' => words.push(&self.escape(b"\\`$\"")?),
-                byte => words.push(&[self.expansion(byte, Quoting::BackticksInDouble)?]),
+                byte => self.expansion(byte, Quoting::BackticksInDouble, words)?,
             }
         }
     }
 
-    /// Skips the expansion that `byte` begins, and returns a letter for its result. Returns any other byte.
-    fn expansion(&mut self, byte: u8, backticks: Quoting) -> Result<u8, Place> {
+    /// Adds a byte to the open word, or a letter for the result of the expansion that it begins.
+    fn expansion(&mut self, byte: u8, backticks: Quoting, words: &mut Words) -> Result<(), Place> {
+        let mut result: &[u8] =
+            if self.rest.starts_with(b"{SHELL") || self.rest.starts_with(b"{BASH}") {
+                b"sh"
+            } else {
+                b"x"
+            };
         match byte {
             b'`' => self.backticks(backticks)?,
             b'$' if self.takes(b'(') => self.parentheses()?,
             b'$' if self.takes(b'{') => self.brackets(b'{', b'}', 1)?,
             b'$' if self.takes(b'[') => self.brackets(b'[', b']', 1)?,
             b'$' if self.takes(b'$') => {}
-            _ => return Ok(byte),
+            _ => result = std::slice::from_ref(&byte),
         }
-        Ok(b'x')
+        words.push(result);
+        Ok(())
     }
 
     fn parentheses(&mut self) -> Result<(), Place> {

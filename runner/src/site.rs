@@ -42,7 +42,7 @@ pub(crate) enum Kind {
     /// The worker must stop before the servers are released.
     Local {
         worker: OwnWorker,
-        _servers: Servers,
+        servers: Servers,
     },
     InPlace,
     Mirrored {
@@ -118,7 +118,7 @@ impl<'a> Site<'a> {
             let worker = OwnWorker::start(&servers, &name, slot_count, cpu_milli, inherited)?;
             limits.resource(&name, 1);
             let cluster = Cluster::at(servers.addresses.clone())?;
-            let kind = Kind::Local { worker, _servers: servers };
+            let kind = Kind::Local { worker, servers };
             return Ok(Site {
                 flags,
                 folder,

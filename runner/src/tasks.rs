@@ -13,8 +13,12 @@ use crate::placeholder::{Field, Item};
 use crate::selection::{self, Named};
 use crate::template::Template;
 
-/// The length at which `-X` begins another command. Bash gets it as one argument.
-const FILLED_BYTES: usize = ARGUMENT_BYTES - 4_096;
+/// A row of a job holds both a label and a command, and has the limit of an argument.
+const LABEL_BYTES: usize = 1_000;
+const COMMAND_BYTES: usize = ARGUMENT_BYTES - LABEL_BYTES;
+
+/// The length at which `-X` begins another command. It leaves room for errors of the estimate.
+const FILLED_BYTES: usize = COMMAND_BYTES - 4_096;
 
 /// The most commands whose items `-X` holds back, to share them evenly.
 const HELD_COMMANDS: usize = 8;
@@ -53,6 +57,12 @@ pub(crate) struct Tasks {
     share: usize,
     task_count: u64,
     has_warned: bool,
+}
+
+impl Task {
+    pub(crate) fn short_label(&self) -> &[u8] {
+        &self.label[..self.label.len().min(LABEL_BYTES)]
+    }
 }
 
 impl Tasks {
@@ -112,17 +122,11 @@ impl Tasks {
         if self.grouping == Grouping::Count(0) {
             items.clear();
         }
-        if let Some(folder) = &self.mirrored {
-            let values =
-                items.iter_mut().flat_map(|item| item.values.iter_mut().chain(&mut item.named));
-            task.named.extend(values.filter_map(|value| selection::name_item(value, folder)));
-        }
+        task.named = self.name_paths(&mut items);
         match self.template.fill(&items, self.task_count) {
             Err(why) => task.refusal = Some(why),
-            Ok(filled) if filled.words.iter().any(|word| word.len() > ARGUMENT_BYTES) => {
-                task.refusal = Some(format!(
-                    "the command is longer than the {ARGUMENT_BYTES} bytes that Linux takes"
-                ));
+            Ok(filled) if filled.byte_count() > COMMAND_BYTES => {
+                task.refusal = Some(format!("the command is longer than {COMMAND_BYTES} bytes"));
             }
             Ok(filled) => {
                 output::notes(
@@ -137,6 +141,14 @@ impl Tasks {
         task
     }
 
+    /// Spells the items as a mirror needs them, and returns their paths.
+    fn name_paths(&self, items: &mut [Item]) -> Vec<Named> {
+        let Some(folder) = &self.mirrored else { return Vec::new() };
+        let values =
+            items.iter_mut().flat_map(|item| item.values.iter_mut().chain(&mut item.named));
+        values.filter_map(|value| selection::name_item(value, folder)).collect()
+    }
+
     fn fitting_items(&mut self) -> Result<Vec<Item>, Failure> {
         let fixed_bytes = self.bytes_of(&[]);
         if self.held.is_empty() {
@@ -145,7 +157,9 @@ impl Tasks {
                 && let Some(item) = self.items.next().transpose()?
             {
                 // Each of its words also needs a blank, which a single item does not show.
-                let twice = [item.clone(), item.clone()];
+                let mut sent = item.clone();
+                self.name_paths(std::slice::from_mut(&mut sent));
+                let twice = [sent.clone(), sent];
                 let bytes = self.bytes_of(&twice).saturating_sub(self.bytes_of(&twice[1..])).max(1);
                 held_bytes += bytes;
                 self.held.push_back((item, bytes));
@@ -166,9 +180,7 @@ impl Tasks {
     }
 
     fn bytes_of(&self, items: &[Item]) -> usize {
-        self.template
-            .fill(items, self.task_count)
-            .map_or(0, |filled| filled.words.iter().map(Vec::len).sum())
+        self.template.fill(items, self.task_count).map_or(0, |filled| filled.byte_count())
     }
 }
 

@@ -4,21 +4,15 @@ use std::ops::Range;
 
 use terminal::failure::Failure;
 
+use crate::habits;
 use crate::placeholder::{Field, Item, Offer, Placeholder};
-use crate::shell::{self, Place, Quoting, Reader};
-
-/// The words that are syntax in a shell, and so a mistake among arguments.
-const OPERATORS: [&str; 12] =
-    ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1"];
+use crate::shell::{self, Place, Quoting, Reader, is_of_name};
 
 /// The commands of bash that are no programs.
 const BUILT_IN: [&str; 14] = [
     ".", "cd", "command", "declare", "eval", "exec", "exit", "export", "let", "source", "time",
     "type", "ulimit", "umask",
 ];
-
-/// The placeholders of `remuda submit`. Without their source they are mistakes.
-const OF_SUBMIT: [&str; 7] = ["line", "index", "file", "path", "name", "stem", "dir"];
 
 #[derive(Debug)]
 pub(crate) struct Template {
@@ -58,6 +52,8 @@ struct Slot {
     placeholder: Placeholder,
     place: Place,
     must_part: bool,
+    /// True if the shell may compute with the value.
+    meets_arithmetic: bool,
 }
 
 /// What the meaning of a command depends on.
@@ -84,14 +80,16 @@ struct Filling<'a> {
 
 impl Template {
     pub(crate) fn parse(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
+        habits::refuse_perl(typed)?;
         let template = Template::as_typed(typed, around)?;
         if template.slots().next().is_some() {
             return Ok(template);
         }
-        let [text] = typed else {
-            return Template::as_typed(&[typed, &[b"{}".to_vec()]].concat(), around);
+        // The mere name of a program needs no shell.
+        let text = match typed {
+            [text] if !shell::is_plain(text) => text.trim_ascii_end(),
+            _ => return Template::as_typed(&[typed, &[b"{}".to_vec()]].concat(), around),
         };
-        let text = text.trim_ascii_end();
         let begins_command = text.last().is_none_or(|last| {
             b";|&".contains(last) && Place::after(&text[..text.len() - 1]).is(Quoting::Bare)
         });
@@ -115,7 +113,7 @@ impl Template {
             [text] => {
                 return Ok(Template { words: vec![Word::code(text, around)?], form: Form::Text });
             }
-            _ => refuse_operators(typed)?,
+            _ => habits::refuse_operators(typed)?,
         }
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {
@@ -210,7 +208,13 @@ impl Word {
 
     fn code(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
         let mut masked = text.to_vec();
-        let slots = take_slots(&mut masked, &Place::after, around.offer)?;
+        let mut slots = take_slots(&mut masked, &Place::after, around.offer)?;
+        for slot in &mut slots {
+            slot.meets_arithmetic = shell::has_arithmetic(text);
+            if shell::pipes_into_shell(&text[slot.range.end..]) {
+                slot.place.interpreter = Some("the shell after the pipe".to_owned());
+            }
+        }
         let mut chunks = Vec::new();
         let mut start = 0;
         for slot in slots.iter().filter(|slot| around.has_groups && slot.placeholder.is_per_item())
@@ -255,6 +259,12 @@ impl Chunk {
     }
 }
 
+impl Filled {
+    pub(crate) fn byte_count(&self) -> usize {
+        self.words.iter().map(|word| word.len() + 1).sum()
+    }
+}
+
 impl Filling<'_> {
     fn repeat(&mut self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, String> {
         if !chunk.slots().any(|slot| slot.placeholder.is_per_item()) {
@@ -288,6 +298,11 @@ impl Filling<'_> {
                     "{name} reads {value:?} as a part of its code: pass the value as an argument of its own"
                 ));
             }
+            if slot.meets_arithmetic
+                && values.iter().any(|value| shell::has_command_in_subscript(value))
+            {
+                return Err("bash could run a part of it as a command, in arithmetic".to_owned());
+            }
             if chunk.0.len() == 1 && slot.place.layers.is_empty() {
                 return Ok(values.into_iter().map(<[u8]>::to_vec).collect());
             }
@@ -320,9 +335,7 @@ fn take_slots(
             None if place.interpreter.is_some()
                 || place.is(Quoting::Single)
                 || place.is(Quoting::Unknown) => {}
-            // Formats of curl and rpm, and revisions of git, have such braces.
-            None if before.last().is_some_and(|last| b"%@^".contains(last)) => {}
-            None => refuse_look_alike(inner, offer)?,
+            None => habits::refuse_look_alike(before, inner, offer)?,
             Some(placeholder) => {
                 let range = start..start + inner.len() + 2;
                 let follows_variable =
@@ -335,6 +348,7 @@ fn take_slots(
                     placeholder,
                     place,
                     must_part: follows_variable || could_be_descriptor,
+                    meets_arithmetic: false,
                 });
             }
         }
@@ -346,42 +360,6 @@ fn take_slots(
 fn braces_at(text: &[u8]) -> Option<&str> {
     let rest = text.strip_prefix(b"{")?;
     str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'}')?]).ok()
-}
-
-/// Fails for braces that are surely meant as a placeholder.
-fn refuse_look_alike(inner: &str, offer: &Offer) -> Result<(), Failure> {
-    let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(is_of_name);
-    let hint = if inner == "%" {
-        "to give each task a GPU of its own, use --resource gpu=1".to_owned()
-    } else if inner.trim_start_matches(char::is_numeric).starts_with('=') {
-        "change the item in bash, as in 'f={}; echo \"${f%.tar.gz}\"'".to_owned()
-    } else if OF_SUBMIT.contains(&inner) || is_word && !offer.names.is_empty() {
-        let names = String::from_iter(offer.names.iter().map(|(name, _)| format!(" {{{name}}}")));
-        format!(
-            "there are {{}} {{.}} {{/}} {{//}} {{/.}} {{#}}{names}; in a command of one word, '{{{inner}}}' in single quotes stays text"
-        )
-    } else {
-        return Ok(());
-    };
-    Err(Failure::usage(format!("{{{inner}}} is not a placeholder of this run")).hint(hint))
-}
-
-fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
-    let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word)));
-    let Some(operator) = words.iter().find(|word| OPERATORS.contains(&&***word)) else {
-        return Ok(());
-    };
-    let spell = |word: &str| match OPERATORS.contains(&word)
-        || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes())
-    {
-        true => word.to_owned(),
-        false => node::text::quoted(word),
-    };
-    let text = Vec::from_iter(words.iter().map(|word| spell(word))).join(" ");
-    Err(Failure::usage(format!(
-        "several words are a program and its arguments, so no shell would read the {operator}"
-    ))
-    .hint(format!("write the command as one word: remuda run {}", node::text::quoted(&text))))
 }
 
 /// Returns the word of the shell that contains `inner`, if a blank and another such word can follow it.
@@ -404,10 +382,6 @@ fn word_around(text: &[u8], inner: &Range<usize>) -> Option<Range<usize>> {
 fn split_assignment(word: &[u8]) -> Option<(&[u8], &[u8])> {
     let length = word.iter().take_while(|byte| is_of_name(**byte)).count();
     (length > 0 && word.get(length) == Some(&b'=')).then(|| word.split_at(length + 1))
-}
-
-fn is_of_name(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
 #[cfg(test)]

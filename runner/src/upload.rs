@@ -50,9 +50,10 @@ impl Upload {
                 .map(PathBuf::as_path),
         );
         if self.tree.is_none() {
+            let files = if paths.len() == 1 { "file" } else { "files" };
             let size = format_bytes(self.selection.byte_count);
             output::note(&format!(
-                "sending {} files ({size}) to the cluster {}, whose members can read them",
+                "sending {} {files} ({size}) to the cluster {}, whose members can read them",
                 paths.len(),
                 self.cluster_name
             ));

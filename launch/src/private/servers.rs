@@ -40,6 +40,13 @@ pub struct Servers {
 }
 
 impl Servers {
+    /// Fails if the servers were stopped or killed.
+    pub fn check(&self) -> Result<(), Failure> {
+        let ended =
+            || Failure::failed("the private servers have ended").hint("go on with --resume");
+        dev::lock::is_held(&self.folder).then_some(()).ok_or_else(ended)
+    }
+
     /// Finds the servers, or starts them.
     pub fn join() -> Result<Servers, Failure> {
         let folder = private_folder::of_cluster();

@@ -26,7 +26,9 @@ fn printed(typed: &[&str], values: &[&[u8]]) -> String {
 
 #[test]
 fn a_value_stays_text_at_every_place() {
-    let commands: [&[&str]; 19] = [
+    let commands: [&[&str]; 21] = [
+        &["$BASH -c \"printf %s. {}\""],
+        &["\"${BASH}\" -c 'printf %s. {}'"],
         &["printf", "%s."],
         &["A={}", "sh", "-c", "printf %s. \"$A\" # {}"],
         &["printf %s."],
@@ -123,7 +125,11 @@ fn other_interpreters_get_a_warning_only_for_a_value_that_could_harm() {
 
 #[test]
 fn habits_that_would_do_something_else_are_refused() {
-    let commands: [&[&str]; 6] = [
+    let commands: [&[&str]; 10] = [
+        &["a", "{}", ";", "b"],
+        &["a", ">{}"],
+        &["a {..}"],
+        &["a", "{2}"],
         &["cat", "{}", "|", "wc"],
         &["echo {%}"],
         &["echo {= s/a// =}"],
@@ -133,5 +139,12 @@ fn habits_that_would_do_something_else_are_refused() {
     ];
     for command in commands {
         assert!(template(command, false).is_err(), "{command:?}");
+    }
+}
+
+#[test]
+fn a_command_in_a_subscript_does_not_reach_arithmetic() {
+    for text in ["[[ {} -gt 1 ]]", "let x={}", "a[{}]=1", "f={}; echo $((f))"] {
+        assert!(filled(&[text], &[b"a[$(b)]"]).is_err(), "{text}");
     }
 }

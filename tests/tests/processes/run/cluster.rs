@@ -28,8 +28,9 @@ fn changes_come_home_and_no_task_sees_those_of_another() {
             run -kj1 'cat a b old/c | xargs; echo {} >>{}; mv old new-{}; cp new-{}/c stdout; ln -s {} to-{}; mkdir -p e/{}' ::: a b 2>../said
             cat to-a to-b new-b/c old/c stdout | xargs; stat -c %a a stdout; ls e; grep -c 'deleted files, such as "old"' ../said
             run cat ::: ../far $TOP/far
-            { echo a; await test -e a.gz; echo late >late; echo late; } | run gzip -k; zcat late.gz"#,
-            "1 2 3\n1 2 3\n1 a 2 b 3 3 3\n600\n644\na\nb\n1\nfar\nfar\nlate\n",
+            { echo a; await test -e a.gz; echo late >late; echo late; } | run gzip -k; zcat late.gz
+            run chmod 640 ::: b; stat -c %a a.gz b"#,
+            "1 2 3\n1 2 3\n1 a 2 b 3 3 3\n600\n644\na\nb\n1\nfar\nfar\nlate\n600\n640\n",
         );
     }
 }
@@ -65,11 +66,12 @@ fn only_what_is_meant_travels() {
         echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$B; }; export -f f g
         run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read' ../said
         run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
+        mkdir p; touch p/.in; run ls ::: p 2>&1 | grep -c "p/.in. (needs"
         run touch ::: ../outside || test ! -e ../outside
         run "mkdir d; touch d/{}; ln -s ../elsewhere $PWD/d" ::: x || ls ../elsewhere | wc -l
         HOME=$PWD run true ::: a || echo $?; truncate -s 2G large; run true ::: a || echo $?
         run --in-place rm ::: large 2>&1; test ! -e large"#,
-        ".named plain\na\n1\n0\n2\n2\n",
+        ".named plain\na\n1\n1\n0\n2\n2\n",
     );
 }
 

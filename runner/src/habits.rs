@@ -1,0 +1,85 @@
+//! Refuses commands that are written for another tool, and would succeed here with another meaning.
+
+use terminal::failure::Failure;
+
+use crate::placeholder::Offer;
+use crate::shell;
+
+/// The words that are syntax in a shell, and so a mistake among arguments.
+const OPERATORS: [&str; 12] =
+    ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1"];
+
+/// The placeholders of `remuda submit`, and of `parallel --plus`.
+const OF_SUBMIT: [&str; 7] = ["line", "index", "file", "path", "name", "stem", "dir"];
+const OF_PLUS: [&str; 9] = ["..", "...", "/..", "/...", "+/", "+.", "+..", "##", "0#"];
+
+pub(crate) const CHANGE_IN_BASH: &str =
+    "the item is {}; change it in bash, as in 'f={}; echo \"${f%.tar.gz}\"'";
+
+pub(crate) fn refuse_perl(typed: &[Vec<u8>]) -> Result<(), Failure> {
+    let text = typed.join(&b' ');
+    match String::from_utf8_lossy(&text).split_once("{=") {
+        Some((_, rest)) if rest.contains("=}") => {
+            Err(Failure::usage("there are no placeholders of Perl code, {= =}")
+                .hint(CHANGE_IN_BASH))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails if a text in braces is surely meant as a placeholder.
+pub(crate) fn refuse_look_alike(before: &[u8], inner: &str, offer: &Offer) -> Result<(), Failure> {
+    let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(shell::is_of_name);
+    // After other text, it may be the count of a regular expression.
+    let is_number = inner.trim_end_matches(['.', '/']).parse::<u8>().is_ok()
+        && before.last().is_none_or(|last| b" />".contains(last));
+    let hint = match inner {
+        // Formats of curl and rpm, and revisions of git, have such braces.
+        _ if before.last().is_some_and(|last| b"%@^".contains(last)) => return Ok(()),
+        "%" => "to give each task a GPU of its own, use --resource gpu=1".to_owned(),
+        _ if OF_PLUS.contains(&inner) => CHANGE_IN_BASH.to_owned(),
+        _ if is_number => {
+            "a task gets further values from another :::, from --colsep, or with -n".to_owned()
+        }
+        _ if OF_SUBMIT.contains(&inner) || is_word && !offer.names.is_empty() => {
+            let names =
+                String::from_iter(offer.names.iter().map(|(name, _)| format!(" {{{name}}}")));
+            format!(
+                "there are {{}} {{.}} {{/}} {{//}} {{/.}} {{#}}{names}; in a command of one word, '{{{inner}}}' in single quotes stays text"
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!("{{{inner}}} is not a placeholder of this run")).hint(hint))
+}
+
+pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
+    let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
+    let is_syntax = |position: usize| match words[position].as_str() {
+        // It ends the command of `find -exec`, and is the separator of `cut -d`.
+        ";" => {
+            !words[..position].iter().any(|word| word.starts_with("-exec") || word == "tr")
+                && !words[..position].last().is_some_and(|word| word.starts_with('-'))
+        }
+        word => {
+            OPERATORS.contains(&word)
+                || position + 1 == words.len() && word.starts_with('>') && word.contains('{')
+        }
+    };
+    let Some(operator) = (0..words.len()).find(|position| is_syntax(*position)) else {
+        return Ok(());
+    };
+    let spell = |(position, word): (usize, &String)| {
+        let needs_no_quotes = is_syntax(position)
+            || word == "["
+            || word == "]"
+            || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes());
+        if needs_no_quotes { word.clone() } else { node::text::quoted(word) }
+    };
+    let text = Vec::from_iter(words.iter().enumerate().map(spell)).join(" ");
+    Err(Failure::usage(format!(
+        "several words are a program and its arguments, so no shell would read the {}",
+        words[operator]
+    ))
+    .hint(format!("write the command as one word: remuda run {}", node::text::quoted(&text))))
+}
