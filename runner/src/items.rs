@@ -57,7 +57,7 @@ impl Sources {
             sources.add_marked(words[0].as_bytes(), &words[1..])?;
         }
         if let Some(path) = &flags.table {
-            sources.add_table(path)?;
+            sources.add_table(path, flags)?;
         }
         for text in &flags.param {
             let (name, values) = remuda::flags::parameter(text)?;
@@ -158,13 +158,37 @@ impl Sources {
         Ok(())
     }
 
-    fn add_table(&mut self, path: &Path) -> Result<(), Failure> {
+    fn add_table(&mut self, path: &Path, flags: &Run) -> Result<(), Failure> {
         self.claim(path)?;
-        let tasks = match remuda::flags::list("--table", path)? {
-            LinesFrom::Local(path) => tasks_of(Command::new("true").arg("{line}").table(path))?,
-            LinesFrom::Memory(text) => tasks_of(Command::new("true").arg("{line}").table_in(text))?,
+        // The columns that the command names show which row is the header.
+        let typed = String::from_utf8_lossy(&command_of(flags).join(&b' ')).replace("${", "");
+        let names = typed
+            .split('{')
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(['.', '/'])));
+        let is_of_other_source = |name: &&str| {
+            self.names.iter().any(|(known, _)| known == name)
+                || flags
+                    .param
+                    .iter()
+                    .any(|text| text.as_bytes().starts_with(format!("{name}=").as_bytes()))
         };
-        self.add_columns(tasks.header().unwrap_or_default(), rows_of(tasks.clone()))
+        let columns =
+            names.filter(|name| name.starts_with(char::is_alphabetic) && !is_of_other_source(name));
+        let wanted = String::from_iter(columns.map(|name| format!("{{{name}}}")));
+        let mut command = Command::new("true");
+        command.arg(if wanted.is_empty() { "{line}" } else { &wanted });
+        let tasks = tasks_of(match remuda::flags::list("--table", path)? {
+            LinesFrom::Local(path) => command.table(path),
+            LinesFrom::Memory(text) => command.table_in(text),
+        })?;
+        let mut header = tasks.header().unwrap_or_default().to_vec();
+        for (position, spelling) in
+            tasks.columns_in(&[wanted.as_bytes()]).map_err(remuda::Error::from)?.unwrap_or_default()
+        {
+            header[position as usize] = spelling;
+        }
+        self.add_columns(&header, rows_of(tasks))
     }
 
     fn add_lines(&mut self, path: &Path) -> Result<(), Failure> {

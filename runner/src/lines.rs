@@ -16,6 +16,8 @@ pub(crate) struct Lines {
     reader: BufReader<Box<dyn Read + Send>>,
     has_nul_ends: bool,
     has_begun: bool,
+    /// True until the first note of blanks. Those of a pipe come from a program, and are meant.
+    warns_of_blanks: bool,
     /// Empty lines wait here for a further one, because those at the end are traces of an editor.
     ready: VecDeque<Vec<u8>>,
 }
@@ -37,6 +39,7 @@ impl Lines {
             reader: BufReader::new(reader),
             has_nul_ends,
             has_begun: false,
+            warns_of_blanks: !is_stdin && path.is_file(),
             ready: VecDeque::new(),
         })
     }
@@ -81,7 +84,15 @@ impl Lines {
                     .push_back(line.strip_prefix(text::BYTE_ORDER_MARK).unwrap_or(&line).to_vec());
             }
         }
-        Ok(self.ready.pop_front())
+        let line = self.ready.pop_front();
+        if line.as_ref().is_some_and(|line| line.ends_with(b" "))
+            && std::mem::take(&mut self.warns_of_blanks)
+        {
+            terminal::output::note(&format!(
+                "a line of {name} ends with a blank, which its task gets"
+            ));
+        }
+        Ok(line)
     }
 }
 

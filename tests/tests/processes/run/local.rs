@@ -27,9 +27,10 @@ fn items_come_from_all_sources() {
         show e ::: 1 2 :::: list; show e {2}{1} ::: 1 2 :::+ x y; show --table sheet --param k=1..2 e {s}{k}
         show --each-file 'l*' e {stem} {dir}; show --array 1,5 e {index}; show --param k=7 e {k} {} <list
         printf 'a b\0' | show -0 e; printf 'a\tb' | show --colsep '\t' e {2}; show ::: 'a | b'
+        printf 'Title\nS,N\ny,2\n' | run --dry-run --table - e {s} {n}
         seq 3 | show -n2 e -{}; seq 4 | show -Xj2 e; show -n0 e f ::: 1; run e 2>&1
         seq -f %040g 9000 | run -X echo | wc -w; show -m e | grep -c -e '-X gives'"#,
-        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n",
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n",
     );
 }
 
