@@ -56,6 +56,8 @@ pub(crate) struct EventLoop<'a> {
     unfinished_count: usize,
     /// The bytes of the streams in all entries.
     held_bytes: u64,
+    /// The keys of adopted tasks whose files cannot be written.
+    unfetched: Vec<Key>,
     is_cancelled: bool,
     live_due: Instant,
     lookout: Lookout,
@@ -112,6 +114,7 @@ impl<'a> EventLoop<'a> {
             next_position: 0,
             unfinished_count: 0,
             held_bytes: 0,
+            unfetched: Vec::new(),
             is_cancelled: false,
             live_due: clock.now(),
             lookout: Lookout::new(clock.now()),
@@ -169,11 +172,9 @@ impl<'a> EventLoop<'a> {
             while !self.jobs.is_empty() {
                 self.attend(workers.as_mut())?;
             }
-            // The user decides about these files first. Another attempt would write over them.
-            if self.tally.unwritten.count > 0 {
-                return Ok(());
-            }
             tasks.history = journals.read()?;
+            // The user decides about their files. Another attempt would write over them.
+            self.unfetched.drain(..).for_each(|key| tasks.history.add_done(key));
         }
         let mut intake = Intake::start(tasks, has_pipe);
         while !intake.is_exhausted() && !self.is_stopping() {

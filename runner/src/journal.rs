@@ -190,6 +190,10 @@ impl History {
         self.done.get_mut(&key).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
     }
 
+    pub(crate) fn add_done(&mut self, key: Key) {
+        *self.done.entry(key).or_default() += 1;
+    }
+
     fn add(&mut self, path: &Path) -> io::Result<()> {
         let trusted_count = self.undo_items(path)?;
         let is_alive = File::open(path)?.try_lock_shared().is_err();
@@ -205,7 +209,7 @@ impl History {
                         None => tasks.push(vec![key]),
                     }
                 }
-                kind::DONE if position < trusted_count => *self.done.entry(key).or_default() += 1,
+                kind::DONE if position < trusted_count => self.add_done(key),
                 kind::CLOSED => _ = self.open_jobs.remove(&JobId(number)),
                 _ => {}
             }

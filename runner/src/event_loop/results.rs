@@ -34,6 +34,9 @@ impl EventLoop<'_> {
             let position = first_position + task;
             let outcome = outcomes.of(task)?;
             let is_done = self.judge(position, &outcome, &mut outputs)?;
+            if !is_done && outcome.state == TaskState::Done && self.jobs[&arrival.job].is_adopted {
+                self.unfetched.extend(&self.entries[&position].keys);
+            }
             outputs.retain(|output| STREAMS.contains(&output.kind));
             self.hold(position, outputs, is_done)?;
             if !self.flags.keep_order {

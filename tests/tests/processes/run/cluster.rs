@@ -52,9 +52,10 @@ fn no_version_of_a_file_is_lost() {
         run 'echo {} >same' ::: a b 2>../said || versions
         echo old >text; edit="echo theirs >{}; echo mine >$PWD/text; echo >>$TOP/ran"
         run "$edit" ::: text 2>../said || echo $(versions) $(cat text)
+        run --resume "$edit" ::: text more || cat text more
         mv text mine; run --resume "$edit" ::: text; cat text; wc -l <../ran
         run 'echo half >{}; false' ::: part 2>../said || remuda cat job:last/0/part; test ! -e part"#,
-        "a b\ntheirs mine\ntheirs\n1\nhalf\n",
+        "a b\ntheirs mine\nmine\ntheirs\ntheirs\n2\nhalf\n",
     );
 }
 
