@@ -81,7 +81,7 @@ class Notebook:
         self.client.start_channels()
         self.client.wait_for_ready(60)
 
-    def run(self, cell, on_output=lambda text: None):
+    def run(self, cell, on_output=lambda text: None, on_html=lambda text: None):
         outputs = {"stdout": "", "stderr": "", "html": "", "error": ""}
 
         def take(message):
@@ -90,6 +90,7 @@ class Notebook:
                 outputs[content["name"]] += content["text"]
                 on_output(content["text"])
             outputs["html"] += content.get("data", {}).get("text/html", "")
+            on_html(outputs["html"])
             outputs["error"] += "\n".join(content.get("traceback", ()))
 
         # By default the kernel skips a cell that comes right after an error.
@@ -126,16 +127,22 @@ def test_an_analysis_in_a_notebook_whose_cells_run_again(notebook, scripts):
     assert notebook.run("print(isinstance(judged[0], Fit))")["stdout"] == "True\n"
 
 
-def test_a_notebook_shows_state_progress_and_tracebacks(notebook):
+def test_a_notebook_shows_state_progress_and_tracebacks(notebook, scripts):
     start = "cluster = remuda.LocalCluster(3, folder='<b>')\ncluster"
     for _ in range(2):
         shown = notebook.run(start)["html"]
         assert "&lt;b&gt;" in shown and "<td>1</td><td>3</td>" in shown
     assert "<th>running tasks</th>" in notebook.run("client")["html"]
-    waited = notebook.run("job = client.map(time.sleep, [0, 1]); job.wait(progress=True);")["html"]
-    assert waited.index('<progress value="1" max="2">') < waited.index(
-        '<progress value="2" max="2">'
-    )
+    cell = """
+        def await_file(name):
+            while not os.path.exists(os.path.join(HERE, name)):
+                time.sleep(0.05)
+        job = client.map(await_file, [".", "go"])
+        job.wait(progress=True);
+    """
+    half = '<progress value="1" max="2">'
+    waited = notebook.run(cell, on_html=lambda text: half in text and scripts.write({"go": ""}))
+    assert waited["html"].index(half) < waited["html"].index('<progress value="2" max="2">')
     assert "<td>done</td>" in notebook.run("job")["html"]
     assert "is closed" in notebook.run("cluster.close()\ncluster")["html"]
     notebook.run("def divide(n):\n    return n / 0")
