@@ -23,7 +23,7 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     cluster.says("submit --param f=./x.fq,gone --input reads=a/{f} -- true", 1, "task 1 will fail");
     cluster.prints("remuda results | cut -d, -f3", "state\ndone\nfailed\n");
     cluster.says("submit --table t.csv --input reads={fastq} -- true", 2, "fastq");
-    cluster.prints("run --input reads=a/x.fq -- echo {input:reads} 2>/dev/null", "{input:reads}\n");
+    cluster.prints("run --input reads=a/x.fq -- echo {input:other} 2>/dev/null", "{input:other}\n");
     cluster.prints(
         r#"run --writable-inputs --each-file 'a/*.fq' -- sh -c 'test ! -L $0 && sed -i a2 $0; echo ${0##*/} $(cat $REMUDA_INPUTS/file)' {file}"#,
         "x.fq 1 2\n",

@@ -58,7 +58,7 @@ fn a_script_from_windows_is_refused_with_the_cause() {
 fn notes_warn_of_placeholders_in_code_and_of_files_not_transferred() {
     let cluster = Cluster::small();
     let notes = [
-        ("echo a >l; submit --each-line l -- sh -c 'echo {line}'", "REMUDA_LINE"),
+        ("echo 'a;' >l; submit --each-line l -- sh -c 'echo {line}'", "REMUDA_LINE"),
         ("submit --each-line l -- bash -ec 'echo {line}'", "REMUDA_LINE"),
         ("remuda submit --dry-run --each-line l -- perl -e 'print \"{line}\"'", "REMUDA_LINE"),
         ("remuda submit --dry-run -- python3 -c 'print(\"{index}\")'", "--script"),
