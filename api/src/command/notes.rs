@@ -232,6 +232,7 @@ fn about_code(
             let safe = match (language, place.as_str()) {
                 ("sh", "{line}") => "write \"$REMUDA_LINE\"".to_owned(),
                 ("python", "{line}") => "write os.environ[\"REMUDA_LINE\"]".to_owned(),
+                (_, "{line}") => "read the variable REMUDA_LINE".to_owned(),
                 ("sh", _) => format!(
                     "write \"$1\" there, and `sh {place}` after the code; `remuda run` quotes by itself"
                 ),
