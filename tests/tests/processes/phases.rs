@@ -1,15 +1,14 @@
 //! Tests the phases under `deploy/`: each starts the cluster that its README describes, and
 //! survives the failures listed there.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use cluster_tests::wait::until;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, LONG, program};
+use crate::ports::Ports;
 
 /// The number of tasks in the job that runs during the failures.
 const TASKS: u64 = 60;
@@ -27,6 +26,7 @@ struct Phase {
     place: Cluster,
     /// The script that starts and stops the phase, relative to `deploy/`.
     script: &'static str,
+    _ports: Option<Ports>,
     /// The environment variables for the script.
     variables: Vec<(&'static str, String)>,
 }
@@ -35,15 +35,21 @@ impl Phase {
     /// Starts a phase as local processes.
     #[track_caller]
     fn start(script: &'static str) -> Phase {
-        Phase::start_with(script, vec![("PORTS", free_ports().to_string())])
+        let ports = Ports::claim_for_phase();
+        let prefix = ports.first / 1_000;
+        Phase::start_with(script, vec![("PORTS", prefix.to_string())], Some(ports))
     }
 
     #[track_caller]
-    fn start_with(script: &'static str, variables: Vec<(&'static str, String)>) -> Phase {
+    fn start_with(
+        script: &'static str,
+        variables: Vec<(&'static str, String)>,
+        ports: Option<Ports>,
+    ) -> Phase {
         let place = Cluster::home_in(&std::env::temp_dir());
         let everybody = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(place.place(), everybody).expect("make it passable");
-        let phase = Phase { place, script, variables };
+        let phase = Phase { place, script, variables, _ports: ports };
         let started = phase.script("start", &[]);
         assert!(started.contains("nodes run"), "{started}");
         phase
@@ -146,21 +152,6 @@ impl Drop for Phase {
     }
 }
 
-/// Returns a port prefix for which all ports of a phase are free.
-fn free_ports() -> u32 {
-    let is_free = |port: u32| {
-        u16::try_from(port).is_ok_and(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-    };
-    // These ports are below the system's ephemeral range.
-    let all_free = |prefix: &u32| {
-        (1..=4).all(|tier| (1..=3).all(|node| is_free(prefix * 1000 + tier * 100 + node)))
-    };
-    // Tests of one run start at the same time, so each searches different prefixes.
-    static CALLS: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id() % 20 + 4 * CALLS.fetch_add(1, Ordering::Relaxed);
-    (first..first + 4).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
-}
-
 /// Kills one process of each of these tiers while a job runs. It kills the leader, if any.
 #[track_caller]
 fn assert_survives(phase: &Phase, tiers: &[&str]) {
@@ -226,6 +217,6 @@ fn phase_5_survives_a_zone_and_nodes_that_join_and_leave() {
 fn phase_4_survives_one_container_of_each_tier() {
     let network = format!("172.31.{}", std::process::id() % 256);
     let tag = "test".to_owned();
-    let phase = Phase::start_with("images/phase-4", vec![("NETWORK", network), ("TAG", tag)]);
+    let phase = Phase::start_with("images/phase-4", vec![("NETWORK", network), ("TAG", tag)], None);
     assert_survives(&phase, TIERS);
 }
