@@ -287,7 +287,7 @@ impl<'a> EventLoop<'a> {
         }
         self.progress
             .show(self.tally.done_count + self.tally.failures.count, self.tally.failures.count);
-        self.journal.flush(self.clock.now())
+        self.journal.tick(self.clock.now())
     }
 
     fn check_health(&mut self) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use launch::dev::core_count;
 use proto::time::Duration;
 use remuda::Limits;
 
@@ -115,10 +116,6 @@ pub(crate) struct Halt {
     pub(crate) counts_failures: bool,
     pub(crate) counts_successes: bool,
     pub(crate) task_count: u64,
-}
-
-pub(crate) fn core_count() -> u32 {
-    std::thread::available_parallelism().map_or(1, |count| count.get() as u32)
 }
 
 fn slot_count(text: &str) -> Result<u32, String> {

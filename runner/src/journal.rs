@@ -107,7 +107,7 @@ impl Journals {
         let mut journal = Journal { file: BufWriter::new(file), tick_due: Instant(0) };
         journal
             .add(if is_resumed { kind::RESUMED } else { kind::FRESH }, node::machine::id("").0)?;
-        journal.flush(Instant(0))?;
+        journal.flush()?;
         Ok(journal)
     }
 
@@ -151,7 +151,7 @@ impl Journal {
         for (position, key) in tasks.flat_map(|keys| keys.iter().enumerate()) {
             self.add(if position == 0 { kind::TASK } else { kind::MORE }, key.number())?;
         }
-        self.flush(Instant(0))
+        self.flush()
     }
 
     pub(crate) fn add_done(&mut self, keys: &[Key]) -> Result<(), Failure> {
@@ -168,14 +168,19 @@ impl Journal {
 
     pub(crate) fn end(mut self) -> Result<(), Failure> {
         self.add(kind::END, 0)?;
-        self.flush(Instant(0))
+        self.flush()
     }
 
-    pub(crate) fn flush(&mut self, now: Instant) -> Result<(), Failure> {
+    /// Writes the new records, with a tick if one is due.
+    pub(crate) fn tick(&mut self, now: Instant) -> Result<(), Failure> {
         if self.tick_due < now {
             self.tick_due = now + TICK_INTERVAL;
             self.add(kind::TICK, 0)?;
         }
+        self.flush()
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
         self.file.flush().context(writing)
     }
 

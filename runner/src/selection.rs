@@ -38,6 +38,7 @@ pub(crate) struct Named {
 
 pub(crate) struct Selection {
     pub(crate) folder: PathBuf,
+    home: Option<PathBuf>,
     allows_large: bool,
     /// The entries, with all folders above them.
     pub(crate) entries: BTreeMap<PathBuf, Metadata>,
@@ -98,6 +99,7 @@ impl Selection {
     pub(crate) fn of(folder: &Path, allows_large: bool) -> Result<Selection, Failure> {
         let mut selection = Selection {
             folder: folder.to_owned(),
+            home: std::env::home_dir().and_then(|home| home.canonicalize().ok()),
             allows_large,
             entries: BTreeMap::new(),
             unsent: BTreeSet::new(),
@@ -183,9 +185,7 @@ impl Selection {
         if !self.walked.insert(folder.to_owned()) {
             return Ok(());
         }
-        let home =
-            std::env::home_dir().and_then(|home| home.canonicalize().ok()).unwrap_or("/".into());
-        if folder == home || folder == Path::new("/") {
+        if self.home.as_deref() == Some(folder) || folder == Path::new("/") {
             self.refuse_large(&format!("all of {}", folder.display()))?;
         }
         let failed = || format!("list {}", folder.display());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use client::find::{self, ClusterLookup, FindError};
 use client::private_folder;
+use launch::dev::core_count;
 use launch::private::{OwnWorker, Servers};
 use proto::description::{JobDescription, Noop, Options, Runtime};
 use proto::ids::{FileId, JobId};
@@ -19,7 +20,7 @@ use terminal::failure::{Context, Failure};
 use terminal::output::progress::RemoteBar;
 
 use crate::download::Download;
-use crate::flags::{Run, core_count};
+use crate::flags::Run;
 use crate::selection::{self, Named, Selection};
 use crate::tasks::Task;
 use crate::upload::Upload;
@@ -52,7 +53,7 @@ pub(crate) enum Kind {
 }
 
 /// Returns the cluster that the user has named.
-pub(crate) fn cluster_name(flags: &Run) -> Option<String> {
+fn cluster_name(flags: &Run) -> Option<String> {
     // Each task has that variable. A run inside one would wait for the slot that it takes.
     let is_nested = std::env::var_os("REMUDA_TASK").is_some();
     let name = flags.cluster.clone().or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested));

@@ -70,7 +70,7 @@ impl Tasks {
         Tasks {
             template,
             history: History::default(),
-            slot_count: crate::flags::core_count() as usize,
+            slot_count: launch::dev::core_count() as usize,
             mirrored: None,
             items: items.fuse(),
             grouping,
@@ -105,10 +105,14 @@ impl Tasks {
         if self.grouping == Grouping::Fill
             && !self.template.uses(|field| field == Field::TaskNumber)
         {
+            let mut keys = Vec::new();
             items.retain(|item| {
-                !self.history.take(self.template.key_of(std::slice::from_ref(item), 0))
+                let key = self.template.key_of(std::slice::from_ref(item), 0);
+                let is_undone = !self.history.take(key);
+                keys.extend(is_undone.then_some(key));
+                is_undone
             });
-            return items.chunks(1).map(|item| self.template.key_of(item, 0)).collect();
+            return keys;
         }
         Vec::from_iter(
             Some(self.template.key_of(items, self.task_count))

@@ -29,6 +29,7 @@ pub(crate) mod supervisor;
 pub use self::control::start_again;
 pub(crate) use self::keys::admin_name;
 pub use self::lookup::{is_running, lacks};
+pub use self::plan::core_count;
 pub use self::start::start;
 pub use self::status::{ProcessJson, leader_pid, leading, node, running, status};
 pub use self::stop::stop;

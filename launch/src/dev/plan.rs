@@ -33,7 +33,7 @@ pub(crate) struct Plan {
     /// The value of `--inherit-env`, which holds for one start.
     #[serde(skip)]
     pub(crate) inherit_env: bool,
-    /// True if `--head` is given, which holds for one start.
+    /// True if its workers run no tasks of users, which holds for one start.
     #[serde(skip)]
     pub(crate) is_head: bool,
     #[serde(rename = "process")]
@@ -95,7 +95,7 @@ impl Plan {
         let count = |role, asked: Option<u32>, default| asked.or(had(role)).unwrap_or(default);
         let workers = count(Role::Worker, flags.workers, 2);
         let slots = flags.slots.or(before.map(|plan| plan.slots));
-        let slots = slots.unwrap_or_else(|| (cores() / workers.max(1)).max(1));
+        let slots = slots.unwrap_or_else(|| (core_count() / workers.max(1)).max(1));
         let inputs = flags.inputs.clone().or_else(|| before?.inputs.clone());
         let machines = flags.machines.clone().or_else(|| before?.machines.clone());
         let wanted = [
@@ -118,7 +118,8 @@ impl Plan {
             }
         }
         let closed = before.map_or(flags.closed, |plan| plan.closed);
-        let (inherit_env, is_head) = (flags.inherit_env, flags.head.is_some() || flags.is_private);
+        let inherit_env = flags.inherit_env;
+        let is_head = flags.head.is_some() || flags.is_private;
         Ok((Plan { slots, inputs, machines, closed, inherit_env, is_head, processes }, listeners))
     }
 
@@ -170,7 +171,7 @@ impl Plan {
     }
 }
 
-fn cores() -> u32 {
+pub fn core_count() -> u32 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     u32::try_from(cores).unwrap_or(u32::MAX)
 }
