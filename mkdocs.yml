@@ -22,7 +22,7 @@ plugins:
   - search: { separator: '[\s,:!=\[\]()\\"`/$]+|(?<!\w)-+|\.(?!\d)' }
 
 markdown_extensions:
-  - pymdownx.highlight
+  - pymdownx.highlight: { pygments_lang_class: true }
   - pymdownx.superfences
   - tables
   - toc: { permalink: true }
@@ -34,8 +34,10 @@ nav:
       - start/tutorial.md
       - start/python.md
       - start/coming-from.md
+      - start/cheat-sheet.md
   - Guides:
       - guides/run.md
+      - guides/local-cluster.md
       - guides/jobs.md
       - guides/samples.md
       - guides/second-runs.md
@@ -85,6 +87,10 @@ nav:
   - Reference:
       - reference/commands.md
       - reference/run.md
+      - reference/jobs.md
+      - reference/outputs.md
+      - reference/reuse.md
+      - reference/checkpoints.md
       - reference/options.md
       - reference/variables.md
       - reference/settings.md

@@ -10,7 +10,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 MARK = "<!-- Run by test_a_guide_prints_what_it_shows. -->\n"
-PAGES = [it for it in (ROOT / "README.md", *ROOT.glob("docs/*/*.md")) if MARK in it.read_text()]
+PAGES = [it for it in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")) if MARK in it.read_text()]
 BLOCK = re.compile(re.escape(MARK) + r"```sh\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 ENV = {**os.environ, "PATH": os.path.dirname(sys.executable) + os.pathsep + os.environ["PATH"]}
 
@@ -24,7 +24,7 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
     blocks = BLOCK.findall(page.read_text())
     stop = f"remuda dev stop || remuda dev stop --dir {tmp_path}/.remuda || :"
     lines = ["set -e", f"trap 'jobs -p | xargs -r kill; {stop}' EXIT"]
-    if not any("remuda dev" in code for code, _ in blocks[:2]):
+    if not any("remuda dev" in code for code, _ in blocks):
         lines.append("remuda dev --detach --masters 1 --storage 1 --workers 1 --slots 2")
         # `explain` knows the worker only once its balancer has heard from it.
         lines.append("remuda submit --wait -- true")
