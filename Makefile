@@ -133,9 +133,9 @@ test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed,
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout $(TEST_TIMEOUT) scripts/test-python --timeout 600 tests/remote_checks.py $(TESTS)
 
-# Where the site finds the files of the repository that are not pages of the manual. The default suits
-# `python3 -m http.server --bind 127.0.0.1`, which then has the site under /target/site/.
-FILES_URL := http://localhost:8000
+# Where the site finds the files of the repository that are not pages of the manual. Without it, the
+# site gives their paths in place of links.
+FILES_URL :=
 
 docs: ## build the manual as a site into target/site; a broken link is an error
 	@[ -x target/zensical/bin/pip ] || python3 -m venv target/zensical
