@@ -1,0 +1,95 @@
+"""Measures `remuda run` beside xargs and GNU parallel. `make compare-run` runs it.
+
+usage: compare_run.py PROGRAM [CASE...]
+"""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+CPUS = len(os.sched_getaffinity(0))
+ROUNDS = 5
+PARALLEL = "parallel --will-cite --plain"
+
+
+def seconds_of(command: str) -> float:
+    start = time.perf_counter()
+    # The timeout of `subprocess` polls, which would blur short times.
+    subprocess.run(["timeout", "3000", "sh", "-c", command], stdout=subprocess.DEVNULL, check=True)
+    return time.perf_counter() - start
+
+
+def await_no_servers() -> None:
+    deadline = time.monotonic() + 60
+    while any(pathlib.Path(os.environ["REMUDA_RUN_FOLDER"]).glob("machines/*/cluster")):
+        if time.monotonic() > deadline:
+            sys.exit("the servers of `remuda run` have not ended")
+        time.sleep(0.1)
+
+
+def report(title: str, times: dict[str, list[float]]) -> None:
+    print(title)
+    for name, seconds in times.items():
+        spread = f"{min(seconds):.3f} to {max(seconds):.3f}"
+        print(f"  {name}: {statistics.median(seconds):.3f} s ({spread})", flush=True)
+
+
+def start() -> None:
+    tools = {"Remuda, the first time": "remuda run", "again": "remuda run", "parallel": PARALLEL}
+    times: dict[str, list[float]] = {name: [] for name in tools}
+    for _ in range(ROUNDS):
+        await_no_servers()
+        for name, tool in tools.items():
+            times[name].append(seconds_of(f"{tool} echo ::: a"))
+    report("echo ::: a", times)
+
+
+def small_files() -> None:
+    file_count = 10_000
+    tools = {"Remuda": "remuda run", "xargs": f"xargs -P{CPUS} -n1", "parallel": PARALLEL}
+    times: dict[str, list[float]] = {name: [] for name in tools}
+    for round_number in range(ROUNDS):
+        for name, tool in tools.items():
+            # No folder is emptied meanwhile, because ext4 is slow to reuse fresh inodes.
+            folder = pathlib.Path(f"{name}-{round_number}")
+            folder.mkdir()
+            for number in range(file_count):
+                (folder / str(number)).write_text(f"line {number:04}\n" * 100)
+            await_no_servers()
+            os.sync()
+            times[name].append(seconds_of(f"cd {folder} && ls | {tool} gzip -k"))
+            if len(list(folder.glob("*.gz"))) != file_count:
+                sys.exit(f"{name} has left files out")
+    report("gzip -k for 10,000 files of 1,000 bytes", times)
+
+
+def long_pipe() -> None:
+    # GNU time also counts children, so this is the larger of the client and its worker.
+    seconds = seconds_of("seq 1000000 | /usr/bin/time -f %M -o peak remuda run true")
+    peak_mib = int(pathlib.Path("peak").read_text()) / 1024
+    print(f"true for 10^6 lines from a pipe: {seconds:.0f} s, at most {peak_mib:.0f} MiB")
+
+
+CASES = {"start": start, "files": small_files, "pipe": long_pipe}
+
+if __name__ == "__main__":
+    os.environ["PATH"] = f"{pathlib.Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
+    os.environ.pop("REMUDA_CLUSTER", None)
+    # /tmp is in memory on many machines.
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as home:
+        os.chdir(home)
+        # Parallel starts this shell for each task, and bash is slower.
+        os.environ.update(HOME=home, PARALLEL_SHELL="/bin/sh")
+        os.environ.update(REMUDA_RUN_FOLDER=f"{home}/runs", REMUDA_RUN_IDLE="1s")
+        print(f"{CPUS} CPUs; medians of {ROUNDS} rounds, in turns")
+        try:
+            for case in sys.argv[2:] or CASES:
+                CASES[case]()
+        finally:
+            await_no_servers()
