@@ -65,6 +65,7 @@ fn arguments(flags: &DevStart) -> Vec<OsString> {
         ("--no-restart", flags.no_restart),
         ("--closed", flags.closed),
         ("--inherit-env", flags.inherit_env),
+        ("--no-inherit-env", flags.no_inherit_env),
     ];
     arguments.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|it| it.0.into()));
     arguments.extend(["--dir".into(), flags.folder.dir.clone().into()]);

@@ -21,8 +21,17 @@ pub fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {
 /// Reads the plan of a folder, and fails if there is none.
 pub(super) fn plan_of(folder: &Path) -> Result<Plan, Failure> {
     Plan::read(folder)?.ok_or_else(|| {
-        Failure::usage(format!("{} holds no local cluster", folder.display()))
-            .hint("name its folder with --dir, or start one: remuda dev --detach")
+        // It is not taken unasked: scripts start a cluster here if `status` fails, and later stop it.
+        let here = std::env::current_dir().unwrap_or_default();
+        let mut above = here.ancestors().skip(1).map(|above| above.join(folder));
+        let hint = match above.find(|other| matches!(Plan::read(other), Ok(Some(_)))) {
+            Some(other) => format!(
+                "a folder above has one: add --dir {}",
+                node::text::quoted(&other.to_string_lossy())
+            ),
+            None => "name its folder with --dir, or start one: remuda dev --detach".to_owned(),
+        };
+        Failure::usage(format!("{} holds no local cluster", folder.display())).hint(hint)
     })
 }
 

@@ -12,6 +12,7 @@
 
 mod control;
 mod detach;
+mod environment;
 mod files;
 mod keys;
 mod listeners;
@@ -27,6 +28,7 @@ mod stop;
 pub(crate) mod supervisor;
 
 pub use self::control::start_again;
+pub use self::environment::path_of_tasks;
 pub(crate) use self::keys::admin_name;
 pub use self::lookup::{is_running, lacks};
 pub use self::plan::core_count;

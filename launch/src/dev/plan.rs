@@ -30,7 +30,7 @@ pub(crate) struct Plan {
     /// True if the cluster has keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) closed: bool,
-    /// The value of `--inherit-env`, which holds for one start.
+    /// True if tasks get all variables. See `environment.rs`.
     #[serde(skip)]
     pub(crate) inherit_env: bool,
     /// True if its workers run no tasks of users, which holds for one start.

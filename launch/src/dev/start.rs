@@ -14,11 +14,14 @@ use proto::ids::ClusterId;
 use proto::status::Role;
 use proto::time::Duration;
 use remuda::admin::masters;
+use remuda::blocking::Cluster;
+use remuda::view::JobFilter;
 use remuda::view::Published;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
 use super::control::Requests;
+use super::environment::Environment;
 use super::files::replace;
 use super::listeners::{Listeners, copy_runs};
 use super::lock::{Holder, Lock};
@@ -139,6 +142,8 @@ struct PreparedCluster {
     folder: PathBuf,
     plan: Plan,
     cluster: ClusterId,
+    /// The `PATH` of the last start, if that was another.
+    earlier_path: Option<String>,
     _lock: Arc<Lock>,
 }
 
@@ -165,8 +170,13 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
         wait_until_free(&Plan::folder_of(&folder, planned))?;
     }
     refuse_running_copy(&folder)?;
+    let earlier = Environment::read(&folder);
+    let environment = Environment::settle(earlier.as_ref(), flags);
+    let earlier_path = earlier.map(|earlier| earlier.path).filter(|path| *path != environment.path);
+    let flags = &DevStart { inherit_env: environment.inherits, ..flags.clone() };
     let (plan, listeners) = Plan::settle(before.as_ref(), flags)?;
     plan.write(&folder)?;
+    environment.write(&folder)?;
     hide_from_git(&folder)?;
     for planned in &plan.processes {
         let path = Plan::folder_of(&folder, planned);
@@ -179,7 +189,7 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     if plan.closed {
         keys::update_user_file(&folder, &plan)?;
     }
-    Ok((PreparedCluster { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
+    Ok((PreparedCluster { folder, plan, cluster, earlier_path, _lock: Arc::new(lock) }, listeners))
 }
 
 /// Keeps `git add` from taking the cluster's keys and data. A file that the user has edited stays.
@@ -427,7 +437,17 @@ fn announce(
     if made.plan.closed {
         keys::update_user_file(&made.folder, &made.plan)?;
     }
-    let addresses = format!("{}\n", addresses(&made.plan, &made.folder).join(","));
+    let addresses = addresses(&made.plan, &made.folder);
+    if let Some(path) = &made.earlier_path
+        && let Ok(unfinished) = Cluster::at(addresses.clone())
+            .and_then(|cluster| cluster.jobs(JobFilter::Unfinished, 1))
+        && !unfinished.jobs.is_empty()
+    {
+        output::note(&format!(
+            "unfinished jobs go on with another PATH, so their further tasks may run other programs; at the last start it was {path}"
+        ));
+    }
+    let addresses = format!("{}\n", addresses.join(","));
     match reported {
         ReadyNotice::DetachingParent => return detach::release_caller(&made.folder, &addresses),
         ReadyNotice::Person => {

@@ -57,9 +57,12 @@ pub struct DevStart {
     /// Give a new cluster keys, and make you its admin
     #[arg(long)]
     pub closed: bool,
-    /// Give tasks all your environment variables
+    /// Give tasks all your environment variables, also at later starts
     #[arg(long)]
     pub inherit_env: bool,
+    /// Undo an earlier --inherit-env
+    #[arg(long, conflicts_with = "inherit_env")]
+    pub no_inherit_env: bool,
     /// Return when the cluster is ready, and keep it running in the background
     #[arg(long)]
     pub detach: bool,
