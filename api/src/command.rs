@@ -7,12 +7,14 @@
 
 mod builder;
 mod check;
+mod file_patterns;
 mod flow;
 mod imports;
 mod input;
 mod notes;
 mod row_files;
 mod rows;
+mod shell_notes;
 
 pub use self::builder::Command;
 pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};

@@ -7,6 +7,7 @@ mod fetch;
 mod provenance;
 mod record;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -14,11 +15,15 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{JobTasks, OutputAt, output_at, output_path};
 use node::text::{first_few, is_url};
-use proto::description::{PATH_BYTES, PlaceholderValues};
+use proto::description::{FOR_GET_FOLDER, PATH_BYTES, PlaceholderValues, substitute};
 use proto::segment::Output;
 use proto::status::OutputKind;
 
 use crate::error::{Error, Result};
+use crate::file_rows::has_file_columns;
+
+/// The placeholder for the folder of a file of `--each-file`.
+const DIR: &str = "{dir}";
 
 /// The local path for an output of each task, such as `results/{sample}.bam`. See
 /// [`Job::lay_out`](crate::Job::lay_out).
@@ -35,6 +40,7 @@ pub struct Layout {
 struct Places<'a> {
     tasks: &'a JobTasks,
     columns: Option<Vec<(u32, String)>>,
+    has_dir: bool,
 }
 
 /// How a path without `OUTPUT=` chooses among the files of a task. One rule holds for a whole job:
@@ -65,6 +71,34 @@ impl Choice {
     }
 }
 
+/// The outputs in which a layout looks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    /// Those that the job has asked to keep.
+    Declared,
+    /// Those of [`FOR_GET_FOLDER`]. They count only if no task has a declared one that fits.
+    ForGet,
+}
+
+impl Scope {
+    fn select(self, outputs: &[Output]) -> Cow<'_, [Output]> {
+        let is_declared = |output: &Output| !output.name.starts_with(FOR_GET_FOLDER);
+        let renamed = |output: &Output| {
+            Some(Output {
+                name: output.name.strip_prefix(FOR_GET_FOLDER)?.to_vec(),
+                ..output.clone()
+            })
+        };
+        match self {
+            Scope::Declared if outputs.iter().all(is_declared) => Cow::Borrowed(outputs),
+            Scope::Declared => {
+                outputs.iter().filter(|output| is_declared(output)).cloned().collect()
+            }
+            Scope::ForGet => outputs.iter().filter_map(renamed).collect(),
+        }
+    }
+}
+
 /// Returns the outputs among which a path without `OUTPUT=` chooses.
 fn candidates(outputs: &[Output]) -> impl Iterator<Item = &Output> {
     let excluded = [OutputKind::Stdout, OutputKind::Stderr, OutputKind::Folder];
@@ -77,6 +111,7 @@ fn has_name(output: &Output, name: &OsStr) -> bool {
 
 impl Layout {
     /// Reads `[OUTPUT=]PATH`. Both may have `{task}`, `{index}`, `{line}` and the columns of a table.
+    /// A job over files also has `{dir}`.
     ///
     /// `OUTPUT` is a file or folder that the task has left, or `stdout`. Without it, a path that ends with
     /// `/` gets all files of the task, and another path the one with its name. If no task has such a
@@ -97,6 +132,31 @@ impl Layout {
         let (folder, rest) = path
             .split_at(path[..literal].iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1));
         Ok(Layout { output, folder: crate::home::with_home(folder), rest: rest.to_vec() })
+    }
+
+    /// Returns the text that [`Layout::parse`] reads as this layout.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn text(&self) -> String {
+        let output = self.output.as_ref().map(|name| format!("{}=", String::from_utf8_lossy(name)));
+        format!("{}{}", output.unwrap_or_default(), self.pattern().display())
+    }
+
+    /// Returns a pattern for all files of a task that this layout could choose. It has no placeholder,
+    /// because a further column would make the job another one for `--reuse`.
+    pub(crate) fn candidate_pattern(&self) -> Option<String> {
+        let path = match self.output.as_deref() {
+            Some(b"stdout" | b"stderr") => return None,
+            None if self.takes_all() => return Some("*".to_owned()),
+            output => String::from_utf8_lossy(output.unwrap_or(&self.rest)),
+        };
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let literal =
+            |text: &str| text.replace(['[', '\\', '\n', char::REPLACEMENT_CHARACTER], "*");
+        Some(match name.rsplit_once('}') {
+            Some((_, ending)) => format!("**/*{}", literal(ending)),
+            None => format!("**/{}", literal(name)),
+        })
     }
 
     fn takes_all(&self) -> bool {
@@ -124,7 +184,9 @@ impl Layout {
         parts.truncate(parts.len() - usize::from(self.takes_all()));
         if filled.starts_with(b"/") || parts.contains(&&b".."[..]) {
             return Err(wrong("leads out of its folder"));
-        } else if parts.contains(&&b""[..]) || parts.last() == Some(&&b"."[..]) {
+        } else if parts.contains(&&b""[..])
+            || parts.last() == Some(&&b"."[..]) && !self.rest.ends_with(b"{dir}/")
+        {
             let hint = "fill in the row's empty cell, or remove the row, such as one of units";
             return Err(wrong("lacks a name").with_hint(hint));
         } else if parts.iter().any(|it| it.len() > 255) {
@@ -208,11 +270,19 @@ impl<'a> Places<'a> {
     fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Places<'a>> {
         let texts = layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest]));
         let texts = Vec::from_iter(texts.map(Vec::as_slice));
-        let places = Places { tasks, columns: tasks.columns_in(&texts)? };
+        let header = tasks.header().unwrap_or_default();
+        let has_dir =
+            has_file_columns(header) && !header.iter().any(|name| name.eq_ignore_ascii_case("dir"));
+        // It is made of that column.
+        let sources = Vec::from_iter(has_dir.then_some((DIR, &b"{path}"[..])));
+        let of_columns =
+            Vec::from_iter(texts.iter().filter_map(|text| substitute(text, &sources, usize::MAX)));
+        let columns = tasks.columns_in(&Vec::from_iter(of_columns.iter().map(Vec::as_slice)))?;
+        let places = Places { tasks, columns, has_dir };
         let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start));
         let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
         for text in texts {
-            let rest = proto::description::substitute(text, &known, usize::MAX).unwrap_or_default();
+            let rest = substitute(text, &known, usize::MAX).unwrap_or_default();
             let rest = String::from_utf8_lossy(&rest);
             if let Some((name, _)) = rest.split_once('{').and_then(|it| it.1.split_once('}')) {
                 let columns =
@@ -231,6 +301,12 @@ impl<'a> Places<'a> {
     fn values(&self, task: u64, origin: u64) -> PlaceholderValues {
         let mut values = self.tasks.values(origin, self.columns.as_deref());
         values.add("{task}".to_owned(), task.to_string().into_bytes());
+        if self.has_dir {
+            let path = values.fill(b"{path}", usize::MAX).unwrap_or_default();
+            let folder =
+                path.iter().rposition(|byte| *byte == b'/').map_or(&b"."[..], |end| &path[..end]);
+            values.add(DIR.to_owned(), folder.to_vec());
+        }
         values
     }
 }

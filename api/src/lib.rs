@@ -70,6 +70,7 @@ mod content;
 mod endings;
 mod error;
 mod feed;
+mod file_rows;
 #[doc(hidden)]
 pub mod flags;
 mod front_end;

@@ -58,6 +58,8 @@ pub use self::advice::Advice;
 pub use self::check::{CheckOptions, DataCheck, DataFinding};
 pub use self::checkpoints::Checkpoint;
 pub use self::description::Description;
+#[doc(hidden)]
+pub use self::description::command_line;
 pub use self::diagnosis::{Diagnosis, Finding};
 pub use self::events::{Event, EventFilter, Events};
 pub use self::explanation::{Explanation, Reason, UnresponsiveNode};

@@ -81,7 +81,7 @@ fn page() -> String {
     page.add::<view::Accounting>("accounting", "One object.");
     page.add::<TableLine>(
         "results",
-        "One object a line, for each task. In place of `index`, it may have `line` or [the columns of its row](../guides/samples.md#results-by-sample).",
+        "One object a line, for each task. In place of `index`, it may have `line` or [the columns of its row](outputs.md#the-table-of-results).",
     );
     page.add::<view::Report>("report", "One object.");
     page.add::<view::Name>("ls", "An array of objects, one for each name.");

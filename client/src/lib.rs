@@ -130,6 +130,8 @@ pub use crate::outputs::{
     CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
 };
 pub use crate::owner_usage::OwnerUsage;
+#[doc(hidden)]
+pub use crate::partial::Partial;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::protection::LiveStamp;
 pub use crate::referred::ReferencedBlocks;

@@ -25,8 +25,8 @@ fn open_paths() -> MutexGuard<'static, Vec<PathBuf>> {
 
 /// A file or folder that is removed unless it is finished.
 #[derive(Debug)]
-pub(crate) struct Partial {
-    pub(crate) path: PathBuf,
+pub struct Partial {
+    pub path: PathBuf,
     /// The handle that holds the lock. A regular file is open for writing.
     pub(crate) file: File,
 }
@@ -40,7 +40,7 @@ impl Partial {
     }
 
     /// Creates an empty folder.
-    pub(crate) fn folder(target: &Path) -> Result<Partial, ClientError> {
+    pub fn folder(target: &Path) -> Result<Partial, ClientError> {
         Partial::make(target, |path| fs::create_dir(path).and_then(|()| File::open(path)))
     }
 

@@ -131,6 +131,7 @@ export type FlowJob = {
   status: JobStatus;
 };
 export type FoundTask = {
+  error?: string;
   peak_memory_bytes: number | null;
   result: string;
   reused: boolean;
@@ -151,6 +152,7 @@ export type JobStatus = {
   after?: Array<string>;
   age_seconds: number;
   cancelled: number;
+  command?: string;
   crashed_attempts: number;
   done: number;
   exit_code: number;

@@ -39,6 +39,17 @@ function line(from, to) {
     return `M${from.x + WIDTH} ${start}${way}`;
 }
 
+/** The job to which each drawing was scrolled. After that, the reader scrolls. @type {WeakMap<Element, string>} */
+const centred = new WeakMap();
+
+/** Brings a job into sight on a narrow screen. @param {string} job @param {number} left */
+function centre(job, left) {
+    const drawing = document.querySelector(".flow");
+    if (!drawing || centred.get(drawing) === job) return;
+    centred.set(drawing, job);
+    drawing.scrollLeft = left - (drawing.clientWidth - WIDTH) / 2;
+}
+
 /** @param {JobStatus} job */
 export function flowSection(job) {
     /** @type {Polled<FlowJob[]>} */
@@ -47,6 +58,7 @@ export function flowSection(job) {
     const places = arrange(jobs);
     /** @param {string} id */
     const at = (id) => places.get(id) ?? { x: 0, y: 0 };
+    requestAnimationFrame(() => centre(job.job, at(job.job).x));
     const lines = jobs.flatMap(({ status, needs, follows }) =>
         needs.map((it) =>
             element("svg:path", {

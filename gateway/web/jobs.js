@@ -29,7 +29,9 @@ const FILTERS = [["All", ""], ["Unfinished", "unfinished=true"], ["Failed", "sta
 /** @param {URLSearchParams} query */
 export function jobsPage(query) {
     /** @type {Polled<JobStatus[]>} */
-    const { value: jobs, next } = use(`jobs?${query}`);
+    const { value: jobs, next } = use(
+        `jobs?${new URLSearchParams({ ...Object.fromEntries(query), commands: "100" })}`,
+    );
     /** Returns the first page with other filters. @param {string[]} removed @param {string} added */
     const changed = (removed, added) => {
         const kept = [...query].filter(([name]) => ![...removed, "before"].includes(name));
@@ -50,7 +52,7 @@ export function jobsPage(query) {
     const [owner, me] = [query.get("owner"), currentLogin()?.name];
     /** @type {Polled<JobStatus[]> | undefined} */
     const own = !query.size && me && jobs?.some((it) => it.owner !== me)
-        ? use(`jobs?unfinished=true&limit=10&owner=${encodeURIComponent(me)}`)
+        ? use(`jobs?unfinished=true&limit=10&commands=10&owner=${encodeURIComponent(me)}`)
         : undefined;
     return [
         head("Jobs", [owner && ["of ", named(owner), " · ", link(changed(["owner"], ""), "show all")]]),
@@ -86,7 +88,11 @@ export function jobTable(jobs) {
     const rows = jobs.map((job) => {
         const estimate = pace(job);
         return [
-            [link(`#/jobs/${job.job}`, named(titleOf(job))), job.retry_of && h("small", " retry")],
+            [
+                link(`#/jobs/${job.job}`, named(titleOf(job))),
+                job.retry_of && h("small", " retry"),
+                job.command && element("code.started", { title: job.command }, named(job.command)),
+            ],
             badge(stateOf(job)),
             h("div.meter", progress(job), h("span", percent(job.done + job.failed, job.tasks))),
             count(job.tasks),

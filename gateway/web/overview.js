@@ -17,9 +17,9 @@ export function overviewPage() {
     /** @type {Polled<Storage>} */
     const { value: storage } = use("df", 5);
     /** @type {Polled<JobStatus[]>} */
-    const { value: active, next } = use("jobs?unfinished=true&limit=200");
+    const { value: active, next } = use("jobs?unfinished=true&limit=200&commands=12");
     /** @type {Polled<JobStatus[]>} */
-    const { value: ended } = use("jobs?unfinished=false&limit=8", 2);
+    const { value: ended } = use("jobs?unfinished=false&limit=8&commands=8", 2);
     /** @type {Polled<Totals>} */
     const { value: totals } = use("totals", 2);
 

@@ -29,7 +29,7 @@ export function rowsSection(job, query, running) {
         it.reused ? badge("done", "reused") : badge(running.has(it.task) ? "running" : it.state),
         it.wall_us !== null && time(it.wall_us / 1e6),
         it.peak_memory_bytes !== null && bytes(it.peak_memory_bytes),
-        h("code", named(it.result)),
+        h("code", named(it.error || it.result)),
     ];
     const columns = ["Task.name", "State", "Time.number", "Memory.number.wide", "Last line.wide.result"];
     return section(

@@ -290,3 +290,10 @@ pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Resu
     }
     write(from..bytes.len())
 }
+
+/// Returns the way from a folder to a path, without asking the file system. It is empty for the folder itself.
+#[must_use]
+pub fn relative(path: &Path, folder: &Path) -> std::path::PathBuf {
+    let shared = folder.iter().zip(path).take_while(|(left, right)| left == right).count();
+    folder.iter().skip(shared).map(|_| "..".as_ref()).chain(path.iter().skip(shared)).collect()
+}

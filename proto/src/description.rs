@@ -28,11 +28,11 @@ pub use self::files::NamedFile;
 pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
-    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, DELETION_NOTICE,
-    IMAGE_INPUT, IN_START_FOLDER, MACHINE_CREDENTIALS_VARIABLE, MIRROR_ROOT, MemorySize, Options,
-    PROGRAM_VARIABLE, QUESTION_CPU_MILLI, ResultsInput, SCRIPTS_VARIABLE, STDIN_INPUT, Settings,
-    Start, THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE,
-    VARIABLES_FILE, WORKDIR_INPUT,
+    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, FOR_GET_FOLDER,
+    FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER, LOCAL_RUN_LABEL, MACHINE_CREDENTIALS_VARIABLE,
+    MIRROR_ROOT, MemorySize, Options, PROGRAM_VARIABLE, QUESTION_CPU_MILLI, ResultsInput,
+    SCRIPTS_VARIABLE, STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY,
+    TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
 };
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;
@@ -319,6 +319,12 @@ impl fmt::Display for NotADescription {
 impl std::error::Error for NotADescription {}
 
 impl JobDescription {
+    /// Returns true if only the worker of one `remuda run` can execute the job.
+    #[must_use]
+    pub fn is_of_local_run(&self) -> bool {
+        self.resources.keys().any(|name| name.starts_with(LOCAL_RUN_LABEL))
+    }
+
     /// Creates a description with the defaults of a submission.
     #[must_use]
     pub fn new(runtime: Runtime) -> JobDescription {

@@ -21,6 +21,7 @@ pub mod live_set;
 mod macros;
 pub mod manifest;
 pub mod messages;
+pub mod mirror;
 pub mod name;
 pub mod record;
 pub mod register;

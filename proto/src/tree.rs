@@ -46,7 +46,9 @@ pub struct Entry {
     pub node: Node,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct ModificationTime {
     /// Seconds since 1970; negative for earlier times.
     pub seconds: i64,

@@ -5,26 +5,37 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
-use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use client::{Client, ClientError};
+use client::{Client, ClientError, Partial};
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
+use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
-use proto::tree::{Folder, Node};
+use proto::tree::ModificationTime;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
 
 use crate::selection::{Named, PYTHON_CACHE, is_hidden};
+use crate::sent_trees::{Content, SentTrees};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Content {
-    File(FileId),
-    Link(PathBuf),
-    Other,
+/// What has become of a task's changes.
+pub(crate) struct Fetched {
+    pub(crate) deleted: Vec<Vec<u8>>,
+    /// The outputs that were not written, by their names.
+    pub(crate) obstacles: Vec<(Vec<u8>, Obstacle)>,
+}
+
+/// A file that this run has written.
+struct Written {
+    content: Content,
+    origin: Origin,
+    /// True if the task has added to its end. Here, an equal task would have added as much again.
+    is_appended: bool,
 }
 
 /// The task whose files are written.
@@ -48,9 +59,14 @@ pub(crate) struct Download {
     /// The current folder, from the root of a tree.
     folder: PathBuf,
     named_hidden: BTreeSet<PathBuf>,
-    /// The trees that were read lately.
-    trees: HashMap<FileId, Folder>,
-    written: HashMap<PathBuf, (Content, Origin)>,
+    /// The paths that follow `>>` in a command.
+    appended: BTreeSet<PathBuf>,
+    trees: SentTrees,
+    written: HashMap<PathBuf, Written>,
+    /// The folders that this run has made.
+    made: BTreeSet<PathBuf>,
+    /// The folders from which the partial downloads of killed runs were removed.
+    cleaned: BTreeSet<PathBuf>,
 }
 
 impl From<io::Error> for Obstacle {
@@ -61,18 +77,21 @@ impl From<io::Error> for Obstacle {
 
 impl From<ClientError> for Obstacle {
     fn from(error: ClientError) -> Obstacle {
-        Obstacle::Cluster(error)
+        match error {
+            ClientError::File { .. } => Obstacle::Refused(node::log::chain(&error)),
+            error => Obstacle::Cluster(error),
+        }
     }
 }
 
 impl Origin {
     /// Returns the source of an output for `remuda get`.
-    pub(crate) fn address_of(self, output: &Output) -> String {
+    pub(crate) fn address_of(self, name: &[u8]) -> String {
         node::text::quoted(&format!(
             "job:{}/{}/{}",
             self.job,
             self.task,
-            String::from_utf8_lossy(&output.name)
+            String::from_utf8_lossy(name)
         ))
     }
 }
@@ -84,7 +103,10 @@ impl Download {
             client: client.with_replicas(0),
             folder,
             named_hidden: BTreeSet::new(),
-            trees: HashMap::new(),
+            appended: BTreeSet::new(),
+            trees: SentTrees::default(),
+            made: BTreeSet::new(),
+            cleaned: BTreeSet::new(),
             written: HashMap::new(),
         }
     }
@@ -98,12 +120,59 @@ impl Download {
         }
     }
 
-    /// Forgets the trees of earlier jobs.
-    pub(crate) fn release_trees(&mut self) {
-        self.trees.clear();
+    /// Remembers the files to which a command appends. The content of a new file does not show that.
+    pub(crate) fn expect_appends(&mut self, words: &[Vec<u8>]) {
+        for word in words.iter().map(|word| String::from_utf8_lossy(word)) {
+            for rest in word.split(">>").skip(1).map(str::trim_start) {
+                let target = match rest.strip_prefix(['\'', '"']) {
+                    Some(quoted) => quoted.split(['\'', '"']).next(),
+                    None => rest.split([' ', '\n', ';', '&', '|', ')', '\'', '"']).next(),
+                };
+                self.appended.extend(target.map(|target| target.trim_start_matches("./").into()));
+            }
+        }
     }
 
-    pub(crate) fn write(&mut self, output: &Output, origin: Origin) -> Result<(), Obstacle> {
+    /// Forgets the trees of earlier jobs.
+    pub(crate) fn release_trees(&mut self) {
+        self.trees = SentTrees::default();
+    }
+
+    /// Applies the changes of a done task. It stops at an obstacle in the cluster.
+    pub(crate) fn fetch(
+        &mut self,
+        outputs: &[Output],
+        origin: Origin,
+    ) -> Result<Fetched, ClientError> {
+        let is_report = |output: &&Output| output.name == REPORT_OUTPUT.as_bytes();
+        let report = match outputs.iter().find(is_report) {
+            Some(output) => MirrorReport::decode(&self.client.read_output(output)?)
+                .ok_or(ClientError::OtherAnswer)?,
+            None => MirrorReport::default(),
+        };
+        let mut obstacles = Vec::new();
+        for output in outputs.iter().filter(|output| !is_report(output)) {
+            match self.write(output, report.file_times.get(&output.name).copied(), origin) {
+                Ok(()) => {}
+                Err(Obstacle::Cluster(error)) => return Err(error),
+                Err(obstacle) => obstacles.push((output.name.clone(), obstacle)),
+            }
+        }
+        // A folder may close itself, so it comes after all that it holds.
+        for (name, mode) in report.folder_modes.into_iter().rev() {
+            obstacles.extend(
+                self.set_folder_mode(&name, mode, origin).err().map(|obstacle| (name, obstacle)),
+            );
+        }
+        Ok(Fetched { deleted: report.deleted, obstacles })
+    }
+
+    fn write(
+        &mut self,
+        output: &Output,
+        time: Option<ModificationTime>,
+        origin: Origin,
+    ) -> Result<(), Obstacle> {
         let name = Path::new(OsStr::from_bytes(&output.name));
         let new = match output.kind {
             _ if name.iter().any(|part| part == PYTHON_CACHE) => return Ok(()),
@@ -114,40 +183,37 @@ impl Download {
                 Content::Link(OsStr::from_bytes(&self.client.read_output(output)?).into())
             }
         };
-        let in_tree =
-            name.strip_prefix(MIRROR_ROOT).map_or_else(|_| self.folder.join(name), Path::to_owned);
-        let seen = self.seen_at(origin.tree, &in_tree)?;
-        let keeps_mode = seen.as_ref().is_some_and(|(_, mode)| *mode == output.mode);
-        let seen = seen.map(|(content, _)| content);
-        if keeps_mode && seen.as_ref() == Some(&new) {
+        let in_tree = self.path_in_tree(&output.name);
+        let sent = self.trees.find(&self.client, origin.tree, &in_tree)?;
+        let keeps_mode = sent.as_ref().is_some_and(|sent| sent.mode == output.mode);
+        let keeps_time = sent.as_ref().is_some_and(|sent| sent.modified == time);
+        let seen = sent.map(|sent| sent.content);
+        let keeps_content = seen.as_ref() == Some(&new);
+        if keeps_content && (output.kind != OutputKind::File || keeps_mode && keeps_time) {
             return Ok(());
         }
         let path = self.local_path(&in_tree)?;
         if output.kind == OutputKind::Folder {
-            return make_folders(path);
+            return self.make_folders(path);
         }
-        if let Some((_, other)) = self
-            .written
-            .get(path)
-            .filter(|(content, _)| *content != new && Some(content) != seen.as_ref())
-        {
-            return Err(Obstacle::Refused(format!(
-                "another task has written it differently, as {}",
-                other.address_of(output)
-            )));
-        }
+        self.refuse_second_writer(path, output, &new, seen.as_ref())?;
         let parent = path.parent().unwrap_or(path);
-        make_folders(parent)?;
-        let beside =
-            tempfile::Builder::new().prefix(".remuda-").tempdir_in(Path::new(".").join(parent))?;
-        let arrived = beside.path().join("new");
+        self.make_folders(parent)?;
+        if self.cleaned.insert(parent.to_owned()) {
+            _ = client::remove_leftovers(&Path::new(".").join(parent));
+        }
+        let beside = Partial::folder(path)?;
+        let mut arrived = beside.path.join("new");
         match &new {
             Content::Link(target) if leads_out(parent, target) => {
                 return Err(Obstacle::Refused("it is a link that leads out of this folder".into()));
             }
             Content::Link(target) => symlink(target, &arrived)?,
+            // As after `touch` and `chmod`, it stays the same file.
+            _ if keeps_content => arrived = path.to_owned(),
             _ => self.client.get_output(output, &arrived, &mut |_| {})?,
         }
+        let mut is_appended = !keeps_content && self.appended.contains(path);
         let mut mode = Permissions::from_mode(u32::from(output.mode) & 0o777);
         // A download can take long, so this look comes after it.
         if let Ok(found) = path.symlink_metadata() {
@@ -160,16 +226,69 @@ impl Download {
                 };
                 return Err(Obstacle::Refused(why.into()));
             }
+            is_appended |=
+                found.is_file() && output.kind == OutputKind::File && continues(&arrived, path)?;
             if keeps_mode && found.is_file() {
                 mode = found.permissions();
             }
         }
         if output.kind == OutputKind::File {
             fs::set_permissions(&arrived, mode)?;
+            set_time(&arrived, time)?;
         }
         fs::rename(arrived, path)?;
-        self.written.insert(path.to_owned(), (new, origin));
+        self.written.insert(path.to_owned(), Written { content: new, origin, is_appended });
         Ok(())
+    }
+
+    /// Fails if a file would lose the work of another task, which this one has not seen.
+    fn refuse_second_writer(
+        &self,
+        path: &Path,
+        output: &Output,
+        new: &Content,
+        seen: Option<&Content>,
+    ) -> Result<(), Obstacle> {
+        let Some(other) = self.written.get(path).filter(|other| Some(&other.content) != seen)
+        else {
+            return Ok(());
+        };
+        let what = if other.is_appended {
+            "appended to it too"
+        } else if other.content != *new {
+            "written it differently"
+        } else {
+            return Ok(());
+        };
+        Err(Obstacle::Refused(format!(
+            "another task has {what}, as {}",
+            other.origin.address_of(&output.name)
+        )))
+    }
+
+    fn set_folder_mode(&mut self, name: &[u8], mode: u16, origin: Origin) -> Result<(), Obstacle> {
+        let in_tree = self.path_in_tree(name);
+        let has_changed = match self.trees.find(&self.client, origin.tree, &in_tree)? {
+            // A worker opens the folders of a copy to their owner.
+            Some(sent) => mode != sent.mode && mode != sent.mode | 0o700,
+            None => self.local_path(&in_tree).is_ok_and(|path| self.made.contains(path)),
+        };
+        if has_changed {
+            let path = self.local_path(&in_tree)?;
+            self.make_folders(path)?;
+            let path = Path::new(".").join(path);
+            let special_bits = path.metadata()?.permissions().mode() & !0o777;
+            fs::set_permissions(
+                path,
+                Permissions::from_mode(special_bits | u32::from(mode) & 0o777),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn path_in_tree(&self, name: &[u8]) -> PathBuf {
+        let name = Path::new(OsStr::from_bytes(name));
+        name.strip_prefix(MIRROR_ROOT).map_or_else(|_| self.folder.join(name), Path::to_owned)
     }
 
     fn local_path<'a>(&self, in_tree: &'a Path) -> Result<&'a Path, Obstacle> {
@@ -185,32 +304,18 @@ impl Download {
         }
     }
 
-    /// Returns the content and the mode that a tree has at a path.
-    fn seen_at(
-        &mut self,
-        tree: FileId,
-        path: &Path,
-    ) -> Result<Option<(Content, u16)>, ClientError> {
-        let mut folder = &*match self.trees.entry(tree) {
-            std::collections::hash_map::Entry::Occupied(known) => known.into_mut(),
-            std::collections::hash_map::Entry::Vacant(place) => {
-                place.insert(self.client.read_tree(tree)?)
-            }
-        };
-        let mut parts = path.iter();
-        while let Some(entry) = parts.next().and_then(|name| folder.entry(name.as_bytes())) {
-            let rest = parts.as_path();
-            match &entry.node {
-                Node::Folder(inner) => folder = inner,
-                &Node::Tree { tree, .. } => return self.seen_at(tree, rest),
-                _ if rest != Path::new("") => break,
-                Node::File { file, .. } => return Ok(Some((Content::File(*file), entry.mode))),
-                Node::Link { target } => {
-                    return Ok(Some((Content::Link(OsStr::from_bytes(target).into()), entry.mode)));
-                }
+    fn make_folders(&mut self, path: &Path) -> Result<(), Obstacle> {
+        let mut folder = PathBuf::new();
+        for part in path {
+            folder.push(part);
+            match fs::create_dir(&folder) {
+                Ok(()) => _ = self.made.insert(folder.clone()),
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
+                _ if folder.symlink_metadata()?.is_dir() => {}
+                _ => return Err(Obstacle::Refused(format!("{folder:?} is a link or a file here"))),
             }
         }
-        Ok(None)
+        Ok(())
     }
 }
 
@@ -222,17 +327,37 @@ fn content_of(path: &Path, found: &fs::Metadata) -> Result<Content, Obstacle> {
     })
 }
 
-fn make_folders(path: &Path) -> Result<(), Obstacle> {
-    let mut folder = PathBuf::new();
-    for part in path {
-        folder.push(part);
-        match fs::create_dir(&folder) {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
-            _ if folder.symlink_metadata()?.is_dir() => {}
-            _ => return Err(Obstacle::Refused(format!("{folder:?} is a link or a file here"))),
-        }
+/// Gives a file a time, or else the present one.
+fn set_time(path: &Path, time: Option<ModificationTime>) -> io::Result<()> {
+    let last_modification = match time {
+        Some(time) => Timespec { tv_sec: time.seconds, tv_nsec: time.nanoseconds.into() },
+        None => Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
+    };
+    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    Ok(utimensat(
+        CWD,
+        path,
+        &Timestamps { last_access, last_modification },
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
+}
+
+/// Returns true if `new` has all of `old`, and more.
+fn continues(new: &Path, old: &Path) -> io::Result<bool> {
+    if new.metadata()?.len() <= old.metadata()?.len() {
+        return Ok(false);
     }
-    Ok(())
+    let mut new = File::open(new)?;
+    let mut old = BufReader::new(File::open(old)?);
+    while let piece @ [_, ..] = old.fill_buf()? {
+        let mut other = vec![0; piece.len()];
+        new.read_exact(&mut other)?;
+        if piece != other {
+            return Ok(false);
+        }
+        old.consume(other.len());
+    }
+    Ok(true)
 }
 
 /// A later run would send the target of such a link. After another link, `..` may lead anywhere.

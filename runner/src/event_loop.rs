@@ -16,6 +16,7 @@ use node::stop::Stop;
 use proto::ids::{FileId, JobId};
 use proto::segment::Output;
 use proto::time::{Duration, Instant};
+use remuda::blocking::Cluster;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 use terminal::lookout::{Lookout, Subject};
@@ -168,17 +169,22 @@ impl<'a> EventLoop<'a> {
         let mut workers =
             self.flags.line_buffer.then(|| cluster.client().workers()).transpose().or_fail()?;
         if self.flags.resume {
-            self.adopt(journals)?;
-            while !self.jobs.is_empty() {
-                self.attend(workers.as_mut())?;
-            }
             tasks.history = journals.read()?;
+            if !tasks.history.open_jobs.is_empty() {
+                self.adopt(std::mem::take(&mut tasks.history))?;
+                while !self.jobs.is_empty() {
+                    self.attend(workers.as_mut())?;
+                }
+                tasks.history = journals.read()?;
+                self.site.select_again()?;
+            }
             // The user decides about their files. Another attempt would write over them.
             self.unfetched.drain(..).for_each(|key| tasks.history.add_done(key));
         }
         let mut intake = Intake::start(tasks, has_pipe);
         while !intake.is_exhausted() && !self.is_stopping() {
             intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
+            self.site.recount_slots(self.clock.now());
             let batch = intake.take(self.room(&intake));
             match self.flags.halt {
                 // The end of a job is known at once, and that of one of its tasks within two seconds.
@@ -238,7 +244,17 @@ impl<'a> EventLoop<'a> {
         let job = client::new_job_id().or_fail()?;
         self.journal.add_job(job, tasks.iter().map(|task| &*task.keys))?;
         self.progress.hide();
-        let tree = self.site.submit(job, &tasks)?;
+        let cluster = self.site.cluster.clone();
+        // An upload can take hours, and has no way back. The journal has all that `--resume` needs.
+        let end_if_stopped = || {
+            if self.stop.is_requested() {
+                if let Err(failure) = cancel_all(&cluster, self.jobs.keys()) {
+                    failure.report();
+                }
+                Failure::interrupted(&self.stop).report();
+            }
+        };
+        let tree = self.site.submit(job, &tasks, &end_if_stopped)?;
         self.follow(job, OpenJob { tree, ..OpenJob::default() }, (0..).zip(tasks).collect());
         Ok(())
     }
@@ -300,7 +316,10 @@ impl<'a> EventLoop<'a> {
         }
         for finding in self.lookout.look(self.clock.now(), &self.site.cluster, oldest.job) {
             // No other worker will come.
-            if finding.subject == Subject::Stuck && self.site.is_local() && self.site.has_demands()
+            if finding.subject == Subject::Stuck
+                && self.site.is_local()
+                && self.site.has_demands()
+                && !self.has_started(oldest.job)?
             {
                 return Err(Failure::usage("this machine lacks what a task needs").hint(
                     "ask for less with --mem and --resource, or name a cluster with --cluster",
@@ -312,6 +331,17 @@ impl<'a> EventLoop<'a> {
         Ok(())
     }
 
+    /// Returns true if the worker has taken a task. So it fits, even if it is silent now.
+    fn has_started(&self, job: JobId) -> Result<bool, Failure> {
+        let status = self.site.cluster.job_with_id(job.to_uuid()).status()?;
+        Ok(self.tally.done_count
+            + status.running
+            + status.failed
+            + status.lost_attempts
+            + status.crashed_attempts
+            > 0)
+    }
+
     fn cancel(&mut self) -> Result<(), Failure> {
         if std::mem::replace(&mut self.is_cancelled, true) {
             return Ok(());
@@ -321,15 +351,7 @@ impl<'a> EventLoop<'a> {
             worker.stop();
             servers.check()?;
         }
-        let cluster = self.site.cluster.with_timeout(CANCEL_TIMEOUT);
-        for job in self.jobs.keys().map(|job| cluster.job_with_id(job.to_uuid())) {
-            if let Err(error) = job.cancel()
-                && !job.status()?.state.is_final()
-            {
-                return Err(error.into());
-            }
-        }
-        Ok(())
+        cancel_all(&self.site.cluster, self.jobs.keys())
     }
 
     /// Forgets a printed task, and with the last one its job.
@@ -353,4 +375,16 @@ impl<'a> EventLoop<'a> {
         }
         Ok(())
     }
+}
+
+fn cancel_all<'a>(cluster: &Cluster, jobs: impl Iterator<Item = &'a JobId>) -> Result<(), Failure> {
+    let cluster = cluster.with_timeout(CANCEL_TIMEOUT);
+    for job in jobs.map(|job| cluster.job_with_id(job.to_uuid())) {
+        if let Err(error) = job.cancel()
+            && !job.status()?.state.is_final()
+        {
+            return Err(error.into());
+        }
+    }
+    Ok(())
 }

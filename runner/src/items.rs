@@ -21,6 +21,14 @@ pub(crate) type Items = Box<dyn Iterator<Item = Result<Item, Failure>> + Send>;
 
 const MARKS: [&str; 4] = [":::", "::::", ":::+", "::::+"];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Grouping {
+    /// This many items make a task. With 0, each item makes one and is not passed.
+    Count(usize),
+    /// As many as fit.
+    Fill,
+}
+
 #[derive(Default)]
 pub(crate) struct Sources {
     all: Vec<Items>,
@@ -74,7 +82,7 @@ impl Sources {
     }
 
     /// Makes standard input the first source.
-    pub(crate) fn add_stdin(&mut self) -> Result<(), Failure> {
+    fn add_stdin(&mut self) -> Result<(), Failure> {
         if std::io::stdin().is_terminal() {
             output::note("type one item on each line, and end with Ctrl-D; or name them after :::");
         }
@@ -83,13 +91,33 @@ impl Sources {
         Ok(())
     }
 
-    pub(crate) fn offer(&self, items_per_task: usize) -> Offer {
+    /// Makes standard input a source beside columns and parameters, for `{}`. If it is empty, the user has
+    /// more likely meant something else than that nothing should run.
+    pub(crate) fn add_stdin_to_columns(&mut self) -> Result<(), Failure> {
+        self.add_stdin()?;
+        let mut lines = self.all.remove(0).peekable();
+        if lines.peek().is_none() {
+            return Err(Failure::usage(
+                "{} stands for the lines of standard input here, and there is none",
+            )
+            .hint("name the items after :::, or write `:::: -` if the input may be empty"));
+        }
+        self.all.insert(0, Box::new(lines));
+        Ok(())
+    }
+
+    pub(crate) fn offer(&self, grouping: Grouping) -> Offer {
+        let items_per_task = if let Grouping::Count(count) = grouping { count } else { 1 };
         let width = match self.separator {
             Some(_) => usize::MAX,
             None if self.has_only_columns() => self.named_count,
             None => self.value_count,
         };
-        Offer { names: self.names.clone(), width: width.saturating_mul(items_per_task) }
+        Offer {
+            names: self.names.clone(),
+            width: width.saturating_mul(items_per_task),
+            counts_in_items: grouping == Grouping::Fill,
+        }
     }
 
     /// Returns all combinations.
@@ -214,9 +242,10 @@ impl Sources {
         self.value_count += 1;
         self.all.push(Box::new(values.map(move |value| {
             let Some(separator) = &separator else { return value.map(Item::of) };
+            let value = value?;
             let values =
-                separator.split(&value?).map(|column| column.trim_ascii().to_vec()).collect();
-            Ok(Item { values, named: Vec::new() })
+                separator.split(&value).map(|column| column.trim_ascii().to_vec()).collect();
+            Ok(Item { values, unsplit: vec![value], named: Vec::new() })
         })));
     }
 
@@ -242,7 +271,7 @@ impl Sources {
             self.names.extend((!name.is_empty()).then(|| (name.clone(), placeholder)));
             self.named_count += 1;
         }
-        self.all.push(Box::new(rows.map(|named| Ok(Item { values: Vec::new(), named }))));
+        self.all.push(Box::new(rows.map(|named| Ok(Item { named, ..Item::default() }))));
         Ok(())
     }
 }

@@ -17,6 +17,7 @@ mod other_flags;
 mod placeholder;
 mod printer;
 mod selection;
+mod sent_trees;
 mod shell;
 mod site;
 mod start;

@@ -5,6 +5,8 @@
 pub(crate) struct Item {
     /// The values of `{1}`, `{2}` and so on.
     pub(crate) values: Vec<Vec<u8>>,
+    /// The same, before `--colsep` has split them.
+    pub(crate) unsplit: Vec<Vec<u8>>,
     /// The values of columns and parameters.
     pub(crate) named: Vec<Vec<u8>>,
 }
@@ -15,6 +17,8 @@ pub(crate) struct Offer {
     pub(crate) names: Vec<(String, Placeholder)>,
     /// The highest number of a value. A higher one in braces is text, as in a regular expression.
     pub(crate) width: usize,
+    /// True with `-X`, where a task has no fixed number of items through which numbers could count.
+    pub(crate) counts_in_items: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub(crate) enum Field {
     All,
     /// It counts from 1 through all items of a task, and from -1 backwards.
     Numbered(isize),
+    /// It counts so within each item.
+    NumberedInItem(isize),
     /// Positions in the two lists of an item.
     Value(usize),
     Named(usize),
@@ -54,12 +60,13 @@ const ENDINGS: [(&str, Part); 5] = [
 
 impl Item {
     pub(crate) fn of(value: Vec<u8>) -> Item {
-        Item { values: vec![value], named: Vec::new() }
+        Item { values: vec![value], ..Item::default() }
     }
 
     pub(crate) fn with(&self, other: &Item) -> Item {
         Item {
             values: [&*self.values, &other.values].concat(),
+            unsplit: [&*self.unsplit, &other.unsplit].concat(),
             named: [&*self.named, &other.named].concat(),
         }
     }
@@ -77,6 +84,7 @@ impl Item {
 impl Offer {
     /// Returns the placeholder that has this text between its braces.
     pub(crate) fn find(&self, text: &str) -> Option<Placeholder> {
+        let numbered = if self.counts_in_items { Field::NumberedInItem } else { Field::Numbered };
         ENDINGS.into_iter().find_map(|(ending, part)| {
             let head = text.strip_suffix(ending)?;
             let field =
@@ -85,7 +93,7 @@ impl Offer {
                     Some((_, named)) => Some(named.field).filter(|_| named.part == Part::Whole)?,
                     None if head.is_empty() => Field::All,
                     None if text == "#" => Field::TaskNumber,
-                    None => Field::Numbered(head.parse().ok().filter(|number: &isize| {
+                    None => numbered(head.parse().ok().filter(|number: &isize| {
                         (1..=self.width).contains(&number.unsigned_abs())
                     })?),
                 };
@@ -97,7 +105,10 @@ impl Offer {
 impl Placeholder {
     /// Returns true if each item of a task gives it another value.
     pub(crate) fn is_per_item(self) -> bool {
-        matches!(self.field, Field::All | Field::Named(_) | Field::Value(_))
+        matches!(
+            self.field,
+            Field::All | Field::NumberedInItem(_) | Field::Named(_) | Field::Value(_)
+        )
     }
 
     /// Returns the values for one of a task's `items`.
@@ -107,17 +118,21 @@ impl Placeholder {
         items: &'a [Item],
         task_number: &'a str,
     ) -> Vec<&'a [u8]> {
-        let mut numbered = items.iter().flat_map(Item::plain);
         let value = match self.field {
             Field::TaskNumber => return vec![task_number.as_bytes()],
             Field::All => return item.plain().iter().map(|value| self.part.of(value)).collect(),
-            Field::Value(position) => item.values.get(position),
+            Field::Value(position) => item.unsplit.get(position).or(item.values.get(position)),
+            Field::NumberedInItem(number) => nth(item.plain().iter(), number),
             Field::Named(position) => item.named.get(position),
-            Field::Numbered(number @ 1..) => numbered.nth(number.unsigned_abs() - 1),
-            Field::Numbered(number) => numbered.nth_back(number.unsigned_abs() - 1),
+            Field::Numbered(number) => nth(items.iter().flat_map(Item::plain), number),
         };
         vec![value.map_or(&[], |value| self.part.of(value))]
     }
+}
+
+fn nth<T>(mut values: impl DoubleEndedIterator<Item = T>, number: isize) -> Option<T> {
+    let position = number.unsigned_abs() - 1;
+    if number > 0 { values.nth(position) } else { values.nth_back(position) }
 }
 
 impl Part {

@@ -25,6 +25,9 @@ pub(crate) const PYTHON_CACHE: &str = "__pycache__";
 /// Each machine has its own files there.
 const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
+/// The flags with which common programs are told to leave a path alone.
+const EXCLUSIONS: [&str; 5] = ["--exclude", "--exclude-dir", "--ignore", "--ignore-dir", "--hide"];
+
 /// The most links in one path, as in Linux.
 const LINKS: usize = 40;
 
@@ -77,17 +80,20 @@ pub(crate) fn named_in(words: &[Vec<u8>]) -> impl Iterator<Item = Named> {
     let parts = words.iter().flat_map(|word| {
         word.split(|byte| crate::shell::ends_word(*byte) || b"'\"=".contains(byte))
     });
+    let mut follows_exclusion = false;
     let paths = parts
         .chain(words.iter().map(Vec::as_slice))
-        .filter(|part| part.first().is_some_and(|first| *first != b'/'));
+        .filter(|part| !part.is_empty())
+        .filter(move |part| {
+            let is_exclusion = EXCLUSIONS.iter().any(|flag| flag.as_bytes() == *part);
+            !std::mem::replace(&mut follows_exclusion, is_exclusion) && !part.starts_with(b"/")
+        });
     paths.map(|path| Named { path: OsStr::from_bytes(path).into(), is_word: true })
 }
 
 /// Returns the way from a folder to a path. It begins with a dot, so that it is no flag.
 pub(crate) fn relative(path: &Path, folder: &Path) -> PathBuf {
-    let shared = folder.iter().zip(path).take_while(|(left, right)| left == right).count();
-    let way: PathBuf =
-        folder.iter().skip(shared).map(|_| "..".as_ref()).chain(path.iter().skip(shared)).collect();
+    let way = node::files::relative(path, folder);
     if way.starts_with("..") { way } else { Path::new(".").join(way) }
 }
 

@@ -9,9 +9,10 @@ use client::find::{self, ClusterLookup, FindError};
 use client::private_folder;
 use launch::dev::core_count;
 use launch::private::{OwnWorker, Servers};
-use proto::description::{JobDescription, Noop, Options, Runtime};
+use proto::description::{JobDescription, LOCAL_RUN_LABEL, Noop, Options, Runtime};
 use proto::ids::{FileId, JobId};
 use proto::status::Role;
+use proto::time::{Duration, Instant};
 use remuda::blocking::Cluster;
 use remuda::flags::ClusterArgs;
 use remuda::{Command, Flow, FrontEnd, Input, Limits};
@@ -29,11 +30,16 @@ use crate::{batch, functions, items};
 /// A run outlasts an outage of a cluster's masters, as `remuda wait` does.
 const MASTER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3_600);
 
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
+const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 pub(crate) struct Site<'a> {
     flags: &'a Run,
     folder: PathBuf,
     pub(crate) cluster: Cluster,
     pub(crate) slot_count: usize,
+    /// `None` if that number is fixed.
+    recount_due: Option<Instant>,
     limits: Limits,
     variables: Vec<(String, OsString)>,
     pub(crate) kind: Kind,
@@ -66,12 +72,18 @@ fn cluster_name(flags: &Run) -> Option<String> {
     (folder != Some(private_folder::of_cluster())).then_some(name)
 }
 
-impl<'a> Site<'a> {
-    pub(crate) fn open(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
-        let name = format!(
-            "run-{:012x}",
-            node::random::bits().context(|| "draw a name".into())? as u64 >> 16
-        );
+/// What the flags ask of any site.
+struct Demands {
+    /// It tells this run from others.
+    run_name: String,
+    cpu_milli_per_task: u32,
+    most_tasks: Option<u32>,
+    limits: Limits,
+}
+
+impl Demands {
+    fn of(flags: &Run) -> Result<Demands, Failure> {
+        let random = node::random::bits().context(|| "draw a name".into())? as u64 >> 16;
         let mut job = JobDescription::new(Runtime::Noop(Noop::default()));
         let mut options = Options::default();
         flags.limits.settings().apply(&mut job, &mut options);
@@ -84,75 +96,118 @@ impl<'a> Site<'a> {
             .iter()
             .find(|(name, _)| name.is_empty())
             .map(|(_, most)| (*most).clamp(1, 4_096) as u32);
-        let most_tasks = flags.jobs.into_iter().chain(own_limit).min();
         let mut limits = flags.limits.clone();
         if let Some(timeout) = flags.timeout {
             limits.time_limit(timeout.to_std());
         }
-        let (named_functions, others): (Vec<_>, Vec<_>) = flags
-            .environment
-            .iter()
-            .cloned()
-            .partition(|name| functions::find(name.as_bytes()).is_some());
-        let mut variables = remuda::flags::variables(&others)?;
-        let cluster_name = cluster_name(flags);
-        // An image has variables of its own.
-        let inherits = cluster_name.is_none() && flags.image.is_none() && flags.conda.is_none();
-        if !inherits {
-            let texts = items::command_of(flags)
-                .into_iter()
-                .chain(named_functions.iter().map(|name| name.as_bytes().to_vec()));
-            variables.extend(functions::named_in(texts.collect()));
+        Ok(Demands {
+            run_name: format!("run-{random:012x}"),
+            cpu_milli_per_task: job.cpu_milli,
+            most_tasks: flags.jobs.into_iter().chain(own_limit).min(),
+            limits,
+        })
+    }
+}
+
+/// Returns the variables of `--env`, and the exported functions that it or the command names.
+fn variables_of(flags: &Run) -> Result<Vec<(String, OsString)>, Failure> {
+    let mut texts = items::command_of(flags);
+    let mut plain = flags.environment.clone();
+    texts.extend(
+        plain
+            .extract_if(.., |name| functions::find(name.as_bytes()).is_some())
+            .map(OsString::into_encoded_bytes),
+    );
+    let mut variables = remuda::flags::variables(&plain)?;
+    variables.extend(functions::named_in(texts));
+    Ok(variables)
+}
+
+fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
+    let nodes = cluster.client().nodes().or_fail()?;
+    let workers = nodes.iter().filter(|node| node.role == Role::Worker);
+    Ok(workers.map(|node| node.slot_count as usize).sum::<usize>().max(1))
+}
+
+impl<'a> Site<'a> {
+    pub(crate) fn open(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
+        match cluster_name(flags) {
+            Some(name) => Site::of_cluster(flags, folder, &name),
+            None => Site::of_this_machine(flags, folder),
         }
-        let folder = folder.to_owned();
-        let Some(cluster_name) = cluster_name else {
-            if !flags.secret.is_empty() {
-                return Err(Failure::usage("--secret needs a cluster")
-                    .hint("on this machine, tasks have your variables"));
-            }
-            let cpu_milli = most_tasks.map_or((core_count() * 1_000).max(job.cpu_milli), |most| {
-                most.saturating_mul(job.cpu_milli.max(1_000))
-            });
-            let slot_count = most_tasks.unwrap_or(core_count());
-            let servers = Servers::join()?;
-            let inherited = if inherits { std::mem::take(&mut variables) } else { Vec::new() };
-            let worker = OwnWorker::start(&servers, &name, slot_count, cpu_milli, inherited)?;
-            limits.resource(&name, 1);
-            let cluster = Cluster::at(servers.addresses.clone())?;
-            let kind = Kind::Local { worker, servers };
-            return Ok(Site {
-                flags,
-                folder,
-                cluster,
-                slot_count: slot_count as usize,
-                limits,
-                variables,
-                kind,
-            });
+    }
+
+    fn of_this_machine(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
+        let Demands { run_name, cpu_milli_per_task, most_tasks, mut limits } = Demands::of(flags)?;
+        if !flags.secret.is_empty() {
+            return Err(Failure::usage("--secret needs a cluster")
+                .hint("on this machine, tasks have your variables"));
+        }
+        let mut variables = variables_of(flags)?;
+        // Variables reach tasks through their worker, so that none is stored. An image has its own.
+        let inherits = flags.image.is_none() && flags.conda.is_none();
+        let inherited = if inherits { std::mem::take(&mut variables) } else { Vec::new() };
+        let cpu_milli = match most_tasks {
+            Some(most) => most.saturating_mul(cpu_milli_per_task.max(1_000)),
+            None => (core_count() * 1_000).max(cpu_milli_per_task),
         };
-        let cluster = connect::cluster(&ClusterArgs { cluster: Some(cluster_name.clone()) })?;
-        let workers = cluster
-            .client()
-            .nodes()
-            .or_fail()?
-            .into_iter()
-            .filter(|node| node.role == Role::Worker);
-        let slot_count = most_tasks
-            .map_or_else(
-                || workers.map(|node| node.slot_count as usize).sum(),
-                |most| most as usize,
-            )
-            .max(1);
+        let slot_count = most_tasks.unwrap_or(core_count());
+        let servers = Servers::join()?;
+        let worker = OwnWorker::start(&servers, &run_name, slot_count, cpu_milli, inherited)?;
+        limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
+        Ok(Site {
+            flags,
+            folder: folder.to_owned(),
+            cluster: Cluster::at(servers.addresses.clone())?,
+            slot_count: slot_count as usize,
+            recount_due: None,
+            limits,
+            variables,
+            kind: Kind::Local { worker, servers },
+        })
+    }
+
+    fn of_cluster(flags: &'a Run, folder: &Path, name: &str) -> Result<Site<'a>, Failure> {
+        let Demands { run_name, most_tasks, mut limits, .. } = Demands::of(flags)?;
+        let variables = variables_of(flags)?;
+        let cluster = connect::cluster(&ClusterArgs { cluster: Some(name.to_owned()) })?;
+        // This also shows within the usual time that the cluster answers.
+        let mut slot_count = count_slots(&cluster)?;
         if let Some(most) = most_tasks {
-            limits.at_most_named(name, most.into());
+            limits.at_most_named(run_name, most.into());
+            slot_count = most as usize;
         }
         let cluster = cluster.with_timeout(MASTER_TIMEOUT);
-        let kind = if flags.in_place {
-            Kind::InPlace
-        } else {
-            mirrored(flags, &folder, &cluster, &cluster_name)?
-        };
-        Ok(Site { flags, folder, cluster, slot_count, limits, variables, kind })
+        let kind =
+            if flags.in_place { Kind::InPlace } else { mirrored(flags, folder, &cluster, name)? };
+        let recount_due = most_tasks.is_none().then(|| Instant(0) + RECOUNT_INTERVAL);
+        Ok(Site {
+            flags,
+            folder: folder.to_owned(),
+            cluster,
+            slot_count,
+            recount_due,
+            limits,
+            variables,
+            kind,
+        })
+    }
+
+    /// Follows the workers that come and go.
+    pub(crate) fn recount_slots(&mut self, now: Instant) {
+        if self.recount_due.is_some_and(|due| due <= now) {
+            self.recount_due = Some(now + RECOUNT_INTERVAL);
+            self.slot_count =
+                count_slots(&self.cluster.with_timeout(RECOUNT_TIMEOUT)).unwrap_or(self.slot_count);
+        }
+    }
+
+    /// Reads the folder again, before anything is sent.
+    pub(crate) fn select_again(&mut self) -> Result<(), Failure> {
+        if let Kind::Mirrored { upload, .. } = &mut self.kind {
+            upload.selection = selection_of(self.flags, &self.folder)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn is_local(&self) -> bool {
@@ -170,7 +225,12 @@ impl<'a> Site<'a> {
     }
 
     /// Submits a job. Returns the tree of its mirror, if it has one.
-    pub(crate) fn submit(&mut self, job: JobId, tasks: &[Task]) -> Result<Option<FileId>, Failure> {
+    pub(crate) fn submit(
+        &mut self,
+        job: JobId,
+        tasks: &[Task],
+        on_upload: &dyn Fn(),
+    ) -> Result<Option<FileId>, Failure> {
         let mut command = self.command_of(tasks)?;
         command.id(job.to_uuid()).in_place();
         // It keeps the upload from garbage collection until the job has it.
@@ -179,9 +239,10 @@ impl<'a> Site<'a> {
         if let Kind::Mirrored { upload, download } = &mut self.kind {
             let named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
             named.iter().for_each(|named| download.allow(named));
+            tasks.iter().for_each(|task| download.expect_appends(&task.words));
             download.release_trees();
             command.mirror(
-                *tree.insert(upload.tree_with(&named, &client)?),
+                *tree.insert(upload.tree_with(&named, &client, on_upload)?),
                 self.folder.components().skip(1).collect::<PathBuf>(),
             );
         }
@@ -194,6 +255,7 @@ impl<'a> Site<'a> {
     fn command_of(&self, tasks: &[Task]) -> remuda::Result<Command> {
         let mut command = batch::command_of(tasks)?;
         command.written_by(FrontEnd::Flags, None).directives(false).limits(&self.limits);
+        command.script_name(shown_command(self.flags));
         for (name, value) in &self.variables {
             command.env(name, value);
         }
@@ -214,19 +276,37 @@ fn mirrored(
     cluster: &Cluster,
     cluster_name: &str,
 ) -> Result<Kind, Failure> {
-    let mut selection = Selection::of(folder, flags.allow_large)?;
+    let selection = selection_of(flags, folder)?;
     let mut download = Download::new(cluster.client(), folder);
-    for path in &flags.include {
-        let path =
-            if path.is_absolute() { selection::relative(path, folder) } else { path.clone() };
-        let named = Named { path, is_word: false };
-        selection.add(&named)?;
-        download.allow(&named);
-    }
+    included(flags, folder).for_each(|named| download.allow(&named));
     // The tasks that `--resume` takes over are not submitted again.
     selection::named_in(&items::command_of(flags)).for_each(|named| download.allow(&named));
+    download.expect_appends(&items::command_of(flags));
     Ok(Kind::Mirrored {
         upload: Upload::new(selection, cluster_name).into(),
         download: download.into(),
     })
+}
+
+fn selection_of(flags: &Run, folder: &Path) -> Result<Selection, Failure> {
+    let mut selection = Selection::of(folder, flags.allow_large)?;
+    included(flags, folder).try_for_each(|named| selection.add(&named))?;
+    Ok(selection)
+}
+
+fn included(flags: &Run, folder: &Path) -> impl Iterator<Item = Named> {
+    flags.include.iter().map(|path| {
+        let path =
+            if path.is_absolute() { selection::relative(path, folder) } else { path.clone() };
+        Named { path, is_word: false }
+    })
+}
+
+/// Returns the command for the lists of jobs. A job's own arguments are mostly its columns.
+fn shown_command(flags: &Run) -> String {
+    let line = match &items::command_of(flags)[..] {
+        [text] => String::from_utf8_lossy(text).into_owned(),
+        words => remuda::view::command_line(words),
+    };
+    format!("{line:.1000}")
 }

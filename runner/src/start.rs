@@ -5,11 +5,11 @@ use terminal::output;
 
 use crate::event_loop::EventLoop;
 use crate::flags::Run;
-use crate::items::{self, Sources};
+use crate::items::{self, Grouping, Sources};
 use crate::journal::Journals;
 use crate::placeholder::Field;
 use crate::site::{Kind, Site};
-use crate::tasks::{Grouping, Tasks};
+use crate::tasks::Tasks;
 use crate::template::{Surroundings, Template};
 use crate::{functions, tally};
 
@@ -28,7 +28,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         && template.uses(|field| field == Field::All)
         && template.uses(|field| matches!(field, Field::Named(_)))
     {
-        sources.add_stdin()?;
+        sources.add_stdin_to_columns()?;
         template = template_of(&typed, &sources, grouping)?;
     }
     let has_pipe = sources.has_pipe;
@@ -52,9 +52,8 @@ fn template_of(
     sources: &Sources,
     grouping: Grouping,
 ) -> Result<Template, Failure> {
-    let items_per_task = if let Grouping::Count(count) = grouping { count } else { 1 };
     let around = Surroundings {
-        offer: &sources.offer(items_per_task),
+        offer: &sources.offer(grouping),
         has_groups: grouping != Grouping::Count(1),
         is_function: typed.first().is_some_and(|program| functions::find(program).is_some()),
     };

@@ -7,7 +7,7 @@ use proto::limits::ARGUMENT_BYTES;
 use terminal::failure::Failure;
 use terminal::output;
 
-use crate::items::Items;
+use crate::items::{Grouping, Items};
 use crate::journal::{History, Key};
 use crate::placeholder::{Field, Item};
 use crate::selection::{self, Named};
@@ -33,14 +33,6 @@ pub(crate) struct Task {
     pub(crate) refusal: Option<String>,
     /// The paths that a cluster must get for it, or may send back.
     pub(crate) named: Vec<Named>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Grouping {
-    /// This many items make a task. With 0, each item makes one and is not passed.
-    Count(usize),
-    /// As many as fit.
-    Fill,
 }
 
 pub(crate) struct Tasks {
@@ -148,8 +140,9 @@ impl Tasks {
     /// Spells the items as a mirror needs them, and returns their paths.
     fn name_paths(&self, items: &mut [Item]) -> Vec<Named> {
         let Some(folder) = &self.mirrored else { return Vec::new() };
-        let values =
-            items.iter_mut().flat_map(|item| item.values.iter_mut().chain(&mut item.named));
+        let values = items.iter_mut().flat_map(|item| {
+            item.values.iter_mut().chain(&mut item.unsplit).chain(&mut item.named)
+        });
         values.filter_map(|value| selection::name_item(value, folder)).collect()
     }
 

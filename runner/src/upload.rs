@@ -19,7 +19,7 @@ use crate::selection::{Named, Selection, is_of_worker, relative};
 
 pub(crate) struct Upload {
     cluster_name: String,
-    selection: Selection,
+    pub(crate) selection: Selection,
     files: BTreeMap<PathBuf, Node>,
     tree: Option<FileId>,
 }
@@ -39,6 +39,7 @@ impl Upload {
         &mut self,
         named: &BTreeSet<&Named>,
         client: &Client,
+        on_progress: &dyn Fn(),
     ) -> Result<FileId, Failure> {
         named.iter().try_for_each(|named| self.selection.add(named))?;
         self.selection.forget_walks();
@@ -65,7 +66,10 @@ impl Upload {
         }
         let bar = Progress::files();
         let (nodes, changed) = client
-            .put_files(&paths, &mut |so_far| bar.show_walk(so_far.files, so_far.bytes))
+            .put_files(&paths, &mut |so_far| {
+                on_progress();
+                bar.show_walk(so_far.files, so_far.bytes);
+            })
             .or_fail()?;
         drop(bar);
         output::notes((!changed.is_empty()).then(|| {
@@ -101,11 +105,10 @@ impl Upload {
                 }
                 Node::Link { target: target.into_os_string().into_vec() }
             };
-            // Programs such as make compare the times of files. Those of folders would make each tree a new one.
-            let modified = (!found.is_dir()).then_some(ModificationTime {
-                seconds: found.mtime(),
-                nanoseconds: found.mtime_nsec() as u32,
-            });
+            // Programs such as make compare the times of files. Those of folders such as /tmp would make each tree a new one.
+            let modified = (!found.is_dir() || path.starts_with(&self.selection.folder)).then_some(
+                ModificationTime { seconds: found.mtime(), nanoseconds: found.mtime_nsec() as u32 },
+            );
             let name = path.file_name().unwrap_or_default().as_bytes().to_vec();
             listings.entry(parent).or_default().push(Entry {
                 name,

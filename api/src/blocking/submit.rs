@@ -256,6 +256,12 @@ impl Job {
         }
         let Some(mut draft) = draft else { return Ok(None) };
         let mut notes = std::mem::take(&mut draft.notes);
+        if draft.description.is_of_local_run() {
+            return Err(Error::invalid("only the worker of its `remuda run` can execute this job")
+                .with_hint("repeat that command with --resume"));
+        } else if draft.options.mirrored.is_some() {
+            notes.push(format!("the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`, or use `remuda run --resume`"));
+        }
         let settings = &mut draft.description;
         // A request for one CPU set this variable. For any other number, the workers set it.
         if settings.cpu_milli == DEFAULT_CPU_MILLI

@@ -11,9 +11,9 @@ use client::{
 };
 use node::text::{is_url, tidy_path};
 use proto::description::{
-    self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IMAGE_INPUT,
-    IN_START_FOLDER, JobDescription, Options, ResultsInput, Retry, STDIN_INPUT, THREADS_VARIABLE,
-    UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
+    self, After, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE,
+    IMAGE_INPUT, IN_START_FOLDER, JobDescription, Options, ResultsInput, Retry, STDIN_INPUT,
+    THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
 };
 use proto::ids::JobId;
 
@@ -23,6 +23,7 @@ use super::rows::input_placeholders;
 use crate::error::{Error, Result};
 use crate::flags::Numbers;
 use crate::front_end::{FrontEnd, local_file};
+use crate::layout::Layout;
 use crate::options::Limits;
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
@@ -387,6 +388,14 @@ impl Command {
                 Err(value) => options.byte_variables.push((name, value.into_vec())),
             }
         }
+        let patterns = Vec::from_iter(self.layouts.iter().filter_map(Layout::candidate_pattern));
+        // A job under a given UUID may be submitted again, with or without `--get`, and must then be equal.
+        if !patterns.is_empty()
+            && !matches!(self.identity, Identity::Given(_))
+            && !matches!(self.program, Program::Noop(_))
+        {
+            job.environment.push((FOR_GET_VARIABLE.to_owned(), patterns.join("\n")));
+        }
         let mask = self.umask.unwrap_or_else(client::owner::umask);
         // Workers derive the thread count from any other number of CPUs, but cannot tell 1 from the
         // default.
@@ -509,11 +518,15 @@ impl Command {
     }
 }
 
+/// Finds a program in the folders of a value of `PATH`.
+pub(super) fn search(paths: &std::ffi::OsStr, program: &Path) -> Option<PathBuf> {
+    std::env::split_paths(paths).map(|folder| folder.join(program)).find(|path| path.is_file())
+}
+
 /// Searches `PATH` for a local program, as a shell would.
 fn look_up(program: &Path) -> Result<PathBuf> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
-    let mut found = std::env::split_paths(&paths).map(|folder| folder.join(program));
-    found.find(|path| path.is_file()).ok_or_else(|| {
+    search(&paths, program).ok_or_else(|| {
         Error::invalid(format!("there is no program {program:?} on this machine's PATH"))
             .with_hint("without --upload, each worker searches its own PATH")
     })

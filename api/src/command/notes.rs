@@ -11,8 +11,8 @@ use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 
 use super::builder::{self, Command, Program, Start};
 use super::input::Input;
-use super::rows::{FILE_COLUMNS, FILE_INPUT};
 use crate::error::Result;
+use crate::file_rows::{FILE_INPUT, has_file_columns};
 use crate::flags::start_of;
 use crate::front_end::FrontEnd;
 
@@ -174,7 +174,7 @@ fn about_parallel(command: &str, draft: &CheckedDraft) -> Option<String> {
         ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
     let found = found.collect::<Vec<_>>().join(" and ");
     (!found.is_empty() && !is_known).then(|| {
-        let own = match has_file_columns(draft) {
+        let own = match has_file_columns(&draft.labels().header) {
             true => "the file is {file}, and its names are {name} and {stem}",
             false => "the line is {line}, and its number {index}",
         };
@@ -209,7 +209,7 @@ fn about_code(
 ) -> Result<Vec<String>> {
     let code = &code.replace(
         &input_placeholder(FILE_INPUT),
-        if has_file_columns(draft) { "{file}" } else { "" },
+        if has_file_columns(&draft.labels().header) { "{file}" } else { "" },
     );
     let mut notes = Vec::new();
     let mut places = vec![("{index}".to_owned(), None)];
@@ -219,7 +219,8 @@ fn about_code(
     let columns =
         draft.options().columns.iter().flatten().map(|(at, name)| (*at as usize, name.as_str()));
     // The path of a file ends with its name.
-    let columns = columns.chain(has_file_columns(draft).then_some((1, FILE_INPUT)));
+    let columns =
+        columns.chain(has_file_columns(&draft.labels().header).then_some((1, FILE_INPUT)));
     places.extend(columns.map(|(at, name)| (format!("{{{name}}}"), Some(at..at + 1))));
     // Code that is only a placeholder is meant so.
     places.retain(|(place, _)| code.contains(place) && code != place);
@@ -248,10 +249,6 @@ fn about_code(
         );
     }
     Ok(notes)
-}
-
-fn has_file_columns(draft: &CheckedDraft) -> bool {
-    draft.labels().header.iter().take(FILE_COLUMNS.len()).eq(FILE_COLUMNS)
 }
 
 /// Returns true if one of these fields has a value that a shell would not take as it is. A long list is

@@ -6,23 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::{JobTasks, NoteKind, RetryDraft, TaskList};
-use proto::description::{input_placeholder, substitute};
+use proto::description::input_placeholder;
 
 use super::builder::{Command, Tasks};
 use crate::error::{Error, Result};
+use crate::file_rows::{
+    FILE_COLUMNS, FILE_INPUT, fields_of_file, has_file_columns, with_path_of_file,
+};
 
-/// The input of a task of `--each-file`, and the column that names it.
-pub(super) const FILE_INPUT: &str = "file";
 const PATH_TEMPLATE: &str = "{path}";
-pub(super) const FILE_COLUMNS: [&str; 3] = ["stem", "name", "path"];
 
 /// The most rows of such a table, which is made in memory.
 const ROWS: usize = 10_000_000;
-
-fn with_path_of_file(argument: &[u8]) -> Vec<u8> {
-    let path = input_placeholder(FILE_INPUT);
-    substitute(argument, &[("{file}", path.as_bytes())], usize::MAX).unwrap_or_default()
-}
 
 /// Lets the arguments of a repair name inputs as those of a submission do. `header` is that of the job.
 pub(crate) fn name_inputs(
@@ -30,8 +25,8 @@ pub(crate) fn name_inputs(
     draft: &mut RetryDraft,
     header: &[String],
 ) -> Result<()> {
-    let is_of_files = header.iter().take(3).eq(FILE_COLUMNS)
-        && draft.options.row_inputs.iter().any(|it| it == FILE_INPUT);
+    let is_of_files =
+        has_file_columns(header) && draft.options.row_inputs.iter().any(|it| it == FILE_INPUT);
     if is_of_files {
         arguments.iter_mut().for_each(|it| *it = with_path_of_file(it));
     }
@@ -117,39 +112,13 @@ impl Command {
 
     /// Returns the files of all patterns in the order of their paths, each once.
     fn matching_files(&mut self) -> Result<Vec<PathBuf>> {
-        let options =
-            glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
         let mut files = Vec::new();
         for pattern in &self.file_patterns {
-            let wrong = |why: String| Error::invalid(format!("--each-file {pattern:?} {why}"));
-            // The name of a file that exists may look like a pattern.
-            let path = crate::home::with_home(pattern.as_bytes());
-            let text = path.to_string_lossy();
-            let text = if path.exists() { glob::Pattern::escape(&text) } else { text.into_owned() };
-            let found = glob::glob_with(&text, options)
-                .map_err(|it| wrong(format!("is wrong: {}", it.msg)))?;
-            let (before, wants_folders) = (files.len(), pattern.ends_with('/'));
-            for path in found {
-                let path = path.map_err(|it| {
-                    Error::cannot(format!("list {}", it.path().display()), it.error())
-                })?;
-                if let Some(link) =
-                    path.ancestors().skip(1).find(|it| pattern.contains("**") && is_circle(it))
-                {
-                    return Err(wrong(format!("follows the link {link:?} in a circle"))
-                        .with_hint("remove it, or name the folders without **"));
-                }
-                files.extend((path.is_dir() == wants_folders).then_some(path));
-            }
-            if files.len() == before {
-                return Err(wrong("matches no file".into()).with_hint(
-                    "write a pattern in quotes, such as 'photos/*.png'; one that ends with / matches folders",
-                ));
-            }
-            self.notes.add(NoteKind::Files, unmatched_names(&files[before..]));
+            files.extend(super::file_patterns::matches(pattern)?);
         }
         files.sort();
         files.dedup();
+        self.notes.add(NoteKind::Files, unmatched_names(&files));
         Ok(files)
     }
 
@@ -174,21 +143,6 @@ impl Command {
     pub(super) fn has_only_paths(&self, input: &str) -> bool {
         input == FILE_INPUT && !self.file_patterns.is_empty()
     }
-}
-
-/// Returns true for a link to a folder that holds it.
-fn is_circle(path: &std::path::Path) -> bool {
-    let around = || std::path::absolute(path).ok()?.parent()?.canonicalize().ok();
-    path.is_symlink()
-        && around()
-            .zip(path.canonicalize().ok())
-            .is_some_and(|(around, target)| around.starts_with(target))
-}
-
-fn fields_of_file(path: &std::path::Path) -> Vec<u8> {
-    let path: PathBuf = path.components().collect();
-    let fields = [path.file_stem(), path.file_name(), Some(path.as_os_str())];
-    fields.map(|it| it.unwrap_or_default().as_bytes()).join(&0)
 }
 
 /// Warns of a file next to the matching ones whose name is not UTF-8, which no pattern can match.

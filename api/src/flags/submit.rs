@@ -16,7 +16,7 @@ const EXAMPLES: &str = "\
 Examples:
   remuda submit --array 1-100 --wait -- ./simulate.sh {index}
   remuda submit --name align --table samples.csv --workdir . --output '{sample}.bam' -- ./align.sh {sample}
-  remuda submit --each-file 'in/*.png' --output '*.jpg' --get 'out/{stem}.jpg' -- convert {file} {stem}.jpg
+  remuda submit --each-file 'in/*.png' --get 'out/{stem}.jpg' -- convert {file} {stem}.jpg
   remuda submit --name count --table samples.csv --input reads={fastq} --reuse=rows -- wc -l {input:reads}
   remuda submit --input parts=job:align --wait -- sh -c 'cd \"$REMUDA_INPUTS\"/parts; xargs -I% cat %/stdout <\"$REMUDA_PARTS\"/parts'
   remuda logs align; remuda get job:align results
@@ -46,11 +46,11 @@ pub struct Submit {
     pub dry_run: bool,
     /// Submit nothing if an equal job is done, runs or waits; print that job's UUID. With =tasks, run
     /// only the tasks that no earlier job of this name has done; with =rows, rows may also move
-    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "job")]
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, default_missing_value = "job")]
     #[arg(value_parser = ["job", "tasks", "rows"], conflicts_with = "job")]
     pub(super) reuse: Option<String>,
-    /// Wait, and fetch each task's output to a path such as results/{sample}.bam, as `remuda get --as`
-    /// does [repeatable]
+    /// Keep each task's file for a path such as results/{sample}.bam, wait, and fetch it as
+    /// `remuda get --as` does [repeatable]
     #[arg(long, value_name = "[OUTPUT=]PATH", conflicts_with = "file")]
     pub(super) get: Vec<OsString>,
     /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
@@ -74,11 +74,11 @@ pub struct Submit {
     /// columns
     #[arg(long, value_name = "FILE", conflicts_with = "each_line", value_parser = local_path(), help_heading = TASKS)]
     pub(super) table: Option<PathBuf>,
-    /// One task for each file that matches this pattern, in quotes. {file} is that file, and {name},
-    /// {stem} and {path} are its names [repeatable]
-    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
+    /// One task for each file that matches a pattern, such as 'in/*.{png,jpg}'. {file} is its copy on the
+    /// worker; for in/a.png, {path} is that text, {name} is a.png, and {stem} is a [repeatable]
+    #[arg(long, value_name = "PATTERN", num_args = 1.., conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
     pub(super) each_file: Vec<String>,
-    /// One task for each combination of values, such as lr=0.1,0.01 or seed=1..5; {NAME} is the task's
+    /// One task for each combination of values, such as lr=0.1,0.01, seed=1..5 or n=0..90:10; {NAME} is the task's
     /// value [repeatable]
     #[arg(long, value_name = "NAME=VALUES", conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
     pub(super) param: Vec<OsString>,
@@ -95,7 +95,8 @@ pub struct Submit {
     /// Start each task in its own copy of this folder; the command is what you would type there
     #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = FILES)]
     pub(super) workdir: Option<PathBuf>,
-    /// Start tasks in the current folder itself, on workers that share it; the folder is not uploaded
+    /// Start tasks in the current folder itself, on workers that share it. With --each-file, {path} is
+    /// the file there, and {file} an uploaded copy
     #[arg(long, conflicts_with = "workdir", help_heading = FILES)]
     pub(super) in_place: bool,
     /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, an s3:// or

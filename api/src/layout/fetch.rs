@@ -15,7 +15,7 @@ use roaring::RoaringTreemap;
 
 use super::provenance::{Conflict, Provenance};
 use super::record::{self, Record};
-use super::{Choice, Claims, Layout, Places, name_of};
+use super::{Choice, Claims, Layout, Places, Scope, name_of};
 use crate::blocking::Job;
 use crate::error::{Error, ErrorKind, Result};
 use crate::transfer::Transferred;
@@ -28,6 +28,7 @@ struct Fetch<'a> {
     places: Places<'a>,
     /// The rule of each layout.
     choices: Vec<Choice>,
+    scopes: Vec<Scope>,
 }
 
 /// The outcome of the first pass.
@@ -82,19 +83,35 @@ impl Job {
         let (tasks, summary) = (client.tasks_of(whole)?, whole.summary());
         let places = Places::of(&tasks, layouts)?;
         let provenance = Provenance::of(client, whole)?;
-        let mut fetch = Fetch { client, whole, provenance, layouts, places, choices: Vec::new() };
+        let mut fetch = Fetch {
+            client,
+            whole,
+            provenance,
+            layouts,
+            places,
+            choices: Vec::new(),
+            scopes: vec![Scope::Declared; layouts.len()],
+        };
         let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
         fetch.choices = fetch.choose(&done)?;
         let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
         let _locks = record::lock(layouts, &summary.name);
         let open = |layout| Record::open(layout, &summary.name, &fetch.provenance, client);
         let mut records = layouts.iter().map(open).collect::<Result<Vec<_>>>()?;
-        let plan = fetch.plan(&done, &mut records, overwrites)?;
+        let mut plan = fetch.plan(&done, &mut records, overwrites)?;
+        let is_unmet = |lacking: &Vec<u64>| done_count > 0 && lacking.len() as u64 == done_count;
+        if plan.lacking.iter().any(is_unmet) {
+            let scope_of =
+                |lacking| if is_unmet(lacking) { Scope::ForGet } else { Scope::Declared };
+            fetch.scopes = plan.lacking.iter().map(scope_of).collect();
+            fetch.choices = fetch.choose(&done)?;
+            plan = fetch.plan(&done, &mut records, overwrites)?;
+        }
         if !overwrites && !plan.wanted.is_empty() {
             self.refuse_moved_name(&records)?;
         }
         for (layout, lacking) in layouts.iter().zip(&plan.lacking) {
-            if done_count > 0 && lacking.len() as u64 == done_count {
+            if is_unmet(lacking) {
                 return Err(nothing_fits(layout, &plan.example));
             }
         }
@@ -188,8 +205,11 @@ impl Fetch<'_> {
         // Other layouts have only one rule, and need no pass over the outputs.
         if self.layouts.iter().any(|layout| layout.ending().is_some()) {
             self.read_outputs(done, |task, values, outputs| {
-                for (layout, choice) in self.layouts.iter().zip(&mut choices) {
-                    choice.observe(outputs, &layout.path(task, values)?);
+                for (position, layout) in self.layouts.iter().enumerate() {
+                    choices[position].observe(
+                        &self.scopes[position].select(outputs),
+                        &layout.path(task, values)?,
+                    );
                 }
                 Ok(())
             })?;
@@ -200,7 +220,8 @@ impl Fetch<'_> {
     fn each_task(&self, tasks: &[Range<u64>], visit: &mut Visit<'_>) -> Result<()> {
         self.read_outputs(tasks, |task, values, outputs| {
             for (position, layout) in self.layouts.iter().enumerate() {
-                let placed = layout.place((task, values), outputs, &self.choices[position])?;
+                let selected = self.scopes[position].select(outputs);
+                let placed = layout.place((task, values), &selected, &self.choices[position])?;
                 visit(position, task, outputs, placed)?;
             }
             Ok(())

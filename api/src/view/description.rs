@@ -7,16 +7,19 @@ use client::Lineage;
 use node::text::quoted;
 use proto::description::{
     ALL_CPUS, Array, CONDA_INPUT, IMAGE_INPUT, IN_START_FOLDER, InputSource, JobDescription,
-    Options, Program, Runtime,
+    Labels, Options, Program, Runtime,
 };
+use proto::ids::JobId;
 use proto::status::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::jobs::JobStatus;
 use super::numbers::seconds;
 use super::text::short_line;
-use crate::blocking::Job;
+use crate::blocking::{Cluster, Job};
 use crate::error::Result;
+use crate::file_rows::{has_file_columns, with_file_placeholder};
 use crate::options::Settings;
 
 /// The most characters of a command that a view shows.
@@ -67,7 +70,7 @@ impl Job {
         let (client, newest) = (self.client(), self.whole()?.newest().id());
         let full = client.describe_fully(newest)?.0;
         let (options, job) = (full.options(), client.whole_description(full.description)?);
-        Ok(Description::of(&job, &options, &client.labels(newest)?.program))
+        Ok(Description::of(&job, &options, &client.labels(newest)?))
     }
 
     /// Returns the description that advice refers to. A limit is the highest that a task has reached,
@@ -76,7 +79,7 @@ impl Job {
         let mut parts = Vec::new();
         for part in whole.parts().iter().filter(|_| whole.has_retries()) {
             let full = self.client().describe_fully(part.id())?.0;
-            parts.push(Description::of(&full.description, &full.options(), ""));
+            parts.push(Description::of(&full.description, &full.options(), &Labels::default()));
         }
         let reached = |cause| {
             whole.outcomes(0..u64::MAX).filter(move |it| it.0.cause == cause).map(|it| &parts[it.1])
@@ -99,33 +102,74 @@ impl Job {
     }
 }
 
+impl Cluster {
+    /// Sets the commands of some jobs. It asks the masters for each, and needs no storage.
+    #[doc(hidden)]
+    pub fn add_commands(&self, jobs: &mut [JobStatus]) -> Result<()> {
+        for status in jobs {
+            let job = JobId(status.retries.last().unwrap_or(&status.job).as_u128());
+            let client = self.client();
+            let read = client
+                .describe_fully(job)
+                .and_then(|(full, _)| Ok(command_of(&full.description, &client.labels(job)?)));
+            status.command = match read {
+                // It was forgotten meanwhile, or the masters keep its description from this client.
+                Err(error)
+                    if error.code().is_some()
+                        || matches!(error, client::ClientError::OtherAnswer) =>
+                {
+                    None
+                }
+                read => Some(read?),
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Returns words as they are typed. A placeholder needs no quotes.
+#[must_use]
+pub fn command_line(words: &[Vec<u8>]) -> String {
+    let typed = |word: &Vec<u8>| match String::from_utf8_lossy(word) {
+        word if !quoted(&word.replace(['{', '}'], "x")).starts_with('\'') => word.into_owned(),
+        word => quoted(&word),
+    };
+    Vec::from_iter(words.iter().map(typed)).join(" ")
+}
+
+fn command_of(job: &JobDescription, labels: &Labels) -> String {
+    let has_label = !labels.program.is_empty();
+    let mut command = match &job.runtime {
+        // `remuda run` gives its whole command as the label.
+        Runtime::Command { program: Program::Path(_), .. } | Runtime::Stored { .. }
+            if has_label =>
+        {
+            labels.program.clone()
+        }
+        Runtime::Command { program, arguments } => {
+            let program = match program {
+                Program::Path(path) => match path.strip_prefix(IN_START_FOLDER) {
+                    Some(inside) => command_line(&[[b"./", inside].concat()]),
+                    None => command_line(std::slice::from_ref(path)),
+                },
+                _ if has_label => quoted(&labels.program),
+                Program::File(_) => "(uploaded program)".to_owned(),
+                Program::Inline => "(script)".to_owned(),
+            };
+            format!("{program} {}", command_line(arguments)).trim_end().to_owned()
+        }
+        Runtime::Calls(calls) => format!("(calls in Python {})", calls.version),
+        Runtime::Stored { .. } => "(too long for a list)".to_owned(),
+        _ => "(no program)".to_owned(),
+    };
+    if has_file_columns(&labels.header) {
+        command = with_file_placeholder(&command);
+    }
+    short_line(command.as_bytes(), SHOWN)
+}
+
 impl Description {
-    pub(super) fn of(job: &JobDescription, options: &Options, local_name: &str) -> Description {
-        // A placeholder needs no quotes.
-        let word = |bytes: &Vec<u8>| match String::from_utf8_lossy(bytes) {
-            word if !quoted(&word.replace(['{', '}'], "")).starts_with('\'') => word.into_owned(),
-            word => quoted(&word),
-        };
-        let command = match &job.runtime {
-            Runtime::Command { program, arguments } => {
-                let program = match program {
-                    Program::Path(path) => match path.strip_prefix(IN_START_FOLDER) {
-                        Some(inside) => word(&[b"./", inside].concat()),
-                        None => word(path),
-                    },
-                    _ if !local_name.is_empty() => quoted(local_name),
-                    Program::File(_) => "(uploaded program)".to_owned(),
-                    Program::Inline => "(script)".to_owned(),
-                };
-                [program]
-                    .into_iter()
-                    .chain(arguments.iter().map(word))
-                    .collect::<Vec<_>>()
-                    .join(" ")
-            }
-            Runtime::Calls(calls) => format!("(calls in Python {})", calls.version),
-            _ => "(no program)".to_owned(),
-        };
+    pub(super) fn of(job: &JobDescription, options: &Options, labels: &Labels) -> Description {
         let mut inputs = inputs(job, options);
         let mut software = |name| options.is_software(name).then(|| inputs.remove(name)).flatten();
         let (image, conda) = (software(IMAGE_INPUT), software(CONDA_INPUT));
@@ -134,7 +178,7 @@ impl Description {
             inputs,
             image,
             conda,
-            command: short_line(command.as_bytes(), SHOWN),
+            command: command_of(job, labels),
             is_python: matches!(job.runtime, Runtime::Calls(_)),
             cpus: (job.cpu_milli != ALL_CPUS).then(|| f64::from(job.cpu_milli) / 1_000.0),
             memory_bytes: Some(job.memory_bytes).filter(|it| *it > 0),

@@ -91,6 +91,10 @@ pub struct JobStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub note: Option<String>,
+    /// Its command, or the kind of work in words. Only a list over HTTP gives this field, on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub command: Option<String>,
     /// True if it has ended, and stays until it is removed. Only `status` sets this.
     #[serde(skip)]
     pub is_kept_until_removed: bool,
@@ -168,6 +172,7 @@ impl JobStatus {
             after: None,
             kept: None,
             note: None,
+            command: None,
             is_kept_until_removed: false,
             is_waiting: false,
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
 use proto::description::{
-    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, IMAGE_INPUT, IN_START_FOLDER, STDIN_INPUT, Start,
-    UMASK_VARIABLE, WORKDIR_INPUT,
+    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
+    STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 use schemars::JsonSchema;
@@ -17,6 +17,7 @@ use super::numbers::seconds;
 use super::words::ProgramOrigin;
 use crate::command::CheckedCommand;
 use crate::error::Result;
+use crate::file_rows::has_file_columns;
 use crate::options::Settings;
 
 /// The job that a command would submit.
@@ -120,6 +121,9 @@ pub struct Plan {
     /// The file of the lines, if it is uploaded as it is.
     #[serde(skip)]
     pub lines_file: Option<PathBuf>,
+    /// The commands of the first tasks, if they have placeholders.
+    #[serde(skip)]
+    pub first_commands: Vec<String>,
     /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
     pub notes: Vec<String>,
 }
@@ -155,7 +159,35 @@ impl CheckedCommand {
             }
         }
         let remarks = remarks.iter().map(|it| self.front_end.spell(it));
-        Ok(plan(self, &survey, self.notes().iter().cloned().chain(remarks).collect(), name_of))
+        let plan =
+            plan(self, &survey, self.notes().iter().cloned().chain(remarks).collect(), name_of);
+        Ok(Plan { first_commands: self.first_commands()?, ..plan })
+    }
+
+    fn first_commands(&self) -> Result<Vec<String>> {
+        const SHOWN: usize = 3;
+        /// A longer list is not read into memory for this.
+        const LISTED_TASKS: u64 = 1_000_000;
+        let Work::Command { program, arguments } = &self.draft.draft().work else {
+            return Ok(Vec::new());
+        };
+        if self.task_count() > LISTED_TASKS || !arguments.iter().any(|word| word.contains(&b'{')) {
+            return Ok(Vec::new());
+        }
+        let tasks = self.draft.tasks()?;
+        let command_at = |origin| {
+            let mut values = tasks.values(origin, self.draft.options().columns.as_deref());
+            if has_file_columns(&self.draft.labels().header) {
+                let name =
+                    tasks.at_origin(origin).1.and_then(|row| row.split(|byte| *byte == 0).nth(1));
+                // Only the worker knows the folder of its copy.
+                values.add("{input:file}".to_owned(), [b".../", name.unwrap_or_default()].concat());
+            }
+            let words =
+                Vec::from_iter(arguments.iter().filter_map(|word| values.fill(word, usize::MAX)));
+            format!("{} {}", describe(program).0, super::command_line(&words))
+        };
+        Ok(tasks.origins.iter().cloned().flatten().take(SHOWN).map(command_at).collect())
     }
 }
 
@@ -207,7 +239,7 @@ fn plan(
         environment: settings
             .environment
             .iter()
-            .filter(|it| it.0 != UMASK_VARIABLE)
+            .filter(|it| it.0 != UMASK_VARIABLE && it.0 != FOR_GET_VARIABLE)
             .cloned()
             .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
             .collect(),
@@ -249,6 +281,7 @@ fn plan(
         upload_bytes: whole.bytes,
         program_bytes: survey.program.map(|it| it.bytes),
         lines_file,
+        first_commands: Vec::new(),
         notes,
     }
 }

@@ -49,6 +49,13 @@ impl Job {
         self.rows_at_hand()?.row(task)
     }
 
+    /// Returns a function that works like [`Job::row`], and is fast for ascending tasks.
+    #[doc(hidden)]
+    pub fn row_reader(&self) -> Result<impl FnMut(u64) -> Option<String>> {
+        let mut rows = self.rows()?;
+        Ok(move |task| rows.row(task))
+    }
+
     /// Works like [`Job::rows`], for a view that does not need storage otherwise.
     pub(super) fn rows_at_hand(&self) -> Option<Rows<'_>> {
         let job = self.client().describe_fully(self.id).ok()?.0.description;

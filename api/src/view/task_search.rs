@@ -7,8 +7,9 @@ use proto::status::OutputKind;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::failures::error_in;
 use super::outcomes::Outcomes;
-use super::text::short_line;
+use super::text::{plain_text, short_line};
 use super::words::TaskState;
 use crate::blocking::Job;
 use crate::error::Result;
@@ -38,6 +39,10 @@ pub struct FoundTask {
     pub peak_memory_bytes: Option<u64>,
     /// The beginning of the last line of its standard output, if that has at most 64 KiB.
     pub result: String,
+    /// The same of its standard error, if it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub error: Option<String>,
 }
 
 /// # Searching tasks
@@ -70,6 +75,7 @@ impl Job {
                     wall_us: None,
                     peak_memory_bytes: None,
                     result,
+                    error: None,
                 });
                 push(&mut runs, task..task + 1);
             }
@@ -84,12 +90,17 @@ impl Job {
                 task.reused = entry.attempt == REUSED_ATTEMPT;
                 task.wall_us = is_known.then_some(entry.wall_us);
                 task.peak_memory_bytes = is_known.then_some(entry.peak_memory_bytes);
-                if let Some(it) = outputs.iter().find(|it| {
-                    it.kind == OutputKind::Stdout && client::output_length(it) <= READ_BYTES
-                }) {
-                    let printed = client.read_output(it)?;
-                    let last = printed.trim_ascii_end().rsplit(|it| *it == b'\n').next();
-                    task.result = short_line(last.unwrap_or_default(), SHOWN);
+                for output in
+                    outputs.iter().filter(|output| client::output_length(output) <= READ_BYTES)
+                {
+                    if output.kind == OutputKind::Stdout {
+                        let printed = client.read_output(output)?;
+                        let last = printed.trim_ascii_end().rsplit(|it| *it == b'\n').next();
+                        task.result = short_line(last.unwrap_or_default(), SHOWN);
+                    } else if output.kind == OutputKind::Stderr && task.state == TaskState::Failed {
+                        let error = error_in(&plain_text(&client.read_output(output)?));
+                        task.error = Some(short_line(error.as_bytes(), SHOWN));
+                    }
                 }
             }
         }

@@ -1,10 +1,13 @@
 //! The commands that change a submitted job: `hold`, `release`, `priority` and `forget`.
 
+use std::collections::BTreeSet;
+
 use node::text::first_few;
 use proto::messages::owner::JobRank;
-use remuda::blocking::Job;
+use remuda::ErrorKind;
+use remuda::blocking::{Cluster, Job};
 use remuda::flags::OutputArgs;
-use remuda::view::{JobState, JobStatus};
+use remuda::view::{JobFilter, JobState, JobStatus};
 use terminal::connect::{OrFail, cluster, job_to_change};
 use terminal::failure::Failure;
 use terminal::output;
@@ -43,7 +46,8 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
 /// Runs `remuda forget`.
 pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
-    let job = job_to_change(&cluster, &flags.job)?;
+    let Some(text) = &flags.job else { return forget_all(&cluster, flags.listing.json) };
+    let job = job_to_change(&cluster, text)?;
     let before = job.whole_job()?.status()?;
     show(&job.forget()?, flags.listing.json)?;
     let parts = [before.job].into_iter().chain(before.retries);
@@ -52,12 +56,43 @@ pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
         let rest = first_few(left.iter().skip(1).map(|it| it.job.to_string()).collect::<Vec<_>>());
         let rest = if rest.is_empty() { rest } else { format!(", and so are the retries {rest}") };
         output::note(&format!("job {job} is left, with {done} of {tasks} tasks done{rest}"));
-    } else if flags.job == before.name
-        && let Ok(older) = cluster.job(&flags.job)
+    } else if *text == before.name
+        && let Ok(older) = cluster.job(text)
     {
         output::note(&format!("the older job {} is left, and has the name now", older.id()));
     }
     Ok(())
+}
+
+/// Forgets the user's finished jobs. The masters refuse those that an unfinished one still needs.
+fn forget_all(cluster: &Cluster, as_json: bool) -> Result<(), Failure> {
+    let own_name = cluster.own_name()?;
+    let mut jobs = cluster.jobs(JobFilter::All, usize::MAX)?.jobs;
+    // A finished retry holds results of its whole job, and goes only with that.
+    let retries = BTreeSet::from_iter(jobs.iter().flat_map(|job| job.retries.clone()));
+    jobs.retain(|job| job.owner == own_name && job.state.is_final() && !retries.contains(&job.job));
+    let mut forgotten = Vec::new();
+    let mut failures = Vec::new();
+    for job in jobs {
+        let forget = |part: &_| match cluster.job_with_id(*part).forget() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result.map(drop),
+        };
+        let result = [&job.job].into_iter().chain(&job.retries).try_for_each(forget);
+        match result {
+            Ok(()) => forgotten.push(job),
+            Err(error) => failures.push(Failure::from(error)),
+        }
+        if failures.last().is_some_and(Failure::is_unreachable) {
+            break;
+        }
+    }
+    if as_json {
+        output::json::print(&forgotten)?;
+    } else {
+        output::print(&String::from_iter(forgotten.iter().map(|job| format!("{}\n", job.job))))?;
+    }
+    Failure::last_of(failures)
 }
 
 /// Changes a job and prints its new state.

@@ -37,6 +37,7 @@ fn text(shown: &Plan) -> String {
     lines.push(("tasks", tasks(shown)));
     lines.push(("program", program(shown)));
     lines.extend(shown.arguments.iter().map(|argument| ("argument", argument.clone())));
+    lines.extend(shown.first_commands.iter().map(|command| ("example", command.clone())));
     for input in &shown.inputs {
         let extent = match (input.files, input.bytes) {
             (Some(files), Some(bytes)) => amount(files, bytes),

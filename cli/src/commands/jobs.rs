@@ -18,6 +18,9 @@ use crate::flags::{Cancel, Jobs, OneJob, Status};
 /// The number of jobs that are listed by default.
 const LISTED_JOBS: u32 = 100;
 
+/// The most characters of a command in that list.
+const LISTED_CHARACTERS: usize = 60;
+
 /// Runs `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;
@@ -26,7 +29,11 @@ pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
 
 /// Runs `remuda status`.
 pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
-    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?.status()?;
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let mut job = job_to_read(&cluster, &flags.job)?.status()?;
+    if !flags.listing.json {
+        cluster.add_commands(std::slice::from_mut(&mut job))?;
+    }
     show(&job, flags.listing.json)
 }
 
@@ -98,6 +105,7 @@ pub(super) fn show(job: &JobStatus, as_json: bool) -> Result<(), Failure> {
         .extend(job.retry_of.map(|it| ("retry", format!("retries {} {tasks} of {it}", job.tasks))));
     lines.extend(job.duration.map(|it| ("time", format!("{:.3} s", it.as_secs_f64()))));
     lines.extend(kept_text(job).map(|text| ("kept", text)));
+    lines.extend(job.command.clone().map(|command| ("command", command)));
     let width = lines.iter().map(|it| it.0.len()).max().unwrap_or(0);
     let text =
         lines.iter().map(|(name, value)| format!("{name:width$} {value}").trim_end().to_owned());
@@ -110,7 +118,8 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
         true => (JobFilter::Unfinished, flags.limit.unwrap_or(u32::MAX)),
         false => (JobFilter::All, flags.limit.unwrap_or(LISTED_JOBS)),
     };
-    let list = cluster(&flags.listing.cluster_args)?.jobs(filter, limit as usize)?;
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let mut list = cluster.jobs(filter, limit as usize)?;
     if list.is_cut {
         output::note(&format!(
             "only the newest {limit} jobs are listed; see --limit and --unfinished"
@@ -119,13 +128,24 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     if flags.listing.json {
         return json::print(&list.jobs);
     }
-    let mut table =
-        Table::new(&["job", "name", "owner", "age", "state", "tasks", "done", "failed", "running"]);
+    cluster.add_commands(&mut list.jobs)?;
+    let mut table = Table::new(&[
+        "job", "name", "owner", "age", "state", "tasks", "done", "failed", "running", "command",
+    ]);
     for it in list.jobs {
         let counts = [it.tasks, it.done, it.failed, it.running].map(|count| count.to_string());
         let (age, state) = (span(Duration::from_std(it.age)), it.label().to_owned());
+        let mut command = it.command.unwrap_or_default();
+        if let Some((end, _)) = command.char_indices().nth(LISTED_CHARACTERS) {
+            command.replace_range(end.., "…");
+        }
         table.row(
-            [vec![it.job.to_string(), it.name, it.owner, age, state], counts.to_vec()].concat(),
+            [
+                vec![it.job.to_string(), it.name, it.owner, age, state],
+                counts.to_vec(),
+                vec![command],
+            ]
+            .concat(),
         );
     }
     output::print(&table.render())

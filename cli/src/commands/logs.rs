@@ -33,13 +33,23 @@ const SILENCE: Duration = Duration::from_secs(5);
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     let (job, task) = parse(&flags.job)?;
     let cluster = cluster(&flags.cluster_args)?;
-    let (client, whole) = (cluster.client(), job_to_read(&cluster, job)?.whole()?);
+    let client = cluster.client();
+    let handle = job_to_read(&cluster, job)?;
+    let whole = handle.whole()?;
     let job = whole.summary();
     if let Some(task) = task.filter(|task| task.0 >= job.task_count) {
         return Err(Failure::usage(format!("job {} has no task {task}", job.job))
             .hint(format!("its tasks are 0 to {}", job.task_count - 1)));
     }
     let mut printer = Printer::new(flags);
+    if flags.tag {
+        let mut row_of = handle.row_reader()?;
+        printer.prefix =
+            Some(Box::new(move |task| row_of(task.0).unwrap_or(task.to_string()) + "\t"));
+    }
+    if flags.failed {
+        return show_failed(client, &whole, task, &mut printer);
+    }
     match task.or((job.task_count == 1).then_some(TaskIndex(0))) {
         Some(task) if flags.attempts => show_attempts(client, &whole, task, &mut printer),
         None if flags.attempts => Err(Failure::usage("--attempts shows one task")
@@ -69,7 +79,7 @@ fn follow_task(
     client: &Client,
     whole: &Lineage,
     task: TaskIndex,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
     let (job, position) = whole.locate(task.0);
     let mut follow = client.follow_task(job, position).or_fail()?;
@@ -89,7 +99,7 @@ fn show_newest(
     client: &Client,
     whole: &Lineage,
     task: TaskIndex,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
     let (part, position) = (whole.part_of(task.0), whole.locate(task.0).1.0);
     let newest = newest_attempts(client, whole, part, position..position + 1)?;
@@ -120,7 +130,7 @@ fn show_attempts(
     client: &Client,
     whole: &Lineage,
     task: TaskIndex,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
     let (job, position) = whole.locate(task.0);
     if job != whole.id() {
@@ -181,7 +191,7 @@ fn show_task(
     client: &Client,
     whole: &Lineage,
     task: TaskIndex,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
     let (job, position) = whole.locate(task.0);
     let mut follow = client.follow_task(job, position).or_fail()?;
@@ -215,7 +225,7 @@ fn show_task(
     Ok(())
 }
 
-fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(), Failure> {
+fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let (job, cancelled, mut stopped) = (whole.summary(), whole.cancelled_count(), BTreeMap::new());
     for (at, part) in
         whole.parts().iter().enumerate().filter(|_| cancelled > 0 && job.state.is_final())
@@ -248,7 +258,25 @@ fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(
     Ok(())
 }
 
-fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer) -> Result<(), Failure> {
+fn show_failed(
+    client: &Client,
+    whole: &Lineage,
+    only: Option<TaskIndex>,
+    printer: &mut Printer<'_>,
+) -> Result<(), Failure> {
+    let failed = client.tasks_in(whole, &|run| run.state == TaskState::Failed).or_fail()?;
+    let mut outputs = client.outputs_in(whole, &failed);
+    while let Some(mut log) = outputs.next_task().or_fail()? {
+        if only.is_none_or(|task| task.0 == log.task_index) {
+            log.outputs
+                .retain(|output| matches!(output.kind, OutputKind::Stdout | OutputKind::Stderr));
+            printer.log(client, &log)?;
+        }
+    }
+    Ok(())
+}
+
+fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {
     if whole.has_retries() && whole.summary().state.is_final() {
         return show_job(client, whole, printer);
     }
@@ -268,7 +296,7 @@ fn follow_part(
     client: &Client,
     whole: &Lineage,
     part: usize,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
     let job = whole.parts()[part].id();
     let mut logs = client.job_logs(job);
@@ -290,24 +318,35 @@ fn follow_part(
     Ok(())
 }
 
+/// Gives the beginning of each line of a task.
+type Prefix<'a> = Box<dyn FnMut(TaskIndex) -> String + 'a>;
+
+fn index_prefix<'a>() -> Prefix<'a> {
+    Box::new(|task| format!("{task}: "))
+}
+
 /// A writer that routes task output to standard output and standard error.
-#[derive(Debug)]
-struct Printer {
+struct Printer<'a> {
     only: Option<OutputKind>,
-    has_prefix: bool,
+    prefix: Option<Prefix<'a>>,
     has_printed: bool,
     /// For each stream, the task whose last line is incomplete.
     open: [Option<TaskIndex>; 2],
 }
 
-impl Printer {
-    fn new(flags: &Logs) -> Printer {
+impl<'a> Printer<'a> {
+    fn new(flags: &Logs) -> Printer<'a> {
         let only = match (flags.stdout, flags.stderr) {
             (true, _) => Some(OutputKind::Stdout),
             (false, true) => Some(OutputKind::Stderr),
             (false, false) => None,
         };
-        Printer { only, has_prefix: flags.prefix, has_printed: false, open: [None; 2] }
+        Printer {
+            only,
+            prefix: flags.prefix.then(index_prefix),
+            has_printed: false,
+            open: [None; 2],
+        }
     }
 
     fn event(&mut self, task: TaskIndex, event: FollowEvent) -> Result<(), Failure> {
@@ -395,9 +434,9 @@ impl Printer {
         task: TaskIndex,
         content: &[u8],
     ) -> io::Result<()> {
-        if !self.has_prefix {
+        let Some(prefix) = self.prefix.as_mut().map(|prefix| prefix(task)) else {
             return target.write_all(content);
-        }
+        };
         let Some(open) = self.open.get_mut(stream) else { return Ok(()) };
         let mut text = Vec::with_capacity(content.len() + content.len() / 4);
         if open.is_some_and(|open| open != task) {
@@ -406,7 +445,7 @@ impl Printer {
         }
         for line in content.split_inclusive(|byte| *byte == b'\n') {
             if open.is_none() {
-                text.extend_from_slice(format!("{task}: ").as_bytes());
+                text.extend_from_slice(prefix.as_bytes());
             }
             text.extend_from_slice(line);
             *open = (!line.ends_with(b"\n")).then_some(task);
@@ -430,14 +469,18 @@ mod tests {
 
     #[test]
     fn lines_are_prefixed_with_their_task_on_request() {
-        let mut printer =
-            Printer { only: None, has_prefix: true, open: [None; 2], has_printed: false };
+        let mut printer = Printer {
+            only: None,
+            prefix: Some(index_prefix()),
+            open: [None; 2],
+            has_printed: false,
+        };
         let mut text = Vec::new();
         for (task, content) in [(3, "one\ntw"), (3, "o\n\n"), (4, "open"), (5, "next"), (5, "\n")] {
             printer.write(&mut text, 0, TaskIndex(task), content.as_bytes()).unwrap();
         }
         assert_eq!(String::from_utf8(text).unwrap(), "3: one\n3: two\n3: \n4: open\n5: next\n");
-        let mut plain = Printer { has_prefix: false, ..printer };
+        let mut plain = Printer { prefix: None, ..printer };
         let mut text = Vec::new();
         plain.write(&mut text, 0, TaskIndex(3), b"as\xffit is").unwrap();
         assert_eq!(text, b"as\xffit is");

@@ -2,9 +2,13 @@
 
 use std::cell::OnceCell;
 
+use client::find::ClusterLookup;
+use node::text::quoted;
+use remuda::blocking::Job;
 use remuda::flags::Submit;
 use remuda::view::Submitted;
-use remuda::{Flow, NoteKind};
+use remuda::{Command, Flow, NoteKind};
+use rustix::fs::FileType;
 use terminal::connect;
 use terminal::failure::Failure;
 use terminal::output::progress::RemoteBar;
@@ -14,6 +18,7 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
     let (commands, found) = (flags.commands()?, OnceCell::new());
     let connect = &|| found.get_or_init(|| connect::cluster(&flags.listing.cluster_args)).clone();
     let mut flow = Flow::check(&commands, connect)?;
+    output::notes(notes_of_shell(&flags, &commands));
     if flags.dry_run {
         for (at, plan) in flow.plans(connect)?.iter().enumerate() {
             output::notes(&plan.notes);
@@ -43,17 +48,45 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
         return Ok(());
     }
     // The results of the done tasks are wanted although others have failed.
-    let mut failures =
-        Vec::from_iter(super::waiting::wait_for_outcome(&cluster, &submitted)?.err());
+    let outcome = super::waiting::wait_for_outcome(&cluster, &submitted).inspect_err(|_| {
+        output::notes(fetches.clone().map(|(job, command)| {
+            format!("then fetch its results with: {}", get_command(job, command))
+        }));
+    })?;
+    let mut failures = Vec::from_iter(outcome.err());
     fetches.clone().next().map(|_| super::files::guard_download()).transpose()?;
     for (job, command) in fetches {
         if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {
-            output::note(&format!(
-                "fetch the results again with: remuda get job:{} --as PATH",
-                job.id()
-            ));
+            output::note(&format!("fetch the results again with: {}", get_command(job, command)));
             failures.push(failure);
         }
     }
     Failure::last_of(failures)
+}
+
+fn get_command(job: &Job, command: &Command) -> String {
+    let layouts =
+        command.layouts().iter().map(|layout| format!(" --as {}", quoted(&layout.text())));
+    format!("remuda get job:{}{}", job.id(), String::from_iter(layouts))
+}
+
+/// Says what the tasks do not get of this shell: its programs, and its pipe.
+fn notes_of_shell(flags: &Submit, commands: &[Command]) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Ok(found) = ClusterLookup::of_process(flags.listing.cluster_args.cluster.clone()).find()
+        && let Some(path) = found.folder.as_deref().and_then(launch::dev::path_of_tasks)
+    {
+        notes.extend(commands.iter().find_map(|command| command.note_of_path(path.as_ref())));
+    }
+    if commands.iter().all(Command::awaits_an_item) && has_unread_pipe() {
+        notes.push("submit does not read this pipe: `remuda run` runs a task for each line, and --stdin - passes it on".to_owned());
+    }
+    notes
+}
+
+fn has_unread_pipe() -> bool {
+    let stdin = std::io::stdin();
+    rustix::fs::fstat(&stdin)
+        .is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::Fifo)
+        && rustix::io::ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0)
 }

@@ -30,7 +30,11 @@ pub(crate) struct ChangeJob {
 )]
 pub(crate) struct Forget {
     /// Job: UUID or unique UUID prefix, name, or `last`
-    pub(crate) job: String,
+    #[arg(required_unless_present = "all")]
+    pub(crate) job: Option<String>,
+    /// Forget all your jobs that have ended, also the named ones, with their results
+    #[arg(long, conflicts_with = "job")]
+    pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

@@ -31,6 +31,12 @@ pub(crate) struct Logs {
     /// Begin each line with the index of its task
     #[arg(long)]
     pub(crate) prefix: bool,
+    /// Begin each line with the row or line of its task, and a tab
+    #[arg(long, conflicts_with = "prefix")]
+    pub(crate) tag: bool,
+    /// Only the tasks that have failed
+    #[arg(long, conflicts_with_all = ["follow", "attempts"])]
+    pub(crate) failed: bool,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }

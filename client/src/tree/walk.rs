@@ -259,10 +259,7 @@ fn stays_below(text: &Path, depth: usize) -> bool {
 
 /// Returns the relative target for a link from one path of a tree to another.
 fn relative(link: &Path, target: &Path) -> PathBuf {
-    let folder = link.parent().unwrap_or(link);
-    let shared = folder.iter().zip(target).take_while(|(a, b)| a == b).count();
-    let up = folder.iter().skip(shared).map(|_| "..".as_ref());
-    let text: PathBuf = up.chain(target.iter().skip(shared)).collect();
+    let text = node::files::relative(target, link.parent().unwrap_or(link));
     if text.as_os_str().is_empty() { ".".into() } else { text }
 }
 

@@ -1,4 +1,4 @@
-//! Turns a user's list into lines, one for each task. See `docs/guides/jobs.md` for the rules.
+//! Turns a user's list into lines, one for each task. See `docs/reference/jobs.md` for the rules.
 //!
 //! A file that needs no conversion is stored as it is, without loading it into memory. See
 //! `lines.rs` for the offsets.

@@ -2,7 +2,7 @@
 //! can be found by UUID.
 
 use proto::description::{
-    FullDescription, InputSource, JobDescription, Options, Start, UMASK_VARIABLE,
+    FOR_GET_VARIABLE, FullDescription, InputSource, JobDescription, Options, Start, UMASK_VARIABLE,
 };
 use proto::digest::Digest;
 use proto::ids::JobId;
@@ -181,7 +181,7 @@ impl Client {
         let program =
             program_in_place(&runtime, &given.start).map(|it| it.0.to_le_bytes().to_vec());
         let program = program.as_deref().unwrap_or(script);
-        environment.retain(|(name, _)| name != UMASK_VARIABLE);
+        environment.retain(|(name, _)| name != UMASK_VARIABLE && name != FOR_GET_VARIABLE);
         environment.sort();
         inputs.sort_by(|a, b| a.name.cmp(&b.name));
         for input in &mut inputs {

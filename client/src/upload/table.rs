@@ -1,5 +1,5 @@
 //! Reads the CSV file of `--table`: a header with the names of the columns, then a row for each
-//! task. See `docs/guides/jobs.md` for the rules.
+//! task. See `docs/reference/jobs.md` for the rules.
 
 mod doubts;
 mod header;

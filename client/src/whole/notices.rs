@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::limits::BLOCK_BYTES;
-use proto::segment::NOTICE_PREFIX;
+use proto::segment::{DROPPED_FILES, NOTICE_PREFIX};
 use proto::status::{OutputKind, TaskState};
 
 use super::details::Details;
@@ -145,11 +145,17 @@ impl Tally {
     fn sentences(self) -> impl Iterator<Item = String> {
         let mut all: Vec<_> = self.by_text.into_iter().collect();
         all.sort_by_key(|(_, (count, first))| (std::cmp::Reverse(*count), *first));
+        // Each worker says this once, with its own example.
+        let mut has_example = false;
+        all.retain(|(text, _)| {
+            !text.starts_with(DROPPED_FILES) || !std::mem::replace(&mut has_example, true)
+        });
         let about = if self.is_estimate { "about " } else { "" };
         let more: u64 = all.iter().skip(SHOWN).map(|(_, (count, _))| count).sum();
         let more = (more > 0)
             .then(|| format!("{about}{} in `remuda logs --stderr`", count_of(more, "more notice")));
         let shown = all.into_iter().take(SHOWN).map(move |(text, (count, first))| match count {
+            _ if text.starts_with(DROPPED_FILES) => format!("task {first}: {text}"),
             1 => format!("1 task (task {first}): {text}"),
             _ => format!("{about}{count} tasks, such as task {first}: {text}"),
         });

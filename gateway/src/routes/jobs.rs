@@ -25,6 +25,8 @@ struct JobQuery {
     owner: Option<String>,
     /// Only jobs whose name contains this text.
     name: Option<String>,
+    /// Give this many jobs, from the first, their `command`. Each costs two requests to the masters.
+    commands: Option<u16>,
     /// The default is 100.
     #[schemars(range(min = 1, max = 1_000))]
     limit: Option<u32>,
@@ -226,7 +228,9 @@ fn jobs(call: &Call, query: JobQuery) -> Result<Vec<JobStatus>> {
     search.owner = query.owner.clone().unwrap_or_default();
     search.name = query.name.clone().unwrap_or_default();
     search.before = query.before;
-    let found = call.cluster().search(&search, page_size(query.limit)?)?;
+    let mut found = call.cluster().search(&search, page_size(query.limit)?)?;
+    let command_count = found.jobs.len().min(query.commands.unwrap_or(0).into());
+    call.cluster().add_commands(&mut found.jobs[..command_count])?;
     call.continue_with(found.next.map(|it| JobQuery { before: Some(it), ..query }));
     Ok(found.jobs)
 }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use client::{Client, private_folder};
 use node::stop::Stop;
+use proto::description::LOCAL_RUN_LABEL;
 use rustix::process::{Pid, Signal, kill_process};
 use terminal::failure::{Context, Failure};
 use worker::FolderLifetime;
@@ -28,7 +29,7 @@ pub struct OwnWorker {
 }
 
 impl OwnWorker {
-    /// Starts a worker that has `name` also as a label. The calling thread must outlive it.
+    /// Starts a worker that has `name` also in its label. The calling thread must outlive it.
     pub fn start(
         servers: &Servers,
         name: &str,
@@ -45,7 +46,7 @@ impl OwnWorker {
         let telemetry = socket(".pub");
         let masters = servers.addresses.clone();
         let user = rustix::process::geteuid().as_raw().to_string();
-        let labels = toml::Table::from_iter([(name.to_owned(), true.into())]);
+        let labels = toml::Table::from_iter([(format!("{LOCAL_RUN_LABEL}{name}"), true.into())]);
         let config = toml::toml! {
             [node]
             name = name

@@ -8,7 +8,7 @@ use crate::ids::FileId;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Labels {
-    /// The local name of a program or script that was uploaded.
+    /// The local name of a program or script that was uploaded, or the command of `remuda run`.
     pub program: String,
     /// The names of all columns of its table.
     pub header: Vec<String>,

@@ -18,8 +18,16 @@ pub const WORKDIR_INPUT: &str = ".workdir";
 /// The folder of outputs that stands for the root of a mirror. See [`Options::mirrored`].
 pub const MIRROR_ROOT: &str = ".root";
 
-/// The beginning of the notice that names what a task has deleted in its mirror.
-pub const DELETION_NOTICE: &str = "deleted on the worker only: ";
+/// The beginning of the label that binds the jobs of a local `remuda run` to its worker.
+pub const LOCAL_RUN_LABEL: &str = "remuda.local/";
+
+/// The variable with the patterns of the files that `--get` may ask for, one on each line. Like
+/// [`UMASK_VARIABLE`] it is no setting, and does not count for reuse.
+pub const FOR_GET_VARIABLE: &str = "_REMUDA_FOR_GET";
+
+/// The folder of outputs with the files that are kept only for those patterns. They lie apart, because a
+/// task that keeps its own outputs may have rejected them.
+pub const FOR_GET_FOLDER: &[u8] = b".for-get/";
 
 /// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";

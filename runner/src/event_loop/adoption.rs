@@ -7,15 +7,14 @@ use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::{EventLoop, OpenJob};
-use crate::journal::Journals;
+use crate::journal::History;
 use crate::site::Kind;
 use crate::tasks::Task;
 
 impl EventLoop<'_> {
-    pub(super) fn adopt(&mut self, journals: &Journals) -> Result<(), Failure> {
+    pub(super) fn adopt(&mut self, mut history: History) -> Result<(), Failure> {
         let cluster = self.site.cluster.clone();
         let client = cluster.client();
-        let mut history = journals.read()?;
         for (job, keys) in std::mem::take(&mut history.open_jobs) {
             let tree = match tree_of(client, job) {
                 Err(error) if error.is_of_missing_job() => continue,

@@ -9,6 +9,7 @@ use terminal::failure::Failure;
 
 use super::{EventLoop, State};
 use crate::printer::{Live, STREAMS};
+use crate::site::Kind;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -17,6 +18,7 @@ impl EventLoop<'_> {
         if self.clock.now() < self.live_due {
             return Ok(());
         }
+        let is_in_place = matches!(self.site.kind, Kind::InPlace);
         let first = self.entries.keys().next().copied();
         for (worker, activity) in workers.activities(None).or_fail()?.tasks {
             let position =
@@ -38,9 +40,10 @@ impl EventLoop<'_> {
             workers.pull(&worker, activity.job, activity.task, offsets, &mut |chunk| {
                 let is_stderr = chunk.kind == OutputKind::Stderr;
                 let stream = &mut live.streams[usize::from(is_stderr)];
-                // A long standard error loses its middle, after which the stored one has other offsets.
-                let may_be_cut =
-                    is_stderr && chunk.offset + chunk.content.len() as u64 > STREAM_BYTES / 2;
+                // There a long standard error loses its middle, after which the stored one has other offsets.
+                let may_be_cut = is_in_place
+                    && is_stderr
+                    && chunk.offset + chunk.content.len() as u64 > STREAM_BYTES / 2;
                 if chunk.attempt == live.attempt
                     && chunk.offset == stream.read_bytes()
                     && !may_be_cut

@@ -2,16 +2,16 @@
 
 use client::logic::answers::OutcomeRun;
 use client::{Arrival, Client, output_length};
-use proto::description::DELETION_NOTICE;
+use node::text::first_few;
 use proto::ids::{JobId, TaskIndex};
-use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
+use proto::segment::{Output, OutputContent};
 use proto::status::{OutputKind, TaskState};
 use remuda::view::{Cause, Outcomes, error_in, failure_text, plain_text};
 use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::{EventLoop, State};
-use crate::download::{Obstacle, Origin};
+use crate::download::{Fetched, Obstacle, Origin};
 use crate::printer::STREAMS;
 use crate::site::Kind;
 use crate::tally::shown;
@@ -70,12 +70,10 @@ impl EventLoop<'_> {
                 entry.live = None;
             }
         }
-        let deleted = outputs.iter_mut().filter(|_| open.tree.is_some()).find_map(take_deletions);
         match outcome.state {
             TaskState::Done => {
                 self.tally.task_count += u64::from(open.is_adopted);
                 self.tally.done_count += 1;
-                deleted.into_iter().for_each(|names| self.tally.deletions.add(names));
                 let origin =
                     open.tree.map(|tree| Origin { job: entry.job, task: entry.task, tree });
                 return origin.map_or(Ok(true), |origin| self.fetch(outputs, origin));
@@ -100,15 +98,20 @@ impl EventLoop<'_> {
     /// Returns false if a file cannot be written.
     fn fetch(&mut self, outputs: &[Output], origin: Origin) -> Result<bool, Failure> {
         let Kind::Mirrored { download, .. } = &mut self.site.kind else { return Ok(false) };
+        let Fetched { deleted, obstacles } = download.fetch(outputs, origin).or_fail()?;
+        if !deleted.is_empty() {
+            self.tally
+                .deletions
+                .add(first_few(deleted.iter().map(|name| format!("{:?}", shown(name))).collect()));
+        }
         let mut has_all = true;
-        for output in outputs {
-            match download.write(output, origin) {
-                Ok(()) => {}
-                Err(Obstacle::Hidden) => self.tally.hidden.add(origin.address_of(output)),
-                Err(Obstacle::Cluster(error)) => return Err(error).or_fail(),
-                Err(Obstacle::Refused(why)) => {
+        for (name, obstacle) in obstacles {
+            match obstacle {
+                Obstacle::Hidden => self.tally.hidden.add(origin.address_of(&name)),
+                Obstacle::Cluster(error) => return Err(error).or_fail(),
+                Obstacle::Refused(why) => {
                     has_all = false;
-                    self.tally.unwritten.add(format!("{}: {why}", origin.address_of(output)));
+                    self.tally.unwritten.add(format!("{}: {why}", origin.address_of(&name)));
                 }
             }
         }
@@ -177,22 +180,6 @@ fn attempt_of(client: &Client, job: JobId, task: u64) -> Result<Option<u64>, cli
         .into_iter()
         .find(|entry| { entry.task_index } == task)
         .map(|entry| entry.attempt))
-}
-
-/// Removes the worker's notice of deleted files from a short standard error, and returns their names.
-fn take_deletions(output: &mut Output) -> Option<String> {
-    let (OutputKind::Stderr, OutputContent::Packed(text)) = (output.kind, &mut output.content)
-    else {
-        return None;
-    };
-    let line = text.split_inclusive(|byte| *byte == b'\n').next_back()?;
-    let names = shown(
-        line.strip_prefix(NOTICE_PREFIX.as_bytes())?
-            .strip_prefix(DELETION_NOTICE.as_bytes())?
-            .trim_ascii_end(),
-    );
-    text.truncate(text.len() - line.len());
-    Some(names)
 }
 
 /// Returns a colon and the last line of a task's standard error, if it has one.

@@ -39,6 +39,7 @@ mod faults;
 mod fetches;
 mod figures;
 mod files;
+mod first_tries;
 mod flows;
 mod front_ends;
 mod garbage;

@@ -41,6 +41,10 @@ const PIECE_BYTES: f64 = (1 << 20) as f64;
 /// The weight of the newest task in a job's moving averages.
 const MEAN_WEIGHT: f64 = 0.1;
 
+/// The job of a local run never counts as older. Its user watches the output, and its segments burden
+/// nobody else.
+const LOCAL_RUN_AGE: Duration = Duration::from_secs(1);
+
 impl Worker {
     pub(super) fn on_end(&mut self, now: Instant, mut end: TaskEnd) {
         let Some(started) = self.held.started(end.slot) else { return };
@@ -94,7 +98,11 @@ impl Worker {
             self.results.add(outcome);
         } else {
             let since = || self.means.get(&job).map_or(now, |means| means.since);
-            let job_age = is_call.then(|| now.since(since()));
+            let job_age = if description.is_of_local_run() {
+                Some(now.since(since()).min(LOCAL_RUN_AGE))
+            } else {
+                (is_call || options.mirrored.is_some()).then(|| now.since(since()))
+            };
             let written = Written {
                 outcome,
                 outputs: end.outputs,

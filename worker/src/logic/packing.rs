@@ -9,7 +9,7 @@
 //! - An idle worker builds a segment immediately. For a job with many tasks it waits a moment,
 //!   because more may be on the way.
 //! - A client waits for the result of a call, so a call waits only a tenth of the time that its job
-//!   has run here.
+//!   has run here. So does a task of `remuda run`.
 //! - Otherwise a segment is built one second after the previous one, or as soon as a megabyte is
 //!   waiting.
 //!
@@ -67,7 +67,7 @@ pub struct Written {
     pub upload: Option<u64>,
     /// The number of tasks in the job.
     pub job_task_count: u64,
-    /// For a call, how long its job has run on this worker.
+    /// For a call or a task of `remuda run`, how long its job has run on this worker.
     pub job_age: Option<Duration>,
 }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
-use proto::description::Runtime as RuntimeKind;
+use proto::description::{Runtime as RuntimeKind, Start};
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
 
@@ -300,7 +300,7 @@ impl CommandRuntime {
         }
         let has_outputs = !matches!(trace, FolderChange::Nothing)
             || !stage.sources.patterns.is_empty()
-            || stage.sources.mirror.is_some();
+            || task.spec.options.start == Start::Workdir;
         let ending = if has_outputs {
             outputs::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
         } else {

@@ -19,6 +19,7 @@ use super::calls::pool::Pool;
 use super::cancel::Cancel;
 use super::delivery::Delivery;
 use super::error::RunError;
+use super::leftovers::WarnedJobs;
 use super::mirror_copy::SpareCopies;
 use super::overlap::Contact;
 use super::secrets::SecretCache;
@@ -59,6 +60,7 @@ pub struct RuntimeContext {
     pub(crate) uploads: Uploads,
     pub(crate) storage: Arc<StorageView>,
     pub(crate) contact: Arc<Contact>,
+    pub(super) warned_jobs: WarnedJobs,
     pub(crate) spare_copies: Arc<SpareCopies>,
     /// Set if the worker is a child of `remuda run`.
     pub(crate) attachment: Option<Arc<Attachment>>,
@@ -118,6 +120,7 @@ impl RuntimeContext {
             told: Arc::default(),
             contact: Arc::default(),
             spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
+            warned_jobs: WarnedJobs::default(),
             attachment: None,
             stream_files: Arc::default(),
             storage: Arc::new(StorageView::new(clock, &client)),

@@ -31,6 +31,9 @@ pub(super) const WORK: &str = "work";
 /// Like `PRIVATE`, but others may traverse the folder.
 const PASSABLE: u32 = 0o711;
 
+/// The folder of outputs, relative to the scratch folder.
+pub(super) const OUTPUTS: &[u8] = b"outputs";
+
 /// The folder of a running task.
 #[derive(Debug)]
 pub(super) struct TaskFolder {
@@ -45,6 +48,8 @@ pub(super) struct TaskFolder {
     pub(super) secrets: Secrets,
     /// Standard output and standard error.
     streams: [Stream; 2],
+    /// True if even a long standard error is kept whole.
+    pub(super) keeps_whole_stderr: bool,
     /// True if the worker has added a notice to the standard error.
     pub(super) has_notice: bool,
     /// True if a stream is stored as a file. The next task must not write into that.
@@ -107,6 +112,7 @@ impl TaskFolder {
             temporary,
             secrets: Secrets::default(),
             streams: Default::default(),
+            keeps_whole_stderr: false,
             has_notice: false,
             has_given_stream: false,
             has_checkpoints: false,
@@ -242,7 +248,7 @@ impl TaskFolder {
     /// Frees the middle of a long standard error while the task runs.
     pub(super) fn thin_stderr(&mut self) -> io::Result<()> {
         let stderr = self.stderr();
-        self.streams[1].thin(&stderr)
+        if self.keeps_whole_stderr { Ok(()) } else { self.streams[1].thin(&stderr) }
     }
 
     /// Drops the middle of a long standard output that is not a result.
@@ -255,7 +261,8 @@ impl TaskFolder {
     /// Returns for each stream whether bytes were dropped.
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let (stdout, stderr) = (self.stdout(), self.stderr());
-        let are_cut = [self.streams[0].is_cut(), self.streams[1].join(&stderr)?];
+        let are_cut =
+            [self.streams[0].is_cut(), !self.keeps_whole_stderr && self.streams[1].join(&stderr)?];
         self.streams[1].mask(&stderr, &self.secrets)?;
         if self.streams[0].mask(&stdout, &self.secrets)? {
             self.explain(MASKED)?;

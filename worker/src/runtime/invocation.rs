@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use client::find;
 use proto::description::{
-    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, PlaceholderValues, Program,
-    Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
+    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IN_START_FOLDER,
+    PlaceholderValues, Program, Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE,
+    UMASK_VARIABLE, memory_variable,
 };
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
@@ -71,6 +72,7 @@ impl Invocation<'_> {
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
         environment.extend(self.variables());
+        environment.remove(OsStr::new(FOR_GET_VARIABLE));
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
         let umask = umask.and_then(|it| u32::from_str_radix(it.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());

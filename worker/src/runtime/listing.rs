@@ -5,6 +5,8 @@
 //! follow a link. It resolves links itself, and only into the task's own folders. A bad entry does
 //! not affect the others: it is skipped or renamed, with a note.
 
+mod changes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
@@ -15,14 +17,15 @@ use std::sync::Arc;
 
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
-use proto::description::{DELETION_NOTICE, PATH_BYTES};
+use proto::description::PATH_BYTES;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::cancel::Cancel;
-use super::folder::TaskFolder;
+use super::folder::{OUTPUTS, TaskFolder};
 use super::inside::{open_inside, open_root};
-use super::mirror::Mirror;
+use super::leftovers::Leftovers;
+use super::mirror::{Mirror, Reporter};
 use super::stamp::Stamp;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
@@ -35,9 +38,6 @@ const FOLLOWED_FOLDERS: usize = 4_096;
 
 /// The names of standard output and standard error in `job:JOB/TASK/…`.
 pub(super) const STREAMS: [&[u8]; 2] = [b"stdout", b"stderr"];
-
-/// The folder of outputs, relative to the scratch folder.
-const OUTPUTS: &[u8] = b"outputs";
 
 /// The places that may hold a task's outputs, in addition to its scratch folder.
 #[derive(Debug, Default)]
@@ -58,6 +58,7 @@ pub(super) struct Sources {
     pub(super) private: Private,
     /// The folder in which every change is an output.
     pub(super) mirror: Option<Mirror>,
+    pub(super) leftovers: Option<Leftovers>,
 }
 
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
@@ -120,7 +121,8 @@ pub(super) struct Listing<'a> {
     /// The matches of the patterns, if old ones are to be left out.
     pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
-    keeps_links: bool,
+    /// Set while the changes of a mirror are listed. Its links stay links, because they go back among their targets.
+    reporter: Option<Reporter>,
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
@@ -147,7 +149,7 @@ impl<'a> Listing<'a> {
             has_loss: false,
             stamps: BTreeMap::new(),
             takes_stamps: false,
-            keeps_links: false,
+            reporter: None,
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -165,11 +167,10 @@ impl<'a> Listing<'a> {
         }
         if let Some(mirror) = &sources.mirror {
             listing
-                .add_changes(mirror)
+                .add_changes(mirror, folder)
                 .or_else(|error| listing.record_unreadable(b"folder", error))?;
         }
         listing.separate_names();
-        listing.listed.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listing)
     }
 
@@ -230,40 +231,6 @@ impl<'a> Listing<'a> {
             kept_above,
             links: Vec::new(),
         }])
-    }
-
-    fn add_changes(&mut self, mirror: &Mirror) -> io::Result<()> {
-        let changes = mirror.changes()?;
-        let root = self.root(&mirror.root, false)?;
-        // They go back among the files to which they lead.
-        self.keeps_links = true;
-        let mut folders = Vec::new();
-        for path in &changes.written {
-            let above = path.parent().unwrap_or(path).as_os_str().as_bytes();
-            let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
-            let visit = Visit {
-                root,
-                path: path.as_os_str().as_bytes().to_vec(),
-                name: mirror.output_name(path),
-                kept_above: Some(0),
-                links: Vec::new(),
-            };
-            self.add(
-                above.as_fd(),
-                path.file_name().unwrap_or_default().as_bytes(),
-                visit,
-                &mut folders,
-            )?;
-        }
-        if !changes.deleted.is_empty() {
-            let names = changes
-                .deleted
-                .iter()
-                .map(|path| format!("{:?}", shown(&mirror.output_name(path))));
-            self.notes
-                .insert(0, format!("{DELETION_NOTICE}{}", node::text::first_few(names.collect())));
-        }
-        self.add_folders(folders)
     }
 
     fn add_folders(&mut self, mut open: Vec<Visit>) -> io::Result<()> {
@@ -342,6 +309,9 @@ impl<'a> Listing<'a> {
         open: &mut Vec<Visit>,
     ) -> io::Result<()> {
         let found = statat(above, OsStr::from_bytes(part), AtFlags::SYMLINK_NOFOLLOW)?;
+        if let Some(reporter) = &mut self.reporter {
+            reporter.observe(&visit.name, &found);
+        }
         let kind = match FileType::from_raw_mode(found.st_mode) {
             _ if visit.name.len() > PATH_BYTES
                 || visit.name.split(|it| *it == b'/').count() >= TREE_DEPTH =>
@@ -359,7 +329,7 @@ impl<'a> Listing<'a> {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
                 if target.len() > LINK_TARGET_BYTES
-                    || (!self.keeps_links
+                    || (self.reporter.is_none()
                         && !self.is_internal_link(&visit, &target)
                         && self.follow(&visit, open)?)
                 {
@@ -461,7 +431,7 @@ impl<'a> Listing<'a> {
         choice
     }
 
-    /// Appends `.1`, `.2` and so on to names that a stream or an earlier output already has.
+    /// Appends `.1`, `.2` and so on to names that a stream or an earlier output already has, and sorts them.
     fn separate_names(&mut self) {
         let mut files: BTreeSet<Vec<u8>> = STREAMS.map(<[u8]>::to_vec).into();
         let mut folders = BTreeSet::new();
@@ -489,6 +459,7 @@ impl<'a> Listing<'a> {
                 *name = free;
             }
         }
+        self.listed.sort_by(|a, b| a.name.cmp(&b.name));
     }
 }
 

@@ -3,6 +3,7 @@
 //! A worker that can mount lays an overlay over them. See `mirror_copy.rs` for other workers.
 
 use std::ffi::OsStr;
+use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
@@ -10,15 +11,20 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
+use node::clock::time_of_day;
 use proto::description::{InputSource, MIRROR_ROOT, WORKDIR_INPUT};
+use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::status::Cause;
-use rustix::fs::OFlags;
+use proto::time::Duration;
+use proto::tree::ModificationTime;
+use rustix::fs::{FileType, OFlags, Stat};
 
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::inside::{open_inside, open_root};
 use super::mirror_copy::{Changes, MirrorCopy, Original, SpareCopies};
+use super::stamp::FILE_CLOCK_TICK;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::JobInputs;
 
@@ -31,6 +37,33 @@ pub(super) struct Mirror {
     original: Original,
     way: Way,
     changes: OnceLock<Changes>,
+    /// The time of day at which the task got it.
+    provided_at: Duration,
+}
+
+/// Collects what the outputs of a mirror do not show.
+#[derive(Debug)]
+pub(super) struct Reporter {
+    pub(super) report: MirrorReport,
+    /// The times that writing can have given a file, in microseconds.
+    written_us: RangeInclusive<i128>,
+}
+
+impl Reporter {
+    pub(super) fn observe(&mut self, name: &[u8], found: &Stat) {
+        let time =
+            ModificationTime { seconds: found.st_mtime, nanoseconds: found.st_mtime_nsec as u32 };
+        let time_us = i128::from(time.seconds) * 1_000_000 + i128::from(time.nanoseconds / 1_000);
+        match FileType::from_raw_mode(found.st_mode) {
+            FileType::Directory => {
+                self.report.folder_modes.insert(name.to_vec(), (found.st_mode & 0o777) as u16);
+            }
+            FileType::RegularFile if !self.written_us.contains(&time_us) => {
+                self.report.file_times.insert(name.to_vec(), time);
+            }
+            _ => {}
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -88,6 +121,7 @@ impl Mirror {
             original,
             way,
             changes: OnceLock::new(),
+            provided_at: time_of_day(),
         })
     }
 
@@ -104,11 +138,21 @@ impl Mirror {
         Ok(self.changes.get_or_init(|| changes))
     }
 
+    /// Begins the report of the task, which has ended.
+    pub(super) fn reporter(&self) -> io::Result<Reporter> {
+        let deleted = self.changes()?.deleted.iter().map(|path| self.output_name(path)).collect();
+        let earliest = self.provided_at.as_micros().saturating_sub(FILE_CLOCK_TICK.as_micros());
+        Ok(Reporter {
+            report: MirrorReport { deleted, ..MirrorReport::default() },
+            written_us: earliest.into()..=time_of_day().as_micros().into(),
+        })
+    }
+
     /// Returns the name of the output for a path from the root.
     pub(super) fn output_name(&self, path: &Path) -> Vec<u8> {
         let is_free = |name: &&Path| {
             name.iter().next().is_some_and(|first| {
-                ["stdout", "stderr", MIRROR_ROOT].iter().all(|taken| first != *taken)
+                ["stdout", "stderr", MIRROR_ROOT, REPORT_OUTPUT].iter().all(|taken| first != *taken)
             })
         };
         let name = path.strip_prefix(&self.start).ok().filter(is_free);
@@ -137,15 +181,23 @@ impl Mirror {
             let entry = entry?;
             let kind = entry.file_type()?;
             let path = folder.join(entry.file_name());
-            let was_folder =
-                self.original.path.join(&path).symlink_metadata().is_ok_and(|old| old.is_dir());
+            let old_folder =
+                self.original.path.join(&path).symlink_metadata().ok().filter(fs::Metadata::is_dir);
             if kind.is_char_device() {
                 // An overlay marks a deleted entry so.
                 changes.deleted.push(path);
-            } else if was_folder && kind.is_dir() && !hides_original(&entry.path()) {
+            } else if let Some(old) = &old_folder
+                && kind.is_dir()
+                && !hides_original(&entry.path())
+            {
+                let count_before = changes.written.len();
                 self.read_layer(upper, &path, changes)?;
+                if entry.metadata()?.permissions() != old.permissions() {
+                    changes.written.truncate(count_before);
+                    changes.written.push(path);
+                }
             } else {
-                changes.deleted.extend(was_folder.then(|| path.clone()));
+                changes.deleted.extend(old_folder.map(|_| path.clone()));
                 changes.written.push(path);
             }
         }

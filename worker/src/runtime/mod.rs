@@ -25,6 +25,7 @@ mod folder_names;
 mod input_mounts;
 mod inside;
 mod invocation;
+mod leftovers;
 mod listing;
 mod live_set;
 mod memory;

@@ -189,6 +189,9 @@ impl<'a> Gathering<'a> {
         is_done: bool,
     ) -> Result<bool, OutputError> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
+        if is_done {
+            listing.add_leftovers(folder, sources)?;
+        }
         let (listed, scratch) = (std::mem::take(&mut listing.listed), folder.scratch());
         let names: usize = listed.iter().map(packed_bytes).sum();
         let is_tree = sources.is_tree || listed.len() > OUTPUTS_PER_TASK || names > self.space;

@@ -48,6 +48,7 @@ impl Setup {
         cancel: &Cancel,
     ) -> Result<Setup, RunError> {
         let (description, options) = (&task.spec.description, &task.spec.options);
+        folder.keeps_whole_stderr = options.mirrored.is_some() || description.is_of_local_run();
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
         if options.fills_outputs {
@@ -108,6 +109,7 @@ impl Setup {
             stage.sources.mirror = Some(mirror?);
         }
         stage.set_start(task.spec, view, folder, cancel)?;
+        stage.watch_leftovers(task.spec, view, folder, &context.warned_jobs);
         if options.keeps_only_changed {
             stage.record_old_files(folder, context.clock, cancel)?;
         }

@@ -14,6 +14,7 @@ use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
+use super::leftovers::{Leftovers, WarnedJobs};
 use super::listing::{Listing, Sources};
 use super::per_task_inputs::{HeldInputs, PerTaskInputs};
 use super::writable_inputs::WritableInputs;
@@ -65,6 +66,35 @@ impl Stage {
         }
         self.sources.old = Some(old);
         Ok(())
+    }
+
+    /// Prepares to find the files that the task leaves in a folder which is deleted after it.
+    pub(super) fn watch_leftovers(
+        &mut self,
+        spec: &JobSpec,
+        view: Option<&JobInputs>,
+        folder: &TaskFolder,
+        warned: &WarnedJobs,
+    ) {
+        if matches!(spec.options.start, Start::InPlace(_))
+            || spec.options.is_transfer
+            || self.sources.mirror.is_some()
+        {
+            return;
+        }
+        let original = view
+            .filter(|_| spec.options.start == Start::Workdir)
+            .map(|view| view.inputs.join(WORKDIR_INPUT));
+        let searched =
+            match (&self.sources.start, self.layer.as_ref().and_then(WritableInputs::changes)) {
+                (None, _) => folder.scratch(),
+                (Some(start), None) => start.clone(),
+                (Some(_), Some(changes)) if spec.description.writable_inputs => {
+                    changes.join(WORKDIR_INPUT)
+                }
+                (Some(_), Some(changes)) => changes.to_owned(),
+            };
+        self.sources.leftovers = Some(Leftovers::new(spec, searched, original, warned.clone()));
     }
 
     /// Provides the inputs, and returns `$REMUDA_INPUTS`.

@@ -20,12 +20,17 @@ use super::per_task_inputs::PerTaskInputs;
 /// folder.
 #[derive(Debug)]
 pub(super) struct WritableInputs {
-    _overlay: Option<Overlay>,
+    overlay: Option<Overlay>,
     /// The folder that takes the changes of an overlay.
     pub(super) upper: PathBuf,
 }
 
 impl WritableInputs {
+    /// Returns the folder that holds only what the task has changed, if there is one.
+    pub(super) fn changes(&self) -> Option<&Path> {
+        self.overlay.as_ref().map(|_| &*self.upper)
+    }
+
     /// Provides writable inputs in the task's `inputs` folder: the common inputs and copies of its
     /// own.
     ///
@@ -69,7 +74,7 @@ impl WritableInputs {
             fs::remove_dir(at)?;
             fs::rename(&upper, at)?;
         }
-        Ok(WritableInputs { _overlay: overlay, upper })
+        Ok(WritableInputs { overlay, upper })
     }
 
     /// Like [`WritableInputs::at`], but returns `None` in place of making a copy.
@@ -80,7 +85,7 @@ impl WritableInputs {
     ) -> io::Result<Option<WritableInputs>> {
         let upper = make_upper(folder)?;
         Ok(mount(inputs, &upper, at, folder)?
-            .map(|overlay| WritableInputs { _overlay: Some(overlay), upper }))
+            .map(|overlay| WritableInputs { overlay: Some(overlay), upper }))
     }
 }
 
@@ -143,7 +148,7 @@ mod tests {
         let folder = make(0);
         let none = PerTaskInputs::default();
         let layer = WritableInputs::over(&inputs, &none, &folder, &cancel).unwrap();
-        assert!(layer._overlay.is_none());
+        assert!(layer.overlay.is_none());
         let copied = folder.inputs().join("closed/file");
         assert_eq!(fs::read(folder.inputs().join("link")).unwrap(), b"stored");
         let found = fs::metadata(&copied).unwrap();

@@ -61,7 +61,7 @@ fn flags(
         tally.add(&entry);
     }
     let usage = tally.usage(&Roster::default(), Vec::new(), true);
-    advice(&status, &Description::of(&job, &Default::default(), ""), &[], &usage)
+    advice(&status, &Description::of(&job, &Default::default(), &Default::default()), &[], &usage)
         .into_iter()
         .map(|it| it.flag)
         .collect()

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use node::logic::numbering::Numbering;
 use proto::description::{
-    FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES, Program,
-    ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
+    FOR_GET_VARIABLE, FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES,
+    Program, ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
@@ -65,7 +65,9 @@ impl<'a> Version<'a> {
         }
         // The second variable comes and goes with the number of CPUs.
         job.environment.retain(|(name, value)| {
-            name != UMASK_VARIABLE && (&**name, &**value) != (THREADS_VARIABLE, "1")
+            name != UMASK_VARIABLE
+                && name != FOR_GET_VARIABLE
+                && (&**name, &**value) != (THREADS_VARIABLE, "1")
         });
         // The columns that name files count through those files, and a repair does not list them.
         let texts = placeholders::texts(&job, &options).join(&0);

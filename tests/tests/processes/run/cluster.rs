@@ -86,3 +86,28 @@ fn resume_fetches_what_the_cluster_has_done_since_the_run_was_killed() {
         "a b c d\na b c d\n4\n",
     );
 }
+
+#[test]
+fn times_and_modes_come_home() {
+    for inputs in ["auto", "materialise"] {
+        prints(
+            inputs,
+            r#"umask 022; mkdir d; echo 1 | tee a b d/c >/dev/null; ln a twin; touch -d @1500000000 a b d/c d
+            run 'stat -c %Y d; touch a; gzip -k b; chmod 750 d; mkdir -m 700 {}; touch {}/f .changes' ::: new
+            test twin -nt b -a a -ef twin -a ! -s .changes; stat -c %Y b b.gz d/c; stat -c %a d new"#,
+            "1500000000\n1500000000\n1500000000\n1500000000\n750\n700\n",
+        );
+    }
+}
+
+#[test]
+fn equal_appends_of_two_tasks_are_a_conflict_and_equal_files_are_none() {
+    prints(
+        "auto",
+        r#"echo first | tee old settings >/dev/null; touch .env
+        run 'echo x >>new; echo x | tee -a old; :' ::: 1 2 2>&1 | grep -c 'appended to it too'
+        run 'echo x >settings; echo x >same; :' ::: 1 2; cat settings same
+        run ': --exclude=.env --exclude .env {}; ls -A | xargs' ::: 1"#,
+        "2\nx\nx\nnew old same settings\n",
+    );
+}

@@ -72,3 +72,25 @@ fn tasks_end_with_their_run_and_resume_goes_on() {
         "143\na b b c\n137\na b b c\n",
     );
 }
+
+#[test]
+fn no_item_and_no_part_of_one_is_left_out() {
+    prints(
+        r#"echo a,b >list
+        run --dry-run -Xj1 e {1} ::: a b c; run --dry-run -Xj1 e {2}-{1} ::: a b ::: c
+        run --dry-run --colsep , --each-line list --each-file 'l*' e {line} {2} {file}
+        run --param n=1 echo {n} {} </dev/null || echo $?
+        run 'yes {} | head -c 20M >&2' ::: a 2>&1 | wc -c"#,
+        "e a b c\ne c-a c-b\ne 'a,b' b list\n2\n20971520\n",
+    );
+}
+
+#[test]
+fn a_job_of_a_run_shows_its_command_and_is_not_retried() {
+    prints(
+        r#"{ echo a; await grep -q . said; await sh -c 'remuda status --cluster local | grep "state.*failed"'
+          remuda status --cluster local | tail -1 >shown; remuda retry --failed --cluster local last 2>refused || :
+        } | run 'cat {} >{.}.out' 2>said || cat shown; grep -c -e --resume refused"#,
+        "command  cat {} >{.}.out\n1\n",
+    );
+}

@@ -1,0 +1,84 @@
+//! Tests what newcomers type with `submit`, and what the other commands then show them.
+
+use crate::cluster::Cluster;
+
+fn cluster(inputs: &str) -> Cluster {
+    Cluster::start(&[
+        "--masters",
+        "1",
+        "--storage",
+        "1",
+        "--workers",
+        "1",
+        "--slots",
+        "1",
+        "--inputs",
+        inputs,
+    ])
+}
+
+#[test]
+fn dropped_files_get_one_notice_and_meant_ones_none() {
+    for inputs in ["auto", "materialise"] {
+        cluster(inputs).prints(
+            r#"mkdir p; cd p; echo a >a; left() { remuda submit --wait "$@" 2>&1 >/dev/null | sed 's/.*task left //'; }
+            left --array 1-3 -- sh -c 'mkdir d; touch d/b'; remuda logs --stderr | wc -l
+            left --workdir . -- cp a c; left --workdir . --writable-inputs -- sed -i s/a/long/ a
+            left --workdir . -- cat a; left --output b -- touch b c; left -- touch outputs/b c
+            left -- sh -c 'touch .cache $TMPDIR/b'; left --in-place -- touch b"#,
+            "\"d/b\"\n1\n\"c\"\n\"a\"\n");
+    }
+}
+
+#[test]
+fn get_keeps_the_files_that_it_names() {
+    for inputs in ["auto", "materialise"] {
+        cluster(inputs).prints(
+            r#"mkdir -p p/in/x; cd p; echo a >a.png; echo b >in/x/b.gif; echo old >old.jpg
+            submit() { remuda submit "$@" >/dev/null; }
+            submit --each-file '**/*.{png,gif}' --get '../1/{dir}/{stem}.jpg' -- cp {file} {stem}.jpg
+            submit --workdir . --get '../2/{task}.jpg' -- cp a.png new.jpg
+            submit --workdir . --get '../3/old.jpg' -- sed -i s/old/new/ old.jpg
+            submit --each-file a.png in/x/b.gif --get '../4/{dir}/' -- cp {file} copy
+            submit --output log --get 'd=../5/{task}' -- sh -c 'mkdir d; echo c | tee d/c log'
+            cd ..; grep -r . [1-5] | sort"#,
+            "1/a.jpg:a\n1/in/x/b.jpg:b\n2/0.jpg:a\n3/old.jpg:new\n4/copy:a\n4/in/x/copy:b\n5/0/c:c\n");
+    }
+}
+
+#[test]
+fn get_changes_neither_what_a_job_has_chosen_to_keep_nor_its_reuse() {
+    cluster("auto").prints(
+        r#"submit() { remuda submit --array 0-1 "$@" -- sh -c 'touch x.bam; test {index} = 0 || cp x.bam outputs'; }
+        first=$(submit --reuse --get 'one/{task}.bam' --get 'all/{task}/'); find one all -type f
+        test $(submit --reuse) = $first
+        first=$(submit --name n --reuse tasks --wait)
+        test $(submit --name n --reuse tasks --get 'two/{task}.bam') = $first; ls two"#,
+        "one/1.bam\nall/1/x.bam\n1.bam\n");
+}
+
+#[test]
+fn jobs_and_tasks_can_be_told_apart() {
+    cluster("auto").prints(
+        r#"touch a; remuda submit --each-file a --wait -- wc -l {file} >/dev/null; remuda jobs | grep -o 'wc.*'
+        try() { remuda submit --param n=0..4:4 "$@" -- expr {n} + 0; }
+        try --dry-run | grep example; try --wait >/dev/null || remuda logs --tag; remuda logs --failed
+        remuda retry --failed last --wait >/dev/null || remuda submit --hold -- true >/dev/null
+        remuda forget --all | wc -l; remuda jobs | awk 'NR > 1 { print $NF }'"#,
+        "wc -l {file}\nexample  expr 0 + 0\nexample  expr 4 + 0\nn=0\t0\nn=4\t4\n0\n2\ntrue\n");
+}
+
+#[test]
+fn what_tasks_lack_of_the_shell_is_named() {
+    cluster("auto").prints(
+        r#"mkdir venv; ln -s /bin/true venv/cat; notes() { remuda submit --hold "$@" 2>&1 >/dev/null | wc -l; }
+        export REMUDA_CLUSTER=$PWD/.remuda
+        seq 2 | { read; notes -- echo; notes -- echo $REPLY; }
+        PATH=$PWD/venv:$PATH; notes -- cat; notes --env PATH -- cat; notes -- ls
+        (cd venv; remuda dev status 2>&1 | grep -c 'a folder above')
+        trap 'remuda dev stop' EXIT; restart() { remuda dev stop; remuda dev --detach "$@" 2>&1 >/dev/null; }
+        word() { remuda submit --wait -- sh -c 'echo ${WORD:-none}' >/dev/null; remuda logs; }
+        restart --inherit-env | grep -c 'another PATH'
+        export WORD=kept; restart; word; restart --no-inherit-env; word"#,
+        "1\n0\n1\n0\n0\n1\n1\nkept\nnone\n");
+}

@@ -1,0 +1,149 @@
+//! Finds the files that a done task has made or changed in its working folder, which is about to be deleted.
+//!
+//! Those that `--get` may ask for are kept. If the task keeps no file at all, the others get a notice.
+
+use std::collections::VecDeque;
+use std::fs::{self, Metadata};
+use std::ops::ControlFlow;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use node::clock::time_of_day;
+use node::descriptors::path_of;
+use node::pattern::Pattern;
+use proto::description::FOR_GET_VARIABLE;
+use proto::ids::JobId;
+use proto::limits::TREE_DEPTH;
+use proto::segment::DROPPED_FILES;
+use rustix::fs::OFlags;
+
+use super::folder::OUTPUTS;
+use super::inside::{open_inside, open_root};
+use super::stamp::FILE_CLOCK_TICK;
+use crate::logic::job::JobSpec;
+
+const REMEMBERED_JOBS: usize = 256;
+
+/// The jobs that have had the notice on this worker. One for each task would flood their logs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WarnedJobs(Arc<Mutex<VecDeque<JobId>>>);
+
+#[derive(Debug)]
+pub(super) struct Leftovers {
+    job: JobId,
+    searched: PathBuf,
+    /// The input of which the working folder is a copy.
+    original: Option<PathBuf>,
+    started_at: SystemTime,
+    patterns: String,
+    /// `None` if the job has another use for such files, or names those that it wants.
+    warned: Option<WarnedJobs>,
+}
+
+impl WarnedJobs {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<JobId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Leftovers {
+    /// Call this just before the task starts.
+    pub(super) fn new(
+        spec: &JobSpec,
+        searched: PathBuf,
+        original: Option<PathBuf>,
+        warned: WarnedJobs,
+    ) -> Leftovers {
+        let description = &spec.description;
+        let patterns = description.environment.iter().find(|(name, _)| name == FOR_GET_VARIABLE);
+        let is_meant = description.keep_scratch
+            || spec.options.checkpoint.is_some()
+            || !description.outputs.is_empty();
+        let started_at = UNIX_EPOCH + time_of_day().to_std();
+        if original.is_some() && patterns.is_some() {
+            // A write in the same tick would pass for the worker's own copying.
+            std::thread::sleep(2 * FILE_CLOCK_TICK.to_std());
+        }
+        Leftovers {
+            job: spec.job,
+            searched,
+            original,
+            started_at,
+            patterns: patterns.map(|(_, text)| text.clone()).unwrap_or_default(),
+            warned: (!is_meant).then_some(warned),
+        }
+    }
+
+    /// Returns the files for those patterns of `--get` that no output matches.
+    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> Vec<PathBuf> {
+        let mut patterns = Vec::from_iter(self.patterns.lines().map(Pattern::new));
+        patterns.retain(|pattern| !outputs.iter().any(|name| selects(pattern, name)));
+        let mut wanted = Vec::new();
+        if !patterns.is_empty() {
+            self.search(|path| {
+                if patterns.iter().any(|pattern| selects(pattern, path.as_os_str().as_bytes())) {
+                    wanted.push(path);
+                }
+                ControlFlow::Continue(())
+            });
+        }
+        wanted
+    }
+
+    /// Returns the notice for a task that keeps no file, if one is due.
+    pub(super) fn notice(&self) -> Option<String> {
+        let warned = self.warned.as_ref().filter(|warned| !warned.lock().contains(&self.job))?;
+        let example = self.search(ControlFlow::Break)?;
+        let mut jobs = warned.lock();
+        jobs.push_front(self.job);
+        jobs.truncate(REMEMBERED_JOBS);
+        Some(format!("{DROPPED_FILES}{example:?}"))
+    }
+
+    /// Visits the files, until the visitor returns one.
+    fn search(&self, mut visit: impl FnMut(PathBuf) -> ControlFlow<PathBuf>) -> Option<PathBuf> {
+        let root = open_root(&self.searched).ok()?;
+        let mut folders = vec![PathBuf::new()];
+        while let Some(folder) = folders.pop() {
+            let Ok(open) =
+                open_inside(root.as_fd(), folder.as_os_str().as_bytes(), OFlags::DIRECTORY)
+            else {
+                continue;
+            };
+            for entry in fs::read_dir(path_of(&open)).into_iter().flatten().flatten() {
+                let name = entry.file_name();
+                let path = folder.join(&name);
+                // Programs keep their caches under such names.
+                let is_cache = name.as_bytes().starts_with(b".") || name == "__pycache__";
+                if is_cache || self.original.is_none() && path.as_os_str().as_bytes() == OUTPUTS {
+                    continue;
+                }
+                let Ok(found) = entry.metadata() else { continue };
+                if found.is_dir() && path.iter().count() < TREE_DEPTH {
+                    folders.push(path);
+                } else if found.is_file()
+                    && self.is_of_task(&path, &found)
+                    && let ControlFlow::Break(path) = visit(path)
+                {
+                    return Some(path);
+                }
+            }
+        }
+        None
+    }
+
+    fn is_of_task(&self, path: &Path, found: &Metadata) -> bool {
+        let Some(original) = &self.original else { return true };
+        found.modified().is_ok_and(|time| time > self.started_at)
+            || !original.join(path).symlink_metadata().is_ok_and(|old| old.len() == found.len())
+    }
+}
+
+/// Returns true if a pattern matches a path, or a folder above it.
+fn selects(pattern: &Pattern, path: &[u8]) -> bool {
+    let mut folders = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end]);
+    pattern.matches(path) || folders.any(|folder| pattern.matches(folder))
+}

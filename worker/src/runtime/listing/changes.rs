@@ -1,0 +1,82 @@
+//! Lists the outputs that a task has because it has changed them: in a mirror, or for `--get`.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use proto::description::FOR_GET_FOLDER;
+use proto::mirror::{MirrorReport, REPORT_OUTPUT};
+use rustix::fs::OFlags;
+
+use super::{Kind, Listed, Listing, Sources, Visit};
+use crate::runtime::folder::TaskFolder;
+use crate::runtime::inside::open_inside;
+use crate::runtime::mirror::Mirror;
+
+impl Listing<'_> {
+    pub(super) fn add_changes(&mut self, mirror: &Mirror, folder: &TaskFolder) -> io::Result<()> {
+        self.reporter = Some(mirror.reporter()?);
+        for path in &mirror.changes()?.written {
+            self.add_path(&mirror.root, path, mirror.output_name(path))?;
+        }
+        let report = self.reporter.take().map(|reporter| reporter.report).unwrap_or_default();
+        if report == MirrorReport::default() {
+            return Ok(());
+        }
+        let path = folder.path().join(REPORT_OUTPUT);
+        // An attempt that is cancelled during its upload is listed a second time.
+        _ = fs::remove_file(&path);
+        File::create_new(path)?.write_all(&report.encode())?;
+        let kind = Kind::File(self.root(folder.path(), true)?, REPORT_OUTPUT.into());
+        // The first output with a name keeps it.
+        self.listed.insert(0, Listed { name: REPORT_OUTPUT.into(), mode: 0o644, kind });
+        Ok(())
+    }
+
+    /// Adds the files of a done task that `--get` may ask for, or else a note of those that are deleted.
+    pub(in crate::runtime) fn add_leftovers(
+        &mut self,
+        folder: &TaskFolder,
+        sources: &Sources,
+    ) -> io::Result<()> {
+        let Some(leftovers) = &sources.leftovers else { return Ok(()) };
+        let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
+        let wanted =
+            leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)));
+        for path in &wanted {
+            let name = [FOR_GET_FOLDER, path.as_os_str().as_bytes()].concat();
+            self.add_path(&start, path, name.clone())
+                .or_else(|error| self.record_unreadable(&name, error))?;
+        }
+        if !wanted.is_empty() {
+            self.separate_names();
+        } else if self.listed.is_empty() {
+            self.notes.extend(leftovers.notice());
+        }
+        Ok(())
+    }
+
+    /// Adds a file, or a folder with all that it holds.
+    fn add_path(&mut self, root: &Path, path: &Path, name: Vec<u8>) -> io::Result<()> {
+        let root = self.root(root, false)?;
+        let above = path.parent().unwrap_or(path).as_os_str().as_bytes();
+        let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
+        let visit = Visit {
+            root,
+            path: path.as_os_str().as_bytes().to_vec(),
+            name,
+            kept_above: Some(0),
+            links: Vec::new(),
+        };
+        let mut folders = Vec::new();
+        self.add(
+            above.as_fd(),
+            path.file_name().unwrap_or_default().as_bytes(),
+            visit,
+            &mut folders,
+        )?;
+        self.add_folders(folders)
+    }
+}
