@@ -168,7 +168,8 @@ impl Cluster {
 
     /// Stores bytes as a file under a name.
     pub async fn put_bytes(&self, content: impl Into<Vec<u8>>, name: &str) -> Result<Stored> {
-        let (content, name) = (content.into(), name.to_owned());
+        let content = content.into();
+        let name = name.to_owned();
         self.call(move |it| it.put_bytes(content, &name)).await
     }
 
@@ -196,7 +197,8 @@ impl Cluster {
     /// Stores the outputs of a job's done tasks under a name, so that they outlive the job. Those of
     /// its retries are included. A `replica_count` of 0 means the cluster's default.
     pub async fn keep(&self, outputs: &Source, name: &str, replica_count: u8) -> Result<Stored> {
-        let (outputs, name) = (outputs.clone(), name.to_owned());
+        let outputs = outputs.clone();
+        let name = name.to_owned();
         self.call(move |it| it.keep(&outputs, &name, replica_count)).await
     }
 
@@ -215,7 +217,8 @@ impl Cluster {
         to: &Path,
         progress: impl FnMut(Transferred) + Send + 'static,
     ) -> Result<Vec<String>> {
-        let (source, to) = (source.clone(), to.to_owned());
+        let source = source.clone();
+        let to = to.to_owned();
         self.call(move |it| it.download(&source, &to, progress)).await
     }
 
@@ -227,7 +230,8 @@ impl Cluster {
         url: &str,
         overwrites: bool,
     ) -> Result<Vec<String>> {
-        let (source, url) = (source.clone(), url.to_owned());
+        let source = source.clone();
+        let url = url.to_owned();
         self.call(move |it| it.export(&source, &url, overwrites)).await
     }
 
@@ -273,7 +277,8 @@ impl Cluster {
         after: &str,
         limit: u32,
     ) -> Result<(Vec<Name>, Option<String>)> {
-        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        let prefix = prefix.to_owned();
+        let after = after.to_owned();
         self.call(move |it| it.names_after(&prefix, &after, limit)).await
     }
 
@@ -357,7 +362,8 @@ impl Cluster {
 impl Cluster {
     /// Sets one of your secrets. Nobody can read it back; see [`Command::secret`].
     pub async fn set_secret(&self, name: &str, value: impl AsRef<[u8]>) -> Result<()> {
-        let (name, value) = (name.to_owned(), value.as_ref().to_vec());
+        let name = name.to_owned();
+        let value = value.as_ref().to_vec();
         self.call(move |it| it.set_secret(&name, value)).await
     }
 

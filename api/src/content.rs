@@ -33,7 +33,8 @@ impl Content {
 
     /// Returns the bytes of a range, which may reach beyond the end.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<u8>> {
-        let (content, mut bytes) = (self.0.clone(), Vec::new());
+        let content = self.0.clone();
+        let mut bytes = Vec::new();
         unblock(move || content.read_into(range, &mut bytes).map(|()| bytes)).await
     }
 }

@@ -50,7 +50,9 @@ impl Endings {
 
     fn start(&self, client: &Client) -> Result<Arc<Results>> {
         let reader = Arc::new(Results::default());
-        let (endings, client, shared) = (self.clone(), client.with_replicas(0), reader.clone());
+        let endings = self.clone();
+        let client = client.with_replicas(0);
+        let shared = reader.clone();
         let thread = std::thread::Builder::new().name("remuda waits".into());
         let started = thread.spawn(move || endings.watch(&client, &shared));
         started.map(|_| reader).map_err(|error| Error::cannot("start a thread", &error))

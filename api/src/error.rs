@@ -94,7 +94,8 @@ impl Error {
         if self.is_verbatim {
             return self;
         }
-        let (text, hint) = (new(&self.text), self.hint.map(|it| new(&it)));
+        let text = new(&self.text);
+        let hint = self.hint.map(|it| new(&it));
         Error { text, hint, is_verbatim: true, ..self }
     }
 
@@ -227,8 +228,8 @@ impl From<client::Closed> for Error {
 #[doc(hidden)]
 impl From<FindError> for Error {
     fn from(error: FindError) -> Error {
-        let (invalid, unreachable) =
-            (Error::invalid(chain(&error)), Error::new(ErrorKind::Unreachable, chain(&error)));
+        let invalid = Error::invalid(chain(&error));
+        let unreachable = Error::new(ErrorKind::Unreachable, chain(&error));
         match error {
             FindError::Stopped(folder) => unreachable
                 .with_hint(format!("start it: remuda dev --detach --dir {}", folder.display())),

@@ -46,7 +46,9 @@ impl FrontEnd {
     /// write some of them. Quoted text and whole commands stay as they are.
     #[must_use]
     pub fn spell(self, message: &str) -> String {
-        let (mut is_quoted, mut is_command, mut spelled) = (false, false, String::new());
+        let mut is_quoted = false;
+        let mut is_command = false;
+        let mut spelled = String::new();
         for word in message.split_inclusive([' ', '(', '\n']) {
             let rest = word.strip_prefix("--").filter(|_| !is_quoted && !is_command);
             let own = rest.and_then(|rest| {

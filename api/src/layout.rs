@@ -118,7 +118,8 @@ impl Layout {
     /// file, the path gets the one with its ending.
     /// A path that begins with `./` or `/` may contain `=`.
     pub fn parse(text: impl AsRef<OsStr>) -> Result<Layout> {
-        let (text, bytes) = (text.as_ref(), text.as_ref().as_bytes());
+        let text = text.as_ref();
+        let bytes = text.as_bytes();
         let is_path = [&b"/"[..], b"./", b"../"].iter().any(|it| bytes.starts_with(it));
         let (output, path) = match bytes.iter().position(|it| *it == b'=').filter(|_| !is_path) {
             Some(at) => (Some(node::text::tidy_path(&bytes[..at])), &bytes[at + 1..]),
@@ -325,7 +326,9 @@ impl Claims {
             self.0.insert(path.to_owned(), task);
             return Ok(());
         };
-        let (first, second, path) = (task.min(*other), task.max(*other), path.min(taken));
+        let first = task.min(*other);
+        let second = task.max(*other);
+        let path = path.min(taken);
         let both = if first == second {
             format!("two outputs of task {task}")
         } else {
@@ -338,7 +341,8 @@ impl Claims {
 
 /// Finds the mistakes that show before a job has run.
 pub(crate) fn check(layouts: &[Layout], tasks: &JobTasks) -> Result<()> {
-    let (places, mut claims) = (Places::of(tasks, layouts)?, Claims::default());
+    let places = Places::of(tasks, layouts)?;
+    let mut claims = Claims::default();
     // An array may have more tasks than memory has room for, and its first two show a clash.
     let count = if tasks.list.is_some() { u64::MAX } else { 2 };
     for (task, origin) in (0..count).zip(tasks.origins.iter().cloned().flatten()) {
@@ -408,8 +412,8 @@ mod tests {
                     content,
                 }
             };
-            let (layout, outputs) =
-                (Layout::parse(pattern)?, Vec::from_iter(names.split(' ').map(file)));
+            let layout = Layout::parse(pattern)?;
+            let outputs = Vec::from_iter(names.split(' ').map(file));
             let places = Places::of(&tasks, std::slice::from_ref(&layout))?;
             let values = places.values(0, 0);
             let mut choice = Choice::default();

@@ -110,7 +110,8 @@ impl Retry {
         program: impl AsRef<Path>,
         args: impl IntoIterator<Item: AsRef<OsStr>>,
     ) -> &mut Retry {
-        let (path, bytes) = (program.as_ref(), program.as_ref().as_os_str().as_bytes());
+        let path = program.as_ref();
+        let bytes = program.as_ref().as_os_str().as_bytes();
         match path.is_relative() && bytes.contains(&b'/') {
             true => self.command(DraftProgram::Local(path.to_owned()), args),
             false => self.command(DraftProgram::Installed(bytes.to_vec()), args),

@@ -35,7 +35,8 @@ struct Counted {
 
 fn status_of(logic: &Balancer, now: Instant) -> BalancerStatus {
     let (group, epoch) = logic.group().unwrap_or_default();
-    let (jobs, sick) = (logic.tasks().jobs(), logic.sick_workers(now).into_iter());
+    let jobs = logic.tasks().jobs();
+    let sick = logic.sick_workers(now).into_iter();
     let (job_count, pending_count, busy_count) =
         jobs.fold((0, 0u64, 0u64), |(jobs, pending, busy), (_, job)| {
             let pending = pending.saturating_add(job.pending_count());

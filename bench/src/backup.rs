@@ -20,9 +20,11 @@ const SMALL_FILES: u64 = 1_000_000;
 const BACKUP: &str = r#""$REMUDA" cluster backup --files saved"#;
 
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
-    let (shell, total) = (Outside::without_server(cluster), 100 * FILE_BYTES);
+    let shell = Outside::without_server(cluster);
+    let total = 100 * FILE_BYTES;
     shell.run(&format!(r#"mkdir made; head -c {total} /dev/urandom | split -b {FILE_BYTES} - made/; "$REMUDA" put made data"#))?;
-    let (mut get_s, mut backup_s) = (f64::MAX, f64::MAX);
+    let mut get_s = f64::MAX;
+    let mut backup_s = f64::MAX;
     for _ in 0..RUNS {
         shell.run("rm -rf saved")?;
         get_s = get_s.min(shell.run(r#""$REMUDA" get name:data copy; sync"#)?.1);
@@ -48,7 +50,9 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 
 /// Stores different small files in one named folder, which is the worst shape for a check's memory.
 fn put_small_files(cluster: &BenchCluster) -> Result<(), Failure> {
-    let (client, mut entries, mut puts) = (cluster.client(), Vec::new(), Vec::new());
+    let client = cluster.client();
+    let mut entries = Vec::new();
+    let mut puts = Vec::new();
     for number in 1..=SMALL_FILES {
         let name = format!("sample-{number}.txt").into_bytes();
         let (file, put) = client.begin_put_bytes(&name[..]).or_fail()?;

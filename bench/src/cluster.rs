@@ -139,7 +139,8 @@ impl ClusterRunner {
         &self,
         found: impl FnOnce(&Path) -> Result<Client, Failure>,
     ) -> Result<BenchCluster, Failure> {
-        let (folder, running) = (self.new_folder()?, Arc::clone(&self.running));
+        let folder = self.new_folder()?;
+        let running = Arc::clone(&self.running);
         *running.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Running { children: Vec::new(), folder: folder.clone() });
         let client = found(&folder).inspect_err(|_| drop(end(&running)))?;
@@ -177,7 +178,8 @@ impl BenchCluster {
     /// Mounts the cluster's files and returns the mount point. The mount process stops with the
     /// cluster. Returns `None` if mounting fails; standard error has the reason.
     pub(super) fn mount(&self) -> Result<Option<PathBuf>, Failure> {
-        let (at, cache) = (self.folder.join("mount"), self.folder.join("mount-cache"));
+        let at = self.folder.join("mount");
+        let cache = self.folder.join("mount-cache");
         for folder in [&at, &cache] {
             std::fs::create_dir(folder).context(|| format!("make {}", folder.display()))?;
         }

@@ -51,9 +51,11 @@ struct Gateway {
 }
 
 pub(super) fn run(cluster: &BenchCluster, flags: &Bench, printer: Printer) -> Result<(), Failure> {
-    let (gateway, task_count) = (Gateway::start(cluster)?, flags.tasks.unwrap_or(LARGE_TASKS));
+    let gateway = Gateway::start(cluster)?;
+    let task_count = flags.tasks.unwrap_or(LARGE_TASKS);
     noop::warm_up(cluster)?;
-    let (mut alone, mut watched) = (0.0, 0.0);
+    let mut alone = 0.0;
+    let mut watched = 0.0;
     for _ in 0..flags.repeat {
         alone += noop::job(cluster, task_count.div_ceil(10))?.as_secs_f64();
         watched += gateway.with_tabs(|| noop::job(cluster, task_count.div_ceil(10)))?.as_secs_f64();
@@ -110,15 +112,17 @@ fn download(cluster: &BenchCluster, gateway: &Gateway, printer: Printer) -> Resu
     let [original, fetched, sent] =
         ["original", "fetched", "sent"].map(|it| cluster.folder().join(it));
     let write = || {
-        let (mut file, mut random, mut block) =
-            (File::create(&original)?, node::random::generator()?, vec![0; 1 << 20]);
+        let mut file = File::create(&original)?;
+        let mut random = node::random::generator()?;
+        let mut block = vec![0; 1 << 20];
         (0..FILE_BYTES >> 20).try_for_each(|_| (random.fill(&mut block), file.write_all(&block)).1)
     };
     write().context(|| "write a file".into())?;
     let put = |path| {
         cluster.client().put_file_with(path, &mut |_| {}).map(|it| it.pointer.file).or_fail()
     };
-    let (file, mut get) = (put(&original)?, this_program()?);
+    let file = put(&original)?;
+    let mut get = this_program()?;
     get.args(["get", &format!("file:{file}")]).arg(&fetched).arg("--cluster").arg(cluster.folder());
     rustix::fs::sync();
     let clock = Clock::start();

@@ -32,11 +32,13 @@ pub(super) fn run(runner: &ClusterRunner, flags: &Bench, printer: Printer) -> Re
     (0..shape.workers).try_for_each(|number| site.add(Role::Worker, number, shape))?;
     site.await_nodes(shape.masters + 2 + STORAGE_NODES + shape.workers)?;
     let cluster = &site.cluster;
-    let (folder, failed) = (cluster.folder(), || "use the cluster's folder".into());
+    let folder = cluster.folder();
+    let failed = || "use the cluster's folder".into();
     native::make(&folder.join("input"), INPUT_BYTES, &mut fastrand::Rng::with_seed(1))?;
     cluster.client().put_file(&folder.join("input")).or_fail()?;
     std::fs::create_dir(folder.join("read")).context(failed)?;
-    let (before, clock) = (sent_bytes(cluster.client())?, node::clock::Clock::start());
+    let before = sent_bytes(cluster.client())?;
+    let clock = node::clock::Clock::start();
     let mut submit = node_command(folder, "")?;
     submit.args(["submit", "--cluster", &site.first_master, "--input", "input"]);
     submit.args(["--array", &format!("1-{}", shape.workers), "--", "sh", "-c", TASK, "sh"]);

@@ -53,7 +53,8 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
         &Line::new("images", "fetched_mib", fetched, "MiB").beside(mib(IMAGE_BYTES), "the image"),
     )?;
 
-    let (mut inside_s, mut plain_s) = (0.0, 0.0);
+    let mut inside_s = 0.0;
+    let mut plain_s = 0.0;
     for _ in 0..TURNS {
         inside_s += submit(&format!("--image name:bench --array 1-{TASKS} -- /bin/true"))?;
         plain_s += submit(&format!("--array 1-{TASKS} -- /bin/true"))?;

@@ -35,7 +35,8 @@ impl Site {
         let key = format!("key:{}", folder.join("remuda/default.toml").display());
         let person = Client::connect(vec![self.first_master.clone(), key]).or_fail()?;
         person.register_read(1).or_fail()?;
-        let (clock, mut served) = (Clock::start(), Duration::ZERO);
+        let clock = Clock::start();
+        let mut served = Duration::ZERO;
         std::thread::scope(|scope| {
             let revoking = scope.spawn(|| admin(["revoke", "eve"]));
             while served < Duration::from_secs(10) && person.register_read(1).is_ok() {
@@ -53,7 +54,8 @@ impl Site {
         let first = Duration(clock.now().0);
         (1..shape.workers).try_for_each(|number| self.add(Role::Worker, number, shape))?;
         self.await_nodes(shape.masters + 2 + STORAGE_NODES + shape.workers)?;
-        let (cluster, client) = (&self.cluster, self.cluster.client());
+        let cluster = &self.cluster;
+        let client = self.cluster.client();
         noop::warm_up(cluster)?;
         let noop = noop::job(cluster, NOOP_TASKS)?;
         let spawn = processes::job(client, "/bin/true", &[], SPAWN_TASKS)?;
@@ -84,7 +86,9 @@ fn median(mut times: Vec<Duration>) -> Duration {
 /// Runs the measurements.
 pub(super) fn run(runner: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
     const OPEN: &str = "the same cluster without keys";
-    let (mut open, mut closed, mut bare) = (Vec::new(), Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut closed = Vec::new();
+    let mut bare = Vec::new();
     let mut revocations = Vec::new();
     for _ in 0..TURNS {
         open.push(Site::start(runner, shape, false)?.measure(shape)?);

@@ -143,12 +143,14 @@ pub(super) fn compare(one: &Path, other: &Path) -> Result<(), Failure> {
 }
 
 fn is_same(one: &Path, other: &Path) -> io::Result<bool> {
-    let (mut one, mut other) = (File::open(one)?, File::open(other)?);
+    let mut one = File::open(one)?;
+    let mut other = File::open(other)?;
     let mut left = one.metadata()?.len();
     if other.metadata()?.len() != left {
         return Ok(false);
     }
-    let (mut wanted, mut found) = (vec![0; PIECE], vec![0; PIECE]);
+    let mut wanted = vec![0; PIECE];
+    let mut found = vec![0; PIECE];
     while left > 0 {
         let count = PIECE.min(usize::try_from(left).unwrap_or(PIECE));
         one.read_exact(&mut wanted[..count])?;

@@ -73,7 +73,8 @@ pub(super) fn timed_job(
     let begin = clock.now();
     client.submit(submission).or_fail()?;
     let ended = client.wait(JobSelector::Id(job)).or_fail()?;
-    let (mut runs, mut next) = (Vec::new(), Some(0));
+    let mut runs = Vec::new();
+    let mut next = Some(0);
     while let Some(first) = next {
         let page = client.outcomes(job, first, 1_000).or_fail()?;
         runs.extend(page.items);

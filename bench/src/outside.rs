@@ -63,7 +63,9 @@ impl<'a> Outside<'a> {
 
     /// Runs a command that begins with `exec`. Returns its peak memory in bytes and its seconds.
     pub(super) fn peak_memory(&self, line: &str) -> Result<(u64, f64), Failure> {
-        let (failed, clock, mut peak) = (|| format!("run {line}"), Clock::start(), 0);
+        let failed = || format!("run {line}");
+        let clock = Clock::start();
+        let mut peak = 0;
         let mut child = self.command(line)?.stdout(Stdio::null()).spawn().context(failed)?;
         while let Ok(so_far) = memory(child.id(), "VmHWM:") {
             peak = so_far;

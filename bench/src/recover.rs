@@ -239,7 +239,8 @@ impl Recover<'_> {
         let node = dev::node(self.cluster.folder(), &name)?;
         let mut mine = files.by_owner.get(&node).into_iter().flatten().cycle().skip(round as usize);
         let none = || Failure::failed(format!("{name} is the first owner of no file"));
-        let (first, second) = (mine.next().ok_or_else(none)?, mine.next().ok_or_else(none)?);
+        let first = mine.next().ok_or_else(none)?;
+        let second = mine.next().ok_or_else(none)?;
         let client = self.cluster.client();
         client.get_bytes(*first).or_fail()?;
         let killed = self.kill(pid)?;

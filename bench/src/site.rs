@@ -91,7 +91,8 @@ impl Site {
     }
 
     pub(super) fn add(&mut self, tier: Role, number: u32, shape: Shape) -> Result<(), Failure> {
-        let (folder, is_first) = (self.cluster.folder(), (tier, number) == (Role::Master, 0));
+        let folder = self.cluster.folder();
+        let is_first = (tier, number) == (Role::Master, 0);
         let name = format!("{tier}-{number}");
         let mut command = node_command(folder, &name)?;
         command.args(["serve", tier.name(), "--parent", &std::process::id().to_string()]);

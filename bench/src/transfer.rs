@@ -68,7 +68,8 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 /// Runs an import. Returns the peak memory of the client, of a worker, and of a task.
 fn peak_memory(cluster: &BenchCluster, outside: &Outside<'_>) -> Result<[u64; 3], Failure> {
     let (own, _) = outside.peak_memory(r#"exec "$REMUDA" put s3://bench/memory/ memory"#)?;
-    let (client, mut peaks) = (cluster.client(), [own, 0, 0]);
+    let client = cluster.client();
+    let mut peaks = [own, 0, 0];
     for (_, pid) in launch::dev::running(cluster.folder(), Role::Worker)? {
         peaks[1] = peaks[1].max(memory(pid, "VmHWM:")?);
     }

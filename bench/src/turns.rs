@@ -24,7 +24,8 @@ pub(super) fn interleaved<T>(
     mut round: impl FnMut(usize) -> Result<T, Failure>,
 ) -> Result<(Duration, Vec<T>), Failure> {
     (0..WARM_UP).try_for_each(|number| round(number).map(drop))?;
-    let (mut trips, mut results) = (Vec::new(), Vec::new());
+    let mut trips = Vec::new();
+    let mut results = Vec::new();
     for _ in 0..TURNS {
         let bare = bare::round_trips(Clock::start(), count / TURNS, bytes, peer_count);
         trips.extend(bare.context(|| "measure ZeroMQ's round trip".into())?);

@@ -73,10 +73,12 @@ struct Reading {
 
 /// Runs the measurements.
 pub(super) fn run(runner: &ClusterRunner, flags: &Bench, printer: Printer) -> Result<(), Failure> {
-    let (workers, slots) = (flags.workers.unwrap_or(WORKERS), flags.slots.unwrap_or(1));
+    let workers = flags.workers.unwrap_or(WORKERS);
+    let slots = flags.slots.unwrap_or(1);
     let shape = Shape { workers, slots, ..Shape::of(flags) };
     let site = Site::start(runner, shape, flags.closed)?;
-    let (servers, clock) = (site.cluster.client().nodes().or_fail()?, Clock::start());
+    let servers = site.cluster.client().nodes().or_fail()?;
+    let clock = Clock::start();
     let mut trial = Trial { herd: Herd::start(&site, shape)?, site, shape, printer, servers };
     while trial.count("is_primary", "reachable_count").unwrap_or(0) < workers.into() {
         if clock.now().0 > JOIN_TIMEOUT.0 {
@@ -114,7 +116,8 @@ impl Trial {
     }
 
     fn single(&mut self) -> Result<(), Failure> {
-        let (before, clock) = (self.read()?, Clock::start());
+        let before = self.read()?;
+        let clock = Clock::start();
         let times = (0..SINGLE_JOBS).map(|_| one_task(&self.site.cluster, clock));
         let mut times = times.collect::<Result<Vec<_>, _>>()?;
         let used = self.read()?.since(before);
@@ -128,10 +131,12 @@ impl Trial {
 
     /// Measures the CPU beyond that of the idle cluster, if that is known.
     fn steady(&mut self, idle: Reading) -> Result<(), Failure> {
-        let (before, task_count) = (self.read()?, 3 * u64::from(self.shape.slot_count()));
+        let before = self.read()?;
+        let task_count = 3 * u64::from(self.shape.slot_count());
         let job = TimerJob::submit(self.client(), task_count, TASK_TIMES, None)?;
         job.wait(self.client())?;
-        let (used, clock) = (self.read()?.since(before), Clock::start());
+        let used = self.read()?.since(before);
+        let clock = Clock::start();
         job.read_back(self.client())?;
         self.print("read_back_s", Duration(clock.now().0).as_secs_f64(), "s")?;
         let idle_share = used.time_s / idle.time_s.max(1.0);
@@ -146,7 +151,8 @@ impl Trial {
         let slot_count = u64::from(self.shape.slot_count());
         let long_from = Some(99 * slot_count);
         let job = TimerJob::submit(self.client(), 100 * slot_count, [SHORT_TASK; 2], long_from)?;
-        let (time, ideal) = (job.wait(self.client())?, SHORT_TASK.times(99 + LONG_FACTOR));
+        let time = job.wait(self.client())?;
+        let ideal = SHORT_TASK.times(99 + LONG_FACTOR);
         job.read_back(self.client())?;
         let line = Line::new("workers", "skewed_s", time.as_secs_f64(), "s");
         self.printer.line(&line.beside(ideal.as_secs_f64(), "a perfect scheduler"))?;
@@ -156,11 +162,13 @@ impl Trial {
     /// Kills the leader and then the primary under load.
     fn kills(&mut self) -> Result<(), Failure> {
         let clock = Clock::start();
-        let (term, deaths) = (self.count("leads", "term")?, self.deaths()?);
+        let term = self.count("leads", "term")?;
+        let deaths = self.deaths()?;
         let task_count = 6 * u64::from(self.shape.slot_count());
         let job = TimerJob::submit(self.client(), task_count, TASK_TIMES, None)?;
         pause(clock, KILL_PAUSE);
-        let (from, mut all_deaths) = (time_of_day(), deaths.clone());
+        let from = time_of_day();
+        let mut all_deaths = deaths.clone();
         for flag in ["leads", "is_primary"] {
             all_deaths.extend(self.deaths()?);
             kill(self.pid(flag)?)?;
@@ -188,8 +196,8 @@ impl Trial {
         for (metric, command) in
             [("nodes_s", "nodes"), ("health_s", "health"), ("doctor_s", "doctor")]
         {
-            let (mut program, clock) =
-                (node_command(self.site.cluster.folder(), "")?, Clock::start());
+            let mut program = node_command(self.site.cluster.folder(), "")?;
+            let clock = Clock::start();
             let output = program.args([command, "--cluster", cluster]).output();
             if output.context(|| format!("run remuda {command}"))?.stdout.is_empty() {
                 return Err(Failure::failed(format!("remuda {command} has printed nothing")));

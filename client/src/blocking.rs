@@ -148,7 +148,8 @@ impl Client {
 
     /// Opens another connection to the same cluster, with the same timeout.
     pub fn connect_again(&self) -> Result<Client, ClientError> {
-        let (contact, credentials) = (Arc::clone(&self.contact), self.credentials.clone());
+        let contact = Arc::clone(&self.contact);
+        let credentials = self.credentials.clone();
         let client = Client::start(contact, credentials, node::machine::id(""))?;
         Ok(Client { timeout: self.timeout, ..client })
     }
@@ -457,7 +458,8 @@ impl Client {
         after: &[u8],
         limit: u32,
     ) -> Result<Page<KeyValue, Vec<u8>>, ClientError> {
-        let (prefix, after) = (prefix.to_vec(), after.to_vec());
+        let prefix = prefix.to_vec();
+        let after = after.to_vec();
         match self.request(Request::Keys { prefix, after, limit })? {
             Answer::Keys { keys, is_more } => {
                 let next = keys.last().filter(|_| is_more).map(|last| last.key.clone());
@@ -618,7 +620,8 @@ impl Client {
         length: Option<u64>,
     ) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
-        let (range, limit) = (0..u64::MAX, MEMORY_LIMIT);
+        let range = 0..u64::MAX;
+        let limit = MEMORY_LIMIT;
         let sink = Sink::Memory { range, limit, content: Vec::new(), reply };
         let _ = self.service.tell(Command::GetBlock { block, kind, length, sink });
         pending

@@ -57,7 +57,8 @@ impl Census {
         client: &Client,
         nodes: &[(NodeId, String)],
     ) -> Result<Census, ClientError> {
-        let (direct, ring) = (client.connect_directly()?, client.ring()?);
+        let direct = client.connect_directly()?;
+        let ring = client.ring()?;
         let mut census = Census {
             direct,
             ring,

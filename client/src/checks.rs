@@ -55,7 +55,8 @@ impl Client {
         let mut direct = self.connect_directly()?;
         let id = NodeId::from_random(node::random::bits().map_err(ClientError::Start)?);
         let (file, input_length) = input.unwrap_or_default();
-        let (check_uuid, input_uuid) = (id.to_wire(), file.to_wire());
+        let check_uuid = id.to_wire();
+        let input_uuid = file.to_wire();
         let check = NodeCheck { check_uuid, input_uuid, input_length, ..NodeCheck::default() };
         let mut results =
             vec![Err(format!("its checks did not end within {timeout}")); nodes.len()];
@@ -85,9 +86,13 @@ impl Client {
         &self,
         nodes: &[&NodeSummary],
     ) -> Result<Vec<Result<(), String>>, ClientError> {
-        let (ring, mut direct) = (self.ring()?.ring, self.connect_directly()?);
-        let (ring_version, kind) = (ring.version().0, BlockKind::Content);
-        let (mut puts, mut gets, mut trials) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let ring = self.ring()?.ring;
+        let mut direct = self.connect_directly()?;
+        let ring_version = ring.version().0;
+        let kind = BlockKind::Content;
+        let mut puts = Vec::new();
+        let mut gets = Vec::new();
+        let mut trials = BTreeMap::new();
         // A block on another node than its owner would count as lacking replicas.
         for _ in 0..nodes.len() * DRAWS {
             if nodes.iter().all(|it| trials.contains_key(&it.node)) {

@@ -54,7 +54,8 @@ impl Client {
     }
 
     fn list_keepers(&self) -> Result<(Keepers, bool), ClientError> {
-        let (mut query, mut bytes) = (KeeperQuery::default(), Vec::new());
+        let mut query = KeeperQuery::default();
+        let mut bytes = Vec::new();
         loop {
             let reply = self.ask(&query, &[]).map_err(|error| match error.code() {
                 Some(ErrorCode::UnknownType) => other_version(),
@@ -148,9 +149,11 @@ impl Client {
             Err(error @ ClientError::Transfer(TransferError::DiskFull { .. })) => error,
             result => return result.map(|_| file),
         };
-        let (block_uuid, kind) = (file.to_wire(), BlockKind::Content.to_wire());
+        let block_uuid = file.to_wire();
+        let kind = BlockKind::Content.to_wire();
         let put = BlockPut { block_uuid, kind, stamp: round, is_page: 1, ..BlockPut::default() };
-        let (ring, mut direct) = (self.ring()?, self.connect_directly()?);
+        let ring = self.ring()?;
+        let mut direct = self.connect_directly()?;
         let owners = ring.ring.owners(BlockId(file.0), ring.replica_count);
         let addresses = owners.iter().filter_map(|node| ring.addresses.get(node));
         let mut is_held = false;

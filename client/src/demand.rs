@@ -18,7 +18,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. Masters of earlier releases refuse the request with `unknown_type`.
     pub fn demand(&self) -> Result<Vec<Demand>, ClientError> {
-        let (mut all, mut first_index) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut first_index = 0;
         loop {
             let reply = self.ask(&DemandQuery { first_index, ..DemandQuery::default() }, &[])?;
             let (list, [entries]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;

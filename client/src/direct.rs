@@ -246,9 +246,12 @@ impl DirectConnections {
         until: Option<Instant>,
         reply: &mut dyn FnMut(RequestId, &Record<'_>) -> bool,
     ) -> Vec<FailedCall> {
-        let (mut effects, mut failed) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut failed = Vec::new();
         let deadline = [until, self.calls.next_deadline()].into_iter().flatten().min();
-        let (calls, clock, known) = (&mut self.calls, self.clock, &mut self.masters);
+        let calls = &mut self.calls;
+        let clock = self.clock;
+        let known = &mut self.masters;
         let mut answered = Vec::new();
         self.network.poll(deadline, &mut |event| {
             if let NetworkEvent::Connected { masters, cluster, .. } = &event {

@@ -244,7 +244,8 @@ impl ClusterLookup {
     /// Lists the running clusters of both registries. A process with an `XDG_RUNTIME_DIR` does not
     /// see clusters that were started with a different one.
     fn running_anywhere(&self) -> Result<Vec<Local>, FindError> {
-        let (session, mut all) = (self.session(), self.running()?);
+        let session = self.session();
+        let mut all = self.running()?;
         // A caller that brings its own registry means only that one.
         if !session.is_empty() && self.registry == ClusterLookup::of_process(None).registry {
             let common = ClusterLookup { registry: common_registry(), ..self.clone() }.running();

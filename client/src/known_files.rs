@@ -48,7 +48,8 @@ fn entry_of(state: &[u8], blocks: &[u8]) -> Vec<u8> {
 fn open_memorable(path: &Path) -> Option<(File, Metadata)> {
     path.metadata().ok().filter(|it| it.is_file() && it.len() > SMALL_BYTES)?;
     let file = File::open(path).ok()?;
-    let (kind, metadata) = (rustix::fs::fstatfs(&file).ok()?.f_type, file.metadata().ok()?);
+    let kind = rustix::fs::fstatfs(&file).ok()?.f_type;
+    let metadata = file.metadata().ok()?;
     TRUSTED.contains(&(kind as u32)).then_some((file, metadata))
 }
 
@@ -60,7 +61,8 @@ impl KnownFiles {
 
     fn plan_at(&self, path: &Path, unix_seconds: i64) -> Result<FilePlan, ClientError> {
         let Some((file, before)) = open_memorable(path) else { return plan_file(path) };
-        let (place, state) = (self.place_of(&before), state_of(&before));
+        let place = self.place_of(&before);
+        let state = state_of(&before);
         if let Some(known) = read_entry(&place, &before) {
             return Ok(known);
         }
@@ -86,7 +88,8 @@ impl KnownFiles {
 }
 
 fn read_entry(place: &Path, file: &Metadata) -> Option<FilePlan> {
-    let (entry, state) = (std::fs::read(place).ok()?, state_of(file));
+    let entry = std::fs::read(place).ok()?;
+    let state = state_of(file);
     let blocks = entry.get(size_of::<u128>()..).filter(|it| entry_of(&state, it) == entry)?;
     if file.len() > BLOCK_BYTES as u64 {
         return Some(FilePlan::of_manifest(&Manifest::decode(blocks).ok()?));
@@ -105,9 +108,11 @@ mod tests {
     fn a_file_of_one_block_is_known_too() {
         let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
         let folder = folder.unwrap();
-        let (known, path) = (KnownFiles(folder.path().join("known")), folder.path().join("one"));
+        let known = KnownFiles(folder.path().join("known"));
+        let path = folder.path().join("one");
         std::fs::write(&path, vec![1; BLOCK_BYTES]).unwrap();
-        let (file, plan) = (path.metadata().unwrap(), plan_file(&path).unwrap());
+        let file = path.metadata().unwrap();
+        let plan = plan_file(&path).unwrap();
         assert_eq!(known.plan_at(&path, i64::MAX).unwrap(), plan);
         assert_eq!(read_entry(&known.place_of(&file), &file), open_memorable(&path).map(|_| plan));
     }
@@ -116,11 +121,14 @@ mod tests {
     fn only_a_settled_and_unchanged_file_is_known() {
         let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
         let folder = folder.unwrap();
-        let (known, path) = (KnownFiles(folder.path().join("known")), folder.path().join("large"));
+        let known = KnownFiles(folder.path().join("known"));
+        let path = folder.path().join("large");
         std::fs::write(&path, vec![1; BLOCK_BYTES + 1]).unwrap();
         let file = File::options().write(true).open(&path).unwrap();
-        let (first, true_plan) = (file.metadata().unwrap(), plan_file(&path).unwrap());
-        let (place, late) = (known.place_of(&first), first.ctime() + SETTLED_SECONDS);
+        let first = file.metadata().unwrap();
+        let true_plan = plan_file(&path).unwrap();
+        let place = known.place_of(&first);
+        let late = first.ctime() + SETTLED_SECONDS;
         assert_eq!(known.plan_at(&path, late - 1).unwrap(), true_plan);
         assert!(!place.exists(), "a change within the clock's tick could go unnoticed");
         assert_eq!(known.plan_at(&path, late).unwrap(), true_plan);

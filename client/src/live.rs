@@ -171,7 +171,8 @@ impl Workers<'_> {
             })
         };
         // Workers do not report the length, so a galloping search finds the last chunk.
-        let (mut last, mut step) = (0, CHUNK);
+        let mut last = 0;
+        let mut step = CHUNK;
         while step >= CHUNK {
             let is_longer = !read(last + step)?.is_empty();
             (last, step) = if is_longer { (last + step, step * 2) } else { (last, step / 2) };

@@ -47,7 +47,8 @@ impl Client {
     ) -> Result<Stored, ClientError> {
         let watch = FileWatch::begin(path);
         let plan = self.plan_of(path)?;
-        let (file, whole) = (plan.file, plan.length);
+        let file = plan.file;
+        let whole = plan.length;
         let sent = Arc::new(AtomicU64::new(0));
         let source = Counted { source: LocalFile(path.to_owned()), read: Arc::clone(&sent) };
         let mut begun = self.begin_put(plan, Box::new(source));

@@ -77,11 +77,13 @@ impl Client {
     /// [`ClientError::NotSendable`] if the name is empty or longer than 255 bytes, or an error of
     /// [`Client::connect`].
     pub fn begin_lock(&self, name: &str, mode: LockMode) -> Result<Lock, ClientError> {
-        let (clock, holder) = (Clock::start(), node::random::bits().map_err(ClientError::Start)?);
+        let clock = Clock::start();
+        let holder = node::random::bits().map_err(ClientError::Start)?;
         let claim = Claim::new(clock.now(), name.as_bytes(), NodeId(holder), mode)?;
         let state = Mutex::new(State { claim, failure: None, is_released: false });
         let shared = Arc::new(Shared { state, changed: Condvar::new(), clock });
-        let (client, driven) = (self.connect_again()?, Arc::clone(&shared));
+        let client = self.connect_again()?;
+        let driven = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("remuda lock".into());
         let thread = thread.spawn(move || drive(&client, &driven)).map_err(ClientError::Start)?;
         Ok(Lock { shared, thread: Some(thread) })
@@ -95,13 +97,15 @@ impl Lock {
     /// [`ClientError`] if the masters refused the claim, or were unreachable for the client's
     /// timeout before it held the lock.
     pub fn wait_for(&self, longest: Duration) -> Result<LockStatus, ClientError> {
-        let (mut state, began) = (self.shared.state(), self.shared.clock.now());
+        let mut state = self.shared.state();
+        let began = self.shared.clock.now();
         loop {
             if let Some(failure) = &state.failure {
                 return Err(failure.clone().into());
             }
             let now = self.shared.clock.now();
-            let (status, waited) = (state.claim.status(now), now.since(began));
+            let status = state.claim.status(now);
+            let waited = now.since(began);
             if waited >= longest || matches!(status, LockStatus::Held { .. } | LockStatus::Lost) {
                 return Ok(status);
             }
@@ -156,7 +160,8 @@ fn drive(client: &Client, shared: &Shared) {
         }
         shared.changed.notify_all();
     }
-    let (request, has_failed) = (state.claim.release(), state.failure.is_some());
+    let request = state.claim.release();
+    let has_failed = state.failure.is_some();
     drop(state);
     if !has_failed {
         let _ = client.begin_exchange::<Done>(request, None).wait_for(RELEASE_TIMEOUT);

@@ -102,7 +102,9 @@ impl NamedFiles {
         quoted
             .filter(|it| it.as_os_str().as_bytes().contains(&b' ') && it.exists())
             .for_each(|it| self.add(it));
-        let (mut folder, mut is_entered, mut is_written) = (PathBuf::new(), false, false);
+        let mut folder = PathBuf::new();
+        let mut is_entered = false;
+        let mut is_written = false;
         for piece in text.split_inclusive(ends_word) {
             let word = piece.split(ends_word).next().unwrap_or_default();
             // A path may follow a flag at once, as in `-I/opt/lib`.
@@ -142,7 +144,8 @@ impl NamedFiles {
     /// too: tasks may have run an edit that was taken back since.
     pub(crate) fn variable(&self) -> Option<(String, String)> {
         let state = |path: &PathBuf| {
-            let (file, now) = (plan_file(path).ok()?.file, path.metadata().ok()?);
+            let file = plan_file(path).ok()?.file;
+            let now = path.metadata().ok()?;
             let number = number_in(&start_of(path, SCRIPT_BYTES)).unwrap_or_default();
             Some(format!("{file},{}.{},{number}", now.ctime(), now.ctime_nsec()))
         };

@@ -28,7 +28,8 @@ pub fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
     if path.is_empty() {
         return Some(OutputAt::Folder(outputs));
     }
-    let (mut inside, mut is_folder) = (Vec::new(), false);
+    let mut inside = Vec::new();
+    let mut is_folder = false;
     for mut output in outputs {
         let Some(rest) = output_path(&output).strip_prefix(path) else {
             continue;
@@ -94,6 +95,8 @@ pub fn owned_output(output: &OutputRef<'_>) -> Output {
         Ok(bytes) => OutputContent::Packed(bytes.to_vec()),
         Err(file) => OutputContent::File { file, length: output.length },
     };
-    let (kind, mode, is_cut) = (output.kind, output.mode, output.is_cut);
+    let kind = output.kind;
+    let mode = output.mode;
+    let is_cut = output.is_cut;
     Output { kind, name: output.name.to_vec(), mode, is_cut, content }
 }

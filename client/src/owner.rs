@@ -25,7 +25,9 @@ fn owner(user: &str, host: &str) -> String {
 fn name_of(users: &str, uid: u32) -> Option<String> {
     users.lines().find_map(|line| {
         let mut fields = line.split(':');
-        let (name, _password, number) = (fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let _password = fields.next()?;
+        let number = fields.next()?;
         (!name.is_empty() && number.parse() == Ok(uid)).then(|| name.to_owned())
     })
 }

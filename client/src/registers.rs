@@ -23,7 +23,8 @@ impl Client {
         address: u64,
         value: impl Into<Vec<u8>>,
     ) -> PendingResult<TaggedValue> {
-        let (writer, value) = (self.writer(), value.into());
+        let writer = self.writer();
+        let value = value.into();
         self.begin_register(address, RegisterRequest::Write { writer, value })
     }
 

@@ -130,8 +130,8 @@ impl Client {
             return Ok(None);
         }
         let (full, script) = self.describe_fully(whole.newest().id())?;
-        let (mut options, mut description) =
-            (full.options(), self.whole_description(full.description)?);
+        let mut options = full.options();
+        let mut description = self.whole_description(full.description)?;
         // The other job may be forgotten before this one is accepted.
         let stored_round = self.ring()?.sweep_round;
         description.files().iter().try_for_each(|named| self.keep(named))?;
@@ -210,7 +210,8 @@ impl Client {
 
     /// Submits a retry under the UUID `job`.
     pub fn submit_retry(&self, draft: RetryDraft, job: JobId) -> Result<(), ClientError> {
-        let (mut labels, first) = (draft.labels.clone(), draft.first);
+        let mut labels = draft.labels.clone();
+        let first = draft.first;
         self.submit(self.retried(draft, job)?.submission)?;
         self.label(job, &labels);
         let whole = match self.whole(first) {

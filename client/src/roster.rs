@@ -82,7 +82,8 @@ impl Roster {
 impl Client {
     /// Like [`Client::nodes`], with the nodes' profiles.
     pub fn roster(&self) -> Result<Roster, ClientError> {
-        let (reply, mut roster) = (self.ask(&NodeList::default(), &[])?, Roster::default());
+        let reply = self.ask(&NodeList::default(), &[])?;
+        let mut roster = Roster::default();
         Records::of(&reply.records).try_for_each(|it| roster.read(&it?)).map_err(unreadable)?;
         Ok(roster)
     }
@@ -93,7 +94,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`], for example if the node is not a worker.
     pub fn set_drain(&self, worker: NodeId, reason: Option<&str>) -> Result<(), ClientError> {
-        let (entry_uuid, is_drained) = (worker.to_wire(), reason.is_some().into());
+        let entry_uuid = worker.to_wire();
+        let is_drained = reason.is_some().into();
         let drain = NodeDrain { entry_uuid, is_drained, ..NodeDrain::default() };
         self.ask(&drain, &[reason.unwrap_or_default().as_bytes()]).map(drop)
     }

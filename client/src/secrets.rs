@@ -38,7 +38,8 @@ impl Client {
         if used.is_empty() {
             return None;
         }
-        let (all, old) = (self.secret_entries().ok()?, self.whole(job).ok()?);
+        let all = self.secret_entries().ok()?;
+        let old = self.whole(job).ok()?;
         let is_newer = |entry: &SecretEntry| match entry.since_us {
             // Masters before 0.4.0 tell only ages. That of the job was read later, so a doubt gives a note.
             0 => entry.age_us < old.summary().age.0,

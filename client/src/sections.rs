@@ -127,7 +127,8 @@ impl JobSection {
         bytes: &Arc<Vec<u8>>,
         place: Range<usize>,
     ) -> Result<JobSection, ClientError> {
-        let (tasks, bytes) = (Arc::clone(tasks), Arc::clone(bytes));
+        let tasks = Arc::clone(tasks);
+        let bytes = Arc::clone(bytes);
         let section = JobSection { position, tasks, head, bytes, place, numbering: None };
         section.read()?;
         Ok(section)
@@ -244,7 +245,8 @@ impl Sections<'_> {
     }
 
     fn begin_again(&mut self, job: JobId, tasks: Vec<Range<u64>>) {
-        let (numbering, parts) = (self.numbering.take(), std::mem::take(&mut self.parts));
+        let numbering = self.numbering.take();
+        let parts = std::mem::take(&mut self.parts);
         let listed_count = self.listed_count;
         *self = Sections { numbering, parts, listed_count, ..self.client.sections_of(job, tasks) };
     }
@@ -331,7 +333,8 @@ impl Sections<'_> {
                 continue;
             };
             let bytes = begin_segment(self.client, file);
-            let (position, tasks) = (self.listed_count, tasks.into());
+            let position = self.listed_count;
+            let tasks = tasks.into();
             self.listed_count += 1;
             self.fetched.push_back(Fetched { position, file, tasks, bytes });
         }

@@ -53,7 +53,8 @@ impl SegmentMap {
 
     /// Works like [`SegmentMap::read`]. An error leaves the reader unchanged.
     pub(crate) fn read_new(&mut self, client: &Client) -> Result<Vec<SegmentTasks>, ClientError> {
-        let (mut listed, mut at) = (Vec::new(), self.page);
+        let mut listed = Vec::new();
+        let mut at = self.page;
         loop {
             let page = client.segments(self.job, at)?;
             listed.extend(page.items);
@@ -145,7 +146,8 @@ impl<T> Part<T> {
 impl<T> SegmentCache<T> {
     /// Creates an empty cache for a job.
     pub(crate) fn new(job: JobId) -> SegmentCache<T> {
-        let (indexes, coming) = (BTreeMap::new(), BTreeMap::new());
+        let indexes = BTreeMap::new();
+        let coming = BTreeMap::new();
         SegmentCache { job, read: VecDeque::new(), bytes: 0, indexes, coming, ahead: Ahead::FIRST }
     }
 
@@ -231,7 +233,8 @@ impl<T> SegmentCache<T> {
                     let segment = Segment::open(&bytes)?;
                     let sections = segment.sections().iter().filter(|it| it.job == self.job);
                     let sections: Vec<Section<'_>> = sections.copied().collect();
-                    let (tasks, found) = (0..u64::MAX, wanted(&sections));
+                    let tasks = 0..u64::MAX;
+                    let found = wanted(&sections);
                     return Ok(Part { file, tasks, bytes: bytes.len(), found });
                 }
                 Err(ClientError::TooLarge { length, .. }) => {

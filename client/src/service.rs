@@ -286,7 +286,8 @@ impl Service {
                 return;
             }
             while let Some((file, content)) = self.block_files.take() {
-                let (transfer, now) = (self.client.transfer_mut(), self.clock.now());
+                let transfer = self.client.transfer_mut();
+                let now = self.clock.now();
                 transfer.file_read(now, &file, content, &mut self.effects);
             }
             self.settle();
@@ -300,7 +301,9 @@ impl Service {
                     .chain(self.protector.next_deadline())
                     .min(),
             };
-            let (client, effects, clock) = (&mut self.client, &mut self.effects, self.clock);
+            let client = &mut self.client;
+            let effects = &mut self.effects;
+            let clock = self.clock;
             self.network.poll(deadline, &mut |event| {
                 client.handle(clock.now(), &event, effects);
             });
@@ -360,7 +363,8 @@ impl Service {
                 self.begin_get(get, sink);
             }
             Command::Register { address, request, timeout, reply } => {
-                let (transfer, effects) = (self.client.transfer_mut(), &mut self.effects);
+                let transfer = self.client.transfer_mut();
+                let effects = &mut self.effects;
                 match transfer.register(now, address, request, timeout, effects) {
                     Ok(operation) => {
                         self.registers.insert(operation, reply);

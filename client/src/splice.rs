@@ -19,7 +19,8 @@ impl Client {
         if let [only] = files {
             return Ok(*only);
         }
-        let (mut length, mut digests) = (0u64, Vec::new());
+        let mut length = 0u64;
+        let mut digests = Vec::new();
         for (file, _) in files {
             if !length.is_multiple_of(BLOCK_BYTES as u64) {
                 return Err(ClientError::OtherAnswer);
@@ -57,7 +58,8 @@ impl Client {
             return Ok((only.file_id(), length));
         }
         let manifest = Manifest::new(length, digests.to_vec())?;
-        let (file, bytes) = (manifest.file_id(), manifest.encode());
+        let file = manifest.file_id();
+        let bytes = manifest.encode();
         self.begin_put_block(BlockId(file.0), BlockKind::Manifest, &bytes).wait()??;
         Ok((file, length))
     }

@@ -68,7 +68,8 @@ impl Client {
         tasks: Range<u64>,
         cell_tasks: u64,
     ) -> Result<Vec<MapCell>, ClientError> {
-        let (mut all, mut first_task) = (Vec::new(), tasks.start);
+        let mut all = Vec::new();
+        let mut first_task = tasks.start;
         while first_task < tasks.end {
             let cell_count = (tasks.end - first_task).div_ceil(cell_tasks.max(1));
             let query = TaskMapQuery {

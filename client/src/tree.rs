@@ -125,7 +125,8 @@ impl Client {
             let entry = folder.entry(part).ok_or_else(no_entry)?;
             found = match &entry.node {
                 Node::File { file, length } => {
-                    let (length, mode) = (Some(*length), Some(entry.mode));
+                    let length = Some(*length);
+                    let mode = Some(entry.mode);
                     Resolved::File { file: *file, length, mode }
                 }
                 Node::Folder(folder) => Resolved::Folder(folder.clone()),

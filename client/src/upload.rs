@@ -513,7 +513,8 @@ mod tests {
             .find(|count| fit(&with("n", *count), &Options::default(), 0) != Ok(Fit::AllInline));
         let mut last = with("n", count.unwrap() - 1);
         for input in &mut last.inputs {
-            let (tree, length) = (FileId(u128::MAX), limits::FILE_BYTES);
+            let tree = FileId(u128::MAX);
+            let length = limits::FILE_BYTES;
             input.source = InputSource::Tree { tree, length };
         }
         assert!(last.encode().unwrap().len() <= limits::DESCRIPTION_BYTES);

@@ -127,7 +127,8 @@ impl Client {
 
     /// Finds the parts with requests that all releases know. It also says why a job is not listed.
     fn parts_from_list(&self, job: JobId) -> Result<Vec<Part>, ClientError> {
-        let (first, mut retries) = (self.status(JobSelector::Id(job))?, Vec::new());
+        let first = self.status(JobSelector::Id(job))?;
+        let mut retries = Vec::new();
         let is_cut_short = first.state.is_final() && first.done_count < first.task_count;
         let mut before = (is_cut_short || first.failed_count > 0).then_some(LogIndex(0));
         while let Some(index) = before {
@@ -141,7 +142,8 @@ impl Client {
     /// Adds the numbers and outcomes of the tasks to parts, as far as they are not remembered.
     fn join_parts(&self, mut parts: Vec<Part>) -> Result<Lineage, ClientError> {
         let [first, _, ..] = &parts[..] else { return Ok(Lineage::of(parts)) };
-        let (first, task_count) = (first.id(), first.summary.task_count);
+        let task_count = first.summary.task_count;
+        let first = first.id();
         let kept = || self.wholes.lock().unwrap_or_else(PoisonError::into_inner);
         let before = kept().iter().find(|it| it.id() == first).cloned();
         let open_count = parts.iter().filter(|it| it.summary.finished.is_none()).count();
@@ -172,7 +174,8 @@ impl Client {
             Some(before) => before.renewed(parts),
             None => Lineage::of(parts),
         };
-        let (mut kept, mut run_count) = (kept(), 0);
+        let mut kept = kept();
+        let mut run_count = 0;
         kept.retain(|it| {
             run_count += it.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
             it.id() != first && run_count <= KEPT_RUNS

@@ -198,7 +198,8 @@ impl Disk {
             let batch = Batch { id, reset, hard: joined.hard, entries: Vec::new() };
             log.persist(&[batch]).1?;
         }
-        let (hard, entries) = (joined.hard, joined.entries);
+        let hard = joined.hard;
+        let entries = joined.entries;
         let recovered = Recovered { identity, hard, snapshot, entries, damaged };
         Ok((Disk { log, snapshots: SnapshotDisk { snapshots } }, recovered))
     }
@@ -417,7 +418,8 @@ impl SnapshotDisk {
         match job {
             Job::WriteSnapshot { head, state } => {
                 let content = image::encode(&head, &S::encode(&state));
-                let (index, length) = (head.index, content.len() as u64);
+                let index = head.index;
+                let length = content.len() as u64;
                 Some(self.write(&head, &content, Done::SnapshotWritten { index, length }))
             }
             Job::StoreSnapshot { index, term, content } => {

@@ -98,7 +98,8 @@ impl<P: Send + 'static> DiskThread<P> {
     where
         S: StateMachine<Snapshot = P>,
     {
-        let (log, snapshots) = (Queue::new(), Queue::new());
+        let log = Queue::new();
+        let snapshots = Queue::new();
         let Disk { log: log_disk, snapshots: snapshot_disk } = disk;
         let mut started =
             DiskThread { log: log.clone(), snapshots: snapshots.clone(), threads: Vec::new() };

@@ -154,7 +154,8 @@ fn record_at(
 ) -> Option<(Head, &[u8])> {
     let rest = bytes.get(offset..)?;
     let head: Head = bytemuck::try_pod_read_unaligned(rest.get(..HEAD)?).ok()?;
-    let (of, count) = ((head.sequence >> 32) as u32, head.sequence as u32);
+    let of = (head.sequence >> 32) as u32;
+    let count = head.sequence as u32;
     let most = at_least as usize + bytes.len() / HEAD;
     if of != number || count < at_least || count as usize > most || head.zero != 0 {
         return None;
@@ -458,7 +459,8 @@ fn list_log_files(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
 /// Durably creates a zero-filled log file. If the file does not fit on the disk, no space stays
 /// allocated.
 fn make_file(files: &dyn Files, folder: &Path, shape: LogParams, number: u32) -> io::Result<()> {
-    let (free, needed) = (files.free_bytes(folder)?, u64::from(shape.file_bytes) + SPACE_LEFT);
+    let free = files.free_bytes(folder)?;
+    let needed = u64::from(shape.file_bytes) + SPACE_LEFT;
     if free < needed {
         let text = format!("{free} bytes are free, {needed} are needed for a file of the log");
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -502,7 +504,10 @@ fn read_file(
         offset: offset as u64,
         text,
     };
-    let (mut last, mut offset, mut count, mut highest) = (0, 0, 0, 0);
+    let mut last = 0;
+    let mut offset = 0;
+    let mut count = 0;
+    let mut highest = 0;
     while let Some((head, content)) = record_at(shape, number, count, bytes, offset) {
         if head.sequence as u32 != count {
             return Err(damaged(offset, "records before this one are missing".to_owned()));

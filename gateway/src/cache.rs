@@ -27,7 +27,8 @@ impl<T: Clone> Cache<T> {
 
     pub(crate) async fn get(&self, key: String, compute: impl Future<Output = T>) -> T {
         let cell = {
-            let (mut cells, now) = (self.cells(), Instant::now());
+            let mut cells = self.cells();
+            let now = Instant::now();
             let is_full = cells.len() > KEPT;
             cells.retain(|_, cell| match cell.get() {
                 Some((_, until)) => now < *until && !is_full,

@@ -55,7 +55,8 @@ impl Metrics {
         if !is_fresh(&self.survey.borrow())
             && let Ok(turn) = self.surveyor.clone().try_lock_owned()
         {
-            let (cluster, survey) = (cluster.clone(), self.survey.clone());
+            let cluster = cluster.clone();
+            let survey = self.survey.clone();
             let take = move || {
                 survey.send_replace(Some((cluster.metrics().unwrap_or_default(), Instant::now())))
             };
@@ -87,7 +88,8 @@ impl Metrics {
                 requests,
             ),
         ]);
-        let (mut registry, mut encoded) = (Registry::with_prefix("remuda"), String::new());
+        let mut registry = Registry::with_prefix("remuda");
+        let mut encoded = String::new();
         registry.register_collector(Box::new(Scrape(metrics)));
         text::encode(&mut encoded, &registry).map_err(|it| Code::Failed.because(it.to_string()))?;
         Ok(encoded)

@@ -34,7 +34,8 @@ pub(crate) fn router(shared: &Arc<Shared>, url: Option<PublicUrl>) -> Router {
         .route("/openapi.json", get(([(header::CONTENT_TYPE, "application/json")], document)));
     for route in table.into_iter().map(Arc::new) {
         let method = MethodFilter::try_from(route.method.clone()).expect("a usual method");
-        let (shared, path) = (shared.clone(), route.path);
+        let shared = shared.clone();
+        let path = route.path;
         let counted = move |request| async move {
             let response = answer(&shared, &route, request).await.into_response();
             shared.metrics.count(path, response.status().as_u16());

@@ -89,7 +89,8 @@ impl Route {
         let pace = if right == Right::Read { Pace::Cached } else { Pace::Fresh };
         let input: Option<fn() -> Schema> = Some(inline::<I>);
         let (query, body) = if has_body { (None, input) } else { (input, None) };
-        let (output, work) = (Output::json::<O>(), Work::Json(pace, Arc::new(run)));
+        let output = Output::json::<O>();
+        let work = Work::Json(pace, Arc::new(run));
         Route { method, path, summary, right, query, body, output, work }
     }
 
@@ -108,7 +109,8 @@ impl Route {
             let begun = call.parameters().map(|query| work(call, query, request));
             Box::pin(async move { begun?.await })
         };
-        let (query, work) = (Some(inline::<Q> as fn() -> Schema), Work::Stream(Box::new(run)));
+        let query = Some(inline::<Q> as fn() -> Schema);
+        let work = Work::Stream(Box::new(run));
         Route { method, path, summary, right, query, body: None, output, work }
     }
 

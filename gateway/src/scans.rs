@@ -29,8 +29,8 @@ impl Scans {
             .unwrap_or_else(PoisonError::into_inner)
             .get_or_insert(job.id(), Arc::default)
             .clone();
-        let (mut kept, began) =
-            (kept.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = Instant::now();
         let scan = match &mut *kept {
             Some(scan) => scan,
             none => none.insert(job.scan()?),

@@ -71,7 +71,8 @@ impl Secrets {
     }
 
     pub(crate) fn add(&self, secret: &str, grant: Grant, holder: Holder) -> Result<()> {
-        let (mut table, now) = (self.table(), time_of_day().to_std());
+        let mut table = self.table();
+        let now = time_of_day().to_std();
         table.retain(|_, (.., end)| now < *end);
         let same =
             table.iter().filter(|(_, it)| it.1.token.is_some() && it.1.token == holder.token);
@@ -131,8 +132,8 @@ mod tests {
 
     #[test]
     fn one_token_cannot_fill_the_table() {
-        let (secrets, token) =
-            (Secrets::default(), Some((KeyPair::generate().unwrap(), String::new())));
+        let secrets = Secrets::default();
+        let token = Some((KeyPair::generate().unwrap(), String::new()));
         for _ in 0..2 * TOKEN_LIMIT {
             secrets.issue(Grant::Login, Holder { token: token.clone(), may_write: false }).unwrap();
         }

@@ -108,7 +108,8 @@ impl Gateway {
     /// the administrator.
     pub fn listen(config: &Config, cluster: Cluster) -> Result<Gateway, String> {
         let (address, url) = config.check()?;
-        let (settings, is_closed) = (&config.gateway, cluster.client().credentials().is_some());
+        let settings = &config.gateway;
+        let is_closed = cluster.client().credentials().is_some();
         let tls = settings.certificate.as_deref().zip(settings.private_key.as_deref());
         let tls = tls.map(|(chain, key)| tls::acceptor(chain, key)).transpose()?;
         let mut shared = Shared::new(cluster.clone(), Arc::default());
@@ -143,9 +144,10 @@ fn accept(
     url: Option<PublicUrl>,
     stop: &Stop,
 ) -> io::Result<()> {
-    let (shared, free) = (Arc::new(shared), Arc::new(Semaphore::new(CONNECTIONS)));
-    let (router, runtime) =
-        (router(&shared, url), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let shared = Arc::new(shared);
+    let free = Arc::new(Semaphore::new(CONNECTIONS));
+    let router = router(&shared, url);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     listener.set_nonblocking(true)?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
     let accepting = runtime.spawn(async move {

@@ -25,14 +25,16 @@ impl ResolvesServerCert for Current {
 
 pub(crate) fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, String> {
     let current = Arc::new(Current(RwLock::new(load(chain, key)?)));
-    let (chain, key, renewed) = (chain.to_owned(), key.to_owned(), current.clone());
+    let chain = chain.to_owned();
+    let key = key.to_owned();
+    let renewed = current.clone();
     // Comparing the content also notices a replaced link, as certbot and Kubernetes use them.
     std::thread::spawn(move || {
         let mut last_error = None;
         loop {
             std::thread::sleep(CHECK_INTERVAL);
-            let (loaded, mut current) =
-                (load(&chain, &key), renewed.0.write().unwrap_or_else(PoisonError::into_inner));
+            let loaded = load(&chain, &key);
+            let mut current = renewed.0.write().unwrap_or_else(PoisonError::into_inner);
             match &loaded {
                 Ok(new) if new.cert != current.cert => {
                     tracing::info!("the new certificate is in use");

@@ -46,7 +46,8 @@ impl Tokens {
     pub(crate) fn start(cluster: Cluster) -> Tokens {
         let ((sender, list), clients) =
             (watch::channel(List::default()), Arc::new(Mutex::new(LruCache::new(KEPT_CLIENTS))));
-        let (own, kept) = (cluster.clone(), clients.clone());
+        let own = cluster.clone();
+        let kept = clients.clone();
         let (refresher, wishes) = sync_channel(1);
         std::thread::spawn(move || refresh(&own, &sender, &kept, &wishes));
         Tokens { cluster, list, refresher, clients }
@@ -54,7 +55,8 @@ impl Tokens {
 
     /// Finds the holder of a key. An unknown key may be new, so this first waits for a newer list.
     pub(crate) async fn holder(&self, key: KeyPair) -> Result<Option<Holder>> {
-        let (asked, mut list) = (Some(Instant::now()), self.list.clone());
+        let asked = Some(Instant::now());
+        let mut list = self.list.clone();
         if self.known(&key).is_none() {
             // A full channel already holds the wish.
             let _ = self.refresher.try_send(());
@@ -99,7 +101,8 @@ fn refresh(
 ) {
     let mut was_failing = false;
     while !list.is_closed() {
-        let (asked, found) = (Instant::now(), cluster.tokens());
+        let asked = Instant::now();
+        let found = cluster.tokens();
         let is_news = std::mem::replace(&mut was_failing, found.is_err()) != found.is_err();
         match found {
             Ok(tokens) => {

@@ -59,7 +59,9 @@ pub(crate) fn run_on(
     timeout: Duration,
     stop: &Stop,
 ) -> io::Result<Ended> {
-    let (clock, stdout, stderr) = (Clock::start(), input(b"")?, input(b"")?);
+    let clock = Clock::start();
+    let stdout = input(b"")?;
+    let stderr = input(b"")?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     let mut child = command.process_group(0).spawn()?;
     while clock.now().0 < timeout.0 && !stop.is_requested() {

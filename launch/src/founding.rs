@@ -90,7 +90,8 @@ mod tests {
             ("listen = 'tcp://127.0.0.1:7000'", false),
         ] {
             let folder = tempfile::tempdir().unwrap();
-            let (config, data) = (folder.path().join("master.toml"), folder.path().join("data"));
+            let config = folder.path().join("master.toml");
+            let data = folder.path().join("data");
             std::fs::write(&config, format!("[node]\ndata = {data:?}\n{settings}\n")).unwrap();
             found(&config, None).unwrap();
             assert_eq!(data.join(node::keys::NODE_FILE).exists(), is_closed, "{settings}");

@@ -96,7 +96,8 @@ fn serve<C: DeserializeOwned + Serialize>(
         let text = loaded.show().context(|| "show the configuration".into())?;
         return output::print(&text);
     }
-    let (settings, tier) = (&node(&loaded.settings).clone(), flags.tier.role());
+    let settings = &node(&loaded.settings).clone();
+    let tier = flags.tier.role();
     dismissal::refuse_marked(&settings.data, tier)?;
     if flags.install {
         entrance.enter(settings, tier)?;
@@ -177,7 +178,8 @@ fn settings<C: DeserializeOwned>(
         Some(Override { flag: flag.into(), key: key.into(), value: value? })
     };
     let mut overrides: Vec<Override> = given.into_iter().filter_map(set).collect();
-    let (tier, environment) = (flags.tier, node::config::environment());
+    let tier = flags.tier;
+    let environment = node::config::environment();
     for Override { flag, key, .. } in &overrides {
         let table = key.split('.').next().unwrap_or_default();
         if !["node", tier.role().name()].contains(&table) {

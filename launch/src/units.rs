@@ -119,7 +119,8 @@ MemoryDenyWriteExecute=true
 
 /// Returns the unit of a host of `remuda up`, which runs all nodes of a folder with this `PATH`.
 pub(crate) fn of_machine(folder: &Path, path: &str, stop_seconds: u32, is_of_root: bool) -> String {
-    let (folder, target) = (folder.display(), if is_of_root { "multi-user" } else { "default" });
+    let folder = folder.display();
+    let target = if is_of_root { "multi-user" } else { "default" };
     let text = format!(
         "\
 [Unit]

@@ -106,7 +106,8 @@ fn must_found(
     access: &Access,
     stop: &Stop,
 ) -> Result<bool, MasterError> {
-    let (clock, folder) = (Clock::start(), daemon::open_folder(settings, Role::Master)?);
+    let clock = Clock::start();
+    let folder = daemon::open_folder(settings, Role::Master)?;
     let mut others = founders.addresses();
     let mut identity =
         daemon::identity(&folder, Role::Master, founders.masters[position].0.clone());
@@ -124,7 +125,8 @@ fn must_found(
         for (link, address) in (0..).map(Link).zip(others.iter().cloned()) {
             network.perform(NetworkEffect::Open { link, address });
         }
-        let (until, mut clusters) = (clock.now() + ROUND, BTreeMap::new());
+        let until = clock.now() + ROUND;
+        let mut clusters = BTreeMap::new();
         while clock.now() < until {
             network.poll(Some(until), &mut |event| {
                 if let NetworkEvent::Connected { link, cluster, .. } = event {

@@ -72,13 +72,16 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
         snapshot_after_bytes: usize::try_from(master.snapshot_bytes).unwrap_or(usize::MAX),
         ..consensus::Config::default()
     };
-    let (member_random, random) = (daemon::generator()?, daemon::generator()?);
-    let (cluster, now) = (member.cluster, daemon.clock.now());
+    let member_random = daemon::generator()?;
+    let random = daemon::generator()?;
+    let cluster = member.cluster;
+    let now = daemon.clock.now();
     let member = Member::new(behaviour, recovered, Cluster::default(), member_random, now)
         .map_err(MasterError::Start)?;
     let logic = Master::new(setting, cluster, member, random);
     let done = Arc::new(Mutex::new(VecDeque::new()));
-    let (waker, queue) = (daemon.network.waker(), done.clone());
+    let waker = daemon.network.waker();
+    let queue = done.clone();
     let disk = DiskThread::start::<Cluster>(disk, move |finished: Done| {
         queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(finished);
         waker.wake();
@@ -106,7 +109,8 @@ struct Service {
 impl Service {
     fn run(mut self) -> Result<(), MasterError> {
         let mut effects = Vec::new();
-        let (mut status_due, mut published) = (Instant(0), (false, false));
+        let mut status_due = Instant(0);
+        let mut published = (false, false);
         self.logic.set_time_of_day(self.daemon.clock.now(), time_of_day());
         // This sets the access list before the first peer is checked.
         self.logic.handle(self.daemon.clock.now(), Event::Tick, &mut effects);

@@ -217,7 +217,8 @@ pub(crate) fn become_member(
     files: &Arc<dyn Files>,
     limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
-    let (own, mut others) = (fixed_address(settings), daemon::masters(settings)?);
+    let own = fixed_address(settings);
+    let mut others = daemon::masters(settings)?;
     others.retain(|it| own != Some(proto::access::without_key(it)));
     if others.is_empty() {
         let is_starting = matches!(limit, SearchLimit::UntilStopped(_));

@@ -184,7 +184,8 @@ impl Blocks {
         }
         drop(state);
         let chunks = part.start / CHUNK_BYTES..part.end.div_ceil(CHUNK_BYTES);
-        let (start, end) = (chunks.start * CHUNK_BYTES, length.min(chunks.end * CHUNK_BYTES));
+        let start = chunks.start * CHUNK_BYTES;
+        let end = length.min(chunks.end * CHUNK_BYTES);
         let wanted = place.checksums.as_ref()?.get(chunks)?;
         let content = self.read_cached(name, &place, start as u64, end - start)?;
         if *checksums(&content) != *wanted {
@@ -302,7 +303,8 @@ impl Blocks {
 
     fn queue(self: &Arc<Blocks>, names: &[BlockName]) {
         for names in names.chunks(FETCH_BATCH) {
-            let (blocks, queued) = (Arc::clone(self), names.to_vec());
+            let blocks = Arc::clone(self);
+            let queued = names.to_vec();
             if !self.workers.submit(move |begun| blocks.bring(queued, begun)) {
                 tracing::warn!(count = names.len(), "too much is fetched at once: some is refused");
                 names.iter().for_each(|name| self.answer(*name, &Err(Refusal::Unavailable)));
@@ -339,7 +341,8 @@ impl Blocks {
         }
         drop(state);
         for names in lacking.chunks(FETCH_BATCH) {
-            let (blocks, queued) = (Arc::clone(self), names.to_vec());
+            let blocks = Arc::clone(self);
+            let queued = names.to_vec();
             if !self.workers.submit_ahead(move |begun| blocks.bring(queued, begun)) {
                 let mut state = self.state();
                 for name in names {

@@ -116,7 +116,8 @@ impl Cache {
             }
             Err(error) => return Err(failed("lock", &path)(error.into())),
         }
-        let (cache, lock) = (Cache { blocks }, CacheLock(lock));
+        let cache = Cache { blocks };
+        let lock = CacheLock(lock);
         let found = cache.scan().map_err(failed("read the cache folder", &cache.blocks))?;
         Ok((cache, lock, found))
     }

@@ -46,7 +46,8 @@ impl CacheAccess {
             };
             return files.take_while(is_reached).collect();
         }
-        let (mut files, mut open) = (Vec::new(), vec![(tree, number)]);
+        let mut files = Vec::new();
+        let mut open = vec![(tree, number)];
         for _ in 0..ENTRIES {
             let Some((tree, number)) = open.pop().and_then(|it| self.entered(it)) else { break };
             files.extend(file_of(&tree, number));
@@ -91,7 +92,8 @@ impl CacheAccess {
     /// leaves the network to running tasks, and ends when `is_wanted` says so.
     pub fn fetch_large(&self, (file, length): File, bytes: u64, is_wanted: &dyn Fn() -> bool) {
         let Ok(manifest) = self.0.manifest(file, length) else { return };
-        let (blocks, count) = (self.0.blocks(), bytes.div_ceil(BLOCK_BYTES as u64) as usize);
+        let blocks = self.0.blocks();
+        let count = bytes.div_ceil(BLOCK_BYTES as u64) as usize;
         for (block, length) in (0..count).map_while(|index| manifest.block(index)) {
             let name = BlockName::content(block);
             let is_near =

@@ -447,7 +447,8 @@ fn check_length(piece: &Piece, found: usize) -> Result<(), Refusal> {
     if found == piece.length {
         return Ok(());
     }
-    let (block, wanted) = (piece.name.block, piece.length);
+    let block = piece.name.block;
+    let wanted = piece.length;
     tracing::warn!(%block, found, wanted, "a block has another length than is said");
     Err(Refusal::Failed)
 }

@@ -85,7 +85,8 @@ impl Sink for ListPlus {
     const LOOKS_UP: bool = true;
 
     fn add(&mut self, next: u64, name: &[u8], entry: &Entry) -> bool {
-        let (attributes, name) = (&entry.attributes, OsStr::from_bytes(name));
+        let attributes = &entry.attributes;
+        let name = OsStr::from_bytes(name);
         self.0.add(attributes.ino, next, name, &entry.lives, attributes, GENERATION)
     }
 

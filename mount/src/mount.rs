@@ -149,7 +149,8 @@ impl Mount {
     /// # Errors
     /// [`ImagesError`] if this system does not allow it.
     pub fn mount_trees(&mut self) -> Result<(), ImagesError> {
-        let (hidden, folder) = (self.cache.join(IMAGES), self.cache.join(TREES));
+        let hidden = self.cache.join(IMAGES);
+        let folder = self.cache.join(TREES);
         let images = Arc::new(self.start_images(&hidden, &folder, Readers::default())?);
         let (end, ended) = channel();
         let lent = Arc::clone(&images);

@@ -79,7 +79,8 @@ pub(crate) struct Cluster {
 
 impl RemoteStore for Cluster {
     fn blocks(&self, names: &[BlockName], lengths: &Lengths, give: BlockCallback<'_>) {
-        let (mut begun, mut of_results) = (VecDeque::new(), Vec::new());
+        let mut begun = VecDeque::new();
+        let mut of_results = Vec::new();
         let begin = |name: BlockName| {
             self.client.begin_block(name.block, Some(name.kind()), lengths.get(&name).copied())
         };

@@ -17,7 +17,8 @@ pub struct Sharing {
 impl Sharing {
     /// Passes a block of content to `then` on another thread, if the cache has it or is fetching it.
     pub fn share(&self, block: BlockId, then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static) {
-        let (blocks, later) = (Arc::clone(&self.blocks), then.clone());
+        let blocks = Arc::clone(&self.blocks);
+        let later = then.clone();
         if !self.thread.submit(move |_| blocks.share(BlockName::content(block), later)) {
             then(None);
         }

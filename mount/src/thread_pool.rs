@@ -179,7 +179,8 @@ mod tests {
             gate.recv().unwrap();
         }));
         assert_eq!(all_done.recv().unwrap(), 0, "the thread is busy from here on");
-        let (second, third) = (done.clone(), done);
+        let second = done.clone();
+        let third = done;
         for _ in 0..AHEAD {
             let third = third.clone();
             assert!(workers.submit_ahead(move |_| third.send(2).unwrap()));

@@ -179,7 +179,8 @@ impl View {
             return then(Err(Refusal::NameTooLong));
         }
         if let Some((part, number)) = folder.place() {
-            let (view, name) = (Arc::clone(self), name.to_owned());
+            let view = Arc::clone(self);
+            let name = name.to_owned();
             return self.with_tree(requester, part, move |tree| {
                 then(tree.and_then(|tree| view.child(part, &tree, number, &name)));
             });
@@ -262,7 +263,8 @@ impl View {
             EntryKind::Tree { tree, length } => {
                 let source = Source::Stored { tree: *tree, length: Some(*length) };
                 let parent = Inode::of(part, item.parent);
-                let (mode, modified) = (item.mode, item.modified);
+                let mode = item.mode;
+                let modified = item.modified;
                 let part = lock(&self.inodes).enter(PartKey::Inside(inode), || Part {
                     source,
                     parent,
@@ -532,7 +534,8 @@ fn job_part(source: Source) -> Part {
 fn named_part(named: &Named) -> Part {
     let pointer = named.pointer;
     let (source, mode) = if pointer.is_tree {
-        let (tree, length) = (pointer.file, Some(pointer.length));
+        let tree = pointer.file;
+        let length = Some(pointer.length);
         (Source::Stored { tree, length }, FOLDER_MODE)
     } else {
         let tree = Tree::of_file(pointer.file, pointer.length, FILE_MODE);

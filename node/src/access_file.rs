@@ -26,7 +26,8 @@ impl AccessFile {
     /// Reads the copy of a data folder. A missing or damaged file gives an empty list, which admits
     /// nobody until a master answers.
     pub(crate) fn open(folder: &Path) -> (AccessFile, AccessList) {
-        let (path, mut list) = (folder.join("access"), AccessList::default());
+        let path = folder.join("access");
+        let mut list = AccessList::default();
         if let Ok(bytes) = std::fs::read(&path) {
             let checked = bytes
                 .split_last_chunk::<4>()
@@ -47,7 +48,8 @@ impl AccessFile {
         if list.index() > self.stored {
             let (mut bytes, _) = list.changes_for(Role::Master, LogIndex(0));
             bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-            let (path, index) = (self.path.clone(), list.index());
+            let path = self.path.clone();
+            let index = list.index();
             let write = move || files::replace(&RealFiles, &path, &bytes).ok().map(|()| index);
             self.writer = std::thread::Builder::new().name("access".into()).spawn(write).ok();
         }

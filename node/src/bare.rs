@@ -32,7 +32,8 @@ pub fn round_trips(
     peer_count: usize,
 ) -> zmq::Result<Vec<Duration>> {
     let near = zmq::Context::new();
-    let (mut dispatchers, mut echoes) = (Vec::new(), Vec::new());
+    let mut dispatchers = Vec::new();
+    let mut echoes = Vec::new();
     for peer in 0..peer_count {
         // An abstract name leaves no file behind.
         let address = format!("ipc://@remuda-bench-{}-{peer}", std::process::id());
@@ -43,7 +44,8 @@ pub fn round_trips(
         dealer.connect(&address)?;
         dispatchers.push(dealer);
     }
-    let (request, mut reply) = (vec![7; bytes], zmq::Message::new());
+    let request = vec![7; bytes];
+    let mut reply = zmq::Message::new();
     let mut times = Vec::with_capacity(count);
     for round in 0..WARM_UP + count {
         let begin = clock.now();

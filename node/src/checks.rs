@@ -148,15 +148,18 @@ impl Checks {
         let addresses = String::from_utf8_lossy(addresses);
         let addresses = addresses.split(',').filter(|it| !it.is_empty()).take(ADDRESSES);
         let addresses: Vec<String> = addresses.map(str::to_owned).collect();
-        let (folder, of_tier) = (self.folder.clone(), self.of_tier.clone());
-        let (input, length) = (asked.input_uuid.into(), asked.input_length);
+        let folder = self.folder.clone();
+        let of_tier = self.of_tier.clone();
+        let input = asked.input_uuid.into();
+        let length = asked.input_length;
         let report = Arc::new(OnceLock::new());
         let done = report.clone();
         std::thread::Builder::new().name("check".into()).spawn(move || {
             let mut findings = vec![kernel(), disk(&folder)];
             findings.extend(reach(&addresses));
             findings.extend(of_tier.iter().flat_map(|checks| checks(input, length)));
-            let (version, machine) = (env!("CARGO_PKG_VERSION").into(), crate::machine::id(""));
+            let version = env!("CARGO_PKG_VERSION").into();
+            let machine = crate::machine::id("");
             let report = Report { version, machine: machine.to_string(), findings };
             done.get_or_init(|| toml::to_string(&report).unwrap_or_else(|error| error.to_string()));
         })?;
@@ -179,7 +182,8 @@ pub fn kernel() -> Finding {
 /// Writes and syncs a file in `folder`, and checks the file system's kind and free space.
 #[must_use]
 pub fn disk(folder: &Path) -> Finding {
-    let (clock, shown) = (Clock::start(), folder.display());
+    let clock = Clock::start();
+    let shown = folder.display();
     let path = folder.join(format!(".remuda-check-{}", std::process::id()));
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(&[1; 4096])?;

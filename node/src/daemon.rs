@@ -141,7 +141,8 @@ impl Daemon {
         folder: DataFolder,
         stop: &Stop,
     ) -> Result<Daemon, DaemonError> {
-        let (clock, exposure) = (Clock::start(), settings.exposure());
+        let clock = Clock::start();
+        let exposure = settings.exposure();
         let identity = identity(&folder, tier, settings.reachable.clone().unwrap_or_default());
         let publications = Publications::new(folder.node(), tier, folder.incarnation());
         let credentials = credentials(settings)?;

@@ -54,8 +54,10 @@ pub fn utc(time: std::time::SystemTime) -> String {
 #[must_use]
 pub fn span(duration: Duration) -> String {
     let seconds = duration.as_micros() / 1_000_000;
-    let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
-    let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
+    let rest = seconds % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{rest}s"),
         (0, 0, _) => format!("{minutes}m {rest}s"),

@@ -573,7 +573,8 @@ impl Network {
         }
         let has_key = self.credentials.is_some();
         for (link, open) in &mut self.links {
-            let (context, address) = (&self.contexts[open.context], without_key(&open.address));
+            let context = &self.contexts[open.context];
+            let address = without_key(&open.address);
             let target = open.target.as_deref().unwrap_or(address);
             let handshake = open.socket.handshake(|| Probe::start(context, target, has_key));
             if let Some((code, text)) = handshake.and_then(|it| it.refusal(has_key)) {
@@ -701,7 +702,8 @@ impl Network {
     fn read_bound(&mut self, deliver: &mut dyn FnMut(NetworkEvent<'_>)) {
         let Some(bound) = &self.bound else { return };
         let Incoming { id, frame } = &mut self.incoming;
-        let (mut frames, mut bytes) = (0, 0);
+        let mut frames = 0;
+        let mut bytes = 0;
         while frames < READ_FRAMES && bytes < READ_BYTES && !self.backlog.is_full() {
             if bound.socket.get().recv(id, zmq::DONTWAIT).is_err() {
                 return;
@@ -729,7 +731,8 @@ impl Network {
 
     fn read_link(&mut self, link: Link, deliver: &mut dyn FnMut(NetworkEvent<'_>)) {
         let Some(OpenSocket { socket, generation, .. }) = self.links.get(&link) else { return };
-        let (socket, frame) = (socket.get(), &mut self.incoming.frame);
+        let socket = socket.get();
+        let frame = &mut self.incoming.frame;
         let source = Source::Link(link, *generation);
         let mut budget = READ_BYTES;
         for _ in 0..READ_FRAMES {

@@ -151,7 +151,8 @@ fn is_name(tokens: &[Token], name: &[u8]) -> bool {
         characters.extend(chunk.valid().chars().map(Some));
         characters.extend(chunk.invalid().iter().map(|_| None));
     }
-    let (mut token, mut character) = (0, 0);
+    let mut token = 0;
+    let mut character = 0;
     // The backtracking point of the last `*`: the token after it, and the character at which it
     // currently ends.
     let mut retry = None;

@@ -75,7 +75,8 @@ where
     move |text| match text.parse() {
         Ok(number) if range.contains(&number) => Ok(number),
         _ => {
-            let (first, last) = (range.start(), range.end());
+            let first = range.start();
+            let last = range.end();
             let note = if note.is_empty() { String::new() } else { format!(" ({note})") };
             Err(format!("expected a whole number from {first} to {last}{note}"))
         }
@@ -114,7 +115,9 @@ fn any_bytes(text: &str) -> Option<u64> {
 
 /// Parses a duration that may be 0, in microseconds.
 fn any_micros(text: &str) -> Option<u64> {
-    let (mut rest, mut longer, mut micros) = (text.trim(), u64::MAX, 0u64);
+    let mut rest = text.trim();
+    let mut longer = u64::MAX;
+    let mut micros = 0u64;
     loop {
         let (number, tail) = rest.split_at(rest.find(|it: char| it.is_ascii_alphabetic())?);
         let length = tail.find(|it: char| !it.is_ascii_alphabetic()).unwrap_or(tail.len());

@@ -269,7 +269,8 @@ pub const VIEWED: &[u8] = &[
 
 /// The senders of each message number.
 static SENDERS: [Senders; 256] = {
-    let (mut table, mut at) = ([(0, None); 256], 0);
+    let mut table = [(0, None); 256];
+    let mut at = 0;
     while at < MESSAGES.len() {
         table[MESSAGES[at].message_type as usize] = senders(MESSAGES[at].from);
         at += 1;
@@ -321,7 +322,8 @@ mod tests {
         let address = with_key(&with_key("tcp://a:1", PublicKey([1; 32])), key);
         assert_eq!(address, format!("tcp://a:1#{}", "a7".repeat(32)));
         assert_eq!((without_key(&address), key_of(&address)), ("tcp://a:1", Some(key)));
-        let (short, signed) = (&address[..address.len() - 1], address.replace("a7", "+7"));
+        let short = &address[..address.len() - 1];
+        let signed = address.replace("a7", "+7");
         for plain in ["tcp://a:1", "ipc:///a#b", short, &signed] {
             assert_eq!((without_key(plain), key_of(plain)), (plain, None));
         }

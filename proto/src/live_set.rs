@@ -79,7 +79,8 @@ impl<'a> LiveSetPage<'a> {
     pub fn read(bytes: &'a [u8]) -> Option<LiveSetPage<'a>> {
         let (words, []) = bytes.as_chunks::<8>() else { return None };
         let [magic, first, last, prefixes @ ..] = words else { return None };
-        let (first, last) = (u64::from_le_bytes(*first), u64::from_le_bytes(*last));
+        let first = u64::from_le_bytes(*first);
+        let last = u64::from_le_bytes(*last);
         let is_page = *magic == MAGIC && first <= last && prefixes.is_sorted_by_key(|it| key(*it));
         is_page.then_some(LiveSetPage { first, last, prefixes })
     }
@@ -118,8 +119,10 @@ mod tests {
         let pages: Vec<Vec<u8>> = (1..=count).filter_map(|it| writer.add(it * 3)).collect();
         assert_eq!(pages.len(), 1);
         assert_eq!(pages[0].len(), HEAD_BYTES + PAGE_PREFIXES * 8);
-        let (last, first) = (writer.finish(), &pages[0]);
-        let (first, last) = (LiveSetPage::read(first).unwrap(), LiveSetPage::read(&last).unwrap());
+        let last = writer.finish();
+        let first = &pages[0];
+        let first = LiveSetPage::read(first).unwrap();
+        let last = LiveSetPage::read(&last).unwrap();
         assert_eq!((first.first(), last.last()), (0, u64::MAX));
         assert_eq!(first.last() + 1, last.first());
         for prefix in [3, 6, count * 3] {

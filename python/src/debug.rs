@@ -16,7 +16,8 @@ pub(crate) fn call(job: &Job, task: u64, is_trusted: bool) -> Result<DebuggedCal
             job.debug_lines()?(task)
         )));
     };
-    let (client, retry) = (job.client(), description.retry.as_ref());
+    let client = job.client();
+    let retry = description.retry.as_ref();
     let TaskIndex(index) = retry.and_then(|it| it.origin(position)).unwrap_or(position);
     let version = client::checkpoint_version(&description, &options, &script)?.to_wire();
     let checkpoints = client.checkpoints(part, index..index + 1)?;

@@ -6,7 +6,8 @@ use remuda::{Detail, Error, ErrorKind, FrontEnd, NoteKind, Notes};
 
 pub(crate) fn exception(py: Python<'_>, error: impl Into<Error>) -> PyErr {
     let error = error.into().spelled(FrontEnd::Python);
-    let (text, is_invalid) = (error.to_string(), error.kind() == ErrorKind::Invalid);
+    let text = error.to_string();
+    let is_invalid = error.kind() == ErrorKind::Invalid;
     let kind = match error.detail() {
         Some(Detail::System(number)) => {
             let text = if is_invalid { text } else { format!("cannot {text}") };

@@ -207,7 +207,8 @@ impl Files {
 
     fn names(&self, py: Python<'_>) -> PyResult<Vec<(String, PointerTuple)>> {
         self.0.run(py, |client| {
-            let (mut all, mut after) = (Vec::new(), Some(String::new()));
+            let mut all = Vec::new();
+            let mut after = Some(String::new());
             while let Some(last) = after {
                 let page = client.names("", &last, 1_000)?;
                 all.extend(page.items.into_iter().map(|it| (it.name, plain(it.pointer))));
@@ -231,7 +232,8 @@ impl Files {
         self.0.run(py, move |client| {
             let key = name::key(&name)?;
             let compare = version.map(|it| Compare { key: key.clone(), version: LogIndex(it) });
-            let (compares, writes) = (compare.into_iter().collect(), vec![Write { key, value }]);
+            let compares = compare.into_iter().collect();
+            let writes = vec![Write { key, value }];
             match client
                 .begin(Request::Transaction { compares, writes, stored_round: round })
                 .wait()??

@@ -128,7 +128,8 @@ impl Jobs {
         }
         let valid = description.validate().and_then(|()| options.validate(&description));
         valid.map_err(|error| PyValueError::new_err(FrontEnd::Python.spell(&error.to_string())))?;
-        let (job_id, continued) = (id(&job.id)?, job.continues.as_deref().map(id).transpose()?);
+        let job_id = id(&job.id)?;
+        let continued = job.continues.as_deref().map(id).transpose()?;
         self.0.run(py, move |client| {
             if let Some(retry) = &description.retry
                 && (options.checkpoint.is_some() || client.has_checkpoints(retry.job)?)
@@ -161,8 +162,8 @@ impl Jobs {
 
     /// A map that resumes says by itself that its function has changed.
     fn notices(&self, py: Python<'_>, job: &str, has_calls: bool) -> PyResult<Vec<String>> {
-        let (job, notices) =
-            (id(job)?, if has_calls { Client::notices_of_workers } else { Client::notices });
+        let job = id(job)?;
+        let notices = if has_calls { Client::notices_of_workers } else { Client::notices };
         let notices = self.0.run(py, move |client| notices(client, &client.whole(job)?))?;
         Ok(notices.iter().map(|it| remuda::FrontEnd::Python.spell(it)).collect())
     }
@@ -189,7 +190,8 @@ impl Jobs {
         job: &str,
         used: Vec<String>,
     ) -> PyResult<Option<String>> {
-        let (job, used) = (id(job)?, used.into_iter().collect());
+        let job = id(job)?;
+        let used = used.into_iter().collect();
         self.0.run(py, move |client| Ok(client.note_of_newer_secrets(&used, job)))
     }
 
@@ -206,7 +208,8 @@ impl Jobs {
 
     fn newest(&self, py: Python<'_>, limit: usize) -> PyResult<Vec<Summary>> {
         self.0.run(py, move |client| {
-            let (mut all, mut before) = (Vec::new(), Some(LogIndex(0)));
+            let mut all = Vec::new();
+            let mut before = Some(LogIndex(0));
             while let Some(index) = before.filter(|_| all.len() < limit) {
                 let page = client.jobs(index, (limit - all.len()).min(1_000) as u32)?;
                 all.extend(page.items.into_iter().map(summary));
@@ -272,8 +275,8 @@ impl Jobs {
 
     /// Returns false if the masters are too old to cancel single tasks.
     fn cancel_tasks(&self, py: Python<'_>, job: &str, runs: Runs) -> PyResult<bool> {
-        let (job, tasks) =
-            (id(job)?, Vec::from_iter(runs.into_iter().map(|(start, end)| start..end)));
+        let job = id(job)?;
+        let tasks = Vec::from_iter(runs.into_iter().map(|(start, end)| start..end));
         self.0.run(py, move |client| match client.cancel_tasks(&client.whole(job)?, &tasks) {
             Err(error) if error.code() == Some(ErrorCode::UnknownType) => Ok(false),
             cancelled => cancelled.map(|()| true),

@@ -161,7 +161,8 @@ impl Library {
 
     /// Returns the JSON and the text. It waits `seconds` for a master.
     fn explain(&self, py: Python<'_>, job: &str, seconds: u64) -> PyResult<(String, String)> {
-        let (job, timeout) = (id(job)?, Duration::from_secs(seconds));
+        let job = id(job)?;
+        let timeout = Duration::from_secs(seconds);
         let found =
             self.0.call(py, move |it| it.with_timeout(timeout).job_with_id(job).explain(None))?;
         Ok((json(&found)?, found.to_string()))

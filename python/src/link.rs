@@ -121,7 +121,8 @@ impl Link {
         work: impl FnOnce(&Cluster, &mut dyn Watcher) -> T + Send + 'static,
     ) -> PyResult<T> {
         let (cluster, (sender, receiver)) = (self.cluster()?.clone(), mpsc::channel());
-        let (has_left, receiver) = (Arc::new(AtomicBool::new(false)), Mutex::new(receiver));
+        let has_left = Arc::new(AtomicBool::new(false));
+        let receiver = Mutex::new(receiver);
         let mut listener = Listener { sender, has_left: has_left.clone() };
         std::thread::Builder::new().name("remuda call".into()).spawn(move || {
             let result = work(&cluster, &mut listener);

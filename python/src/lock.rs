@@ -45,8 +45,8 @@ impl Drop for Claim {
 impl Claim {
     #[new]
     fn new(py: Python<'_>, connection: &Connection, name: &str, shared: bool) -> PyResult<Claim> {
-        let (link, mode) =
-            (connection.link.clone(), if shared { LockMode::Shared } else { LockMode::Exclusive });
+        let link = connection.link.clone();
+        let mode = if shared { LockMode::Shared } else { LockMode::Exclusive };
         let lock = link.client()?.begin_lock(name, mode).map_err(|error| exception(py, error))?;
         Ok(Claim { link, lock: Mutex::new(Some(Arc::new(lock))) })
     }

@@ -39,7 +39,8 @@ impl Results {
     /// Returns the job, the first task and one entry per task. If some jobs cannot be read, returns
     /// the list of those jobs and the exception instead.
     fn next<'py>(&self, py: Python<'py>, longest: f64) -> PyResult<Bound<'py, PyAny>> {
-        let (results, longest) = (self.results.clone(), seconds(longest));
+        let results = self.results.clone();
+        let longest = seconds(longest);
         match self.link.run(py, move |client| Ok(results.next(client, longest)))? {
             Ok(None) => Ok(py.None().into_bound(py)),
             Ok(Some(arrival)) => {

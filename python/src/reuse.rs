@@ -43,7 +43,8 @@ impl Reuse {
         source: Earlier,
         takes_all: bool,
     ) -> PyResult<Vec<u8>> {
-        let (mut prints, source) = (prints.to_vec(), earlier(&{ source })?);
+        let mut prints = prints.to_vec();
+        let source = earlier(&{ source })?;
         self.0.run(py, move |client| {
             client.add_to_prints(&mut prints, source, takes_all).map(|()| prints)
         })
@@ -57,7 +58,8 @@ impl Reuse {
         by: &str,
         old: Vec<Earlier>,
     ) -> PyResult<Reused> {
-        let (job, prints) = (id(job)?, prints.to_vec());
+        let job = id(job)?;
+        let prints = prints.to_vec();
         let old = old.into_iter().map(|it| earlier(&it)).collect::<PyResult<Vec<_>>>()?;
         let by = if by == "rows" { ReuseBy::Rows } else { ReuseBy::Tasks };
         Ok(Reused(self.0.run(py, move |client| client.reuse_calls(job, &prints, by, &old))?.into()))

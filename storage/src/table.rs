@@ -96,7 +96,9 @@ pub(crate) fn encode_table(volume: u32, volume_bytes: u64, records: &[Record]) -
 /// length.
 pub(crate) fn decode_table(bytes: &[u8], volume: u32, volume_bytes: u64) -> Option<Table> {
     let head: TableHead = bytemuck::pod_read_unaligned(bytes.get(..size_of::<TableHead>())?);
-    let (own_volume, own_bytes, checksum) = (head.volume, head.volume_bytes, head.checksum);
+    let own_volume = head.volume;
+    let own_bytes = head.volume_bytes;
+    let checksum = head.checksum;
     let is_right = own_volume == volume
         && own_bytes == volume_bytes
         && checksum == crc32c::crc32c(bytes.get(UNCHECKED..)?);

@@ -225,7 +225,9 @@ fn head_at(bytes: &[u8], volume: u32, offset: u64) -> Option<ParsedRecord> {
     if magic != MAGIC || checksum != checksum_of(&head) {
         return None;
     }
-    let (own_volume, own_offset, write_offset) = (head.volume, head.offset, head.write_offset);
+    let own_volume = head.volume;
+    let own_offset = head.offset;
+    let write_offset = head.write_offset;
     if own_volume != volume || own_offset != offset || write_offset > offset {
         return None;
     }

@@ -24,7 +24,8 @@ pub fn print(diagnosis: &Diagnosis, is_json: bool) -> Result<(), Failure> {
 fn text(findings: &[Finding]) -> String {
     let mut checks: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
     findings.iter().for_each(|it| checks.entry(&it.check).or_default().push(it));
-    let (mut table, mut details) = (Table::new(&["check", "state", "finding"]), String::new());
+    let mut table = Table::new(&["check", "state", "finding"]);
+    let mut details = String::new();
     for (check, all) in checks {
         let mut bad: Vec<_> = all.iter().filter(|it| it.state != Grade::Ok).collect();
         bad.sort_by_key(|it| std::cmp::Reverse(it.state));

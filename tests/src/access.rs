@@ -36,7 +36,8 @@ pub(crate) fn key_of(node: NodeId) -> PublicKey {
 /// Returns the first state of a closed cluster, with a key for every process. The client `p1` is
 /// an admin. Every other client but `k1` is an ordinary person of its own.
 pub(crate) fn founded() -> Cluster {
-    let (mut cluster, mut request) = (Cluster::founded(), RequestId(0));
+    let mut cluster = Cluster::founded();
+    let mut request = RequestId(0);
     let mut apply = |key: Option<PublicKey>, record: Vec<u8>| {
         request = request.next();
         let requester = RequestKey { client: NodeId(1), request, session_index: LogIndex(0) };
@@ -56,8 +57,8 @@ pub(crate) fn founded() -> Cluster {
         });
         apply(None, encode(&ClusterSecure::default(), &[bytes_of(&permits)]));
         for kind in *b"cklp" {
-            let (key, name) =
-                (key_of(node_id(kind, place, 0)), format!("{}{}", kind as char, place + 1));
+            let key = key_of(node_id(kind, place, 0));
+            let name = format!("{}{}", kind as char, place + 1);
             let role =
                 if ["k1", "p1"].contains(&&*name) { KeyRole::Admin } else { KeyRole::Person };
             let invitation = PublicKey(key.0.map(|byte| !byte));

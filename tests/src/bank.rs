@@ -148,7 +148,8 @@ impl Bank {
             return (*answer, Effect::Before);
         }
         let newest = answers.keys().next_back().copied().unwrap_or(0);
-        let (from, to) = (transfer.from % ACCOUNTS, transfer.to % ACCOUNTS);
+        let from = transfer.from % ACCOUNTS;
+        let to = transfer.to % ACCOUNTS;
         let mut verdict = Verdict::Moved;
         if transfer.number + WINDOW <= newest {
             verdict = Verdict::TooOld;

@@ -439,7 +439,8 @@ fn killed_together(
     processes: &[ProcessId],
     least: Duration,
 ) -> Vec<(Duration, Fault)> {
-    let (low, high) = (Duration::from_millis(20), Duration::from_secs(2));
+    let low = Duration::from_millis(20);
+    let high = Duration::from_secs(2);
     let mut crash = |&process| {
         let down = least + span(rng, low, high);
         (Duration::ZERO, Fault::Crash { process, death: Death::Killed, down })
@@ -482,12 +483,14 @@ fn late_dispatches(
     balancers: &[ProcessId],
     workers: &[ProcessId],
 ) -> Vec<(Duration, Fault)> {
-    let (by, lasts) = (Duration::from_millis(2_500), Duration::from_millis(320));
+    let by = Duration::from_millis(2_500);
+    let lasts = Duration::from_millis(320);
     let ways = balancers.iter().flat_map(|&from| workers.iter().map(move |&to| (from, to)));
     let mut faults: Vec<(Duration, Fault)> =
         ways.map(|way| (Duration::ZERO, Fault::SlowLink { way, by, lasts })).collect();
     for (processes, after) in [(balancers, 300), (masters, 700)] {
-        let (death, down) = (Death::Killed, Duration::from_millis(20));
+        let death = Death::Killed;
+        let down = Duration::from_millis(20);
         let crash = |&process| Fault::Crash { process, death, down };
         let after = Duration::from_millis(after);
         faults.extend(processes.iter().map(|process| (after, crash(process))));

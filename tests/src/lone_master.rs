@@ -41,8 +41,8 @@ pub(crate) struct LoneMaster {
 impl LoneMaster {
     /// Returns a disk with a new cluster that has the keys of [`access::founded`].
     pub(crate) fn found(shape: LogParams) -> FakeDisk {
-        let (files, identity) =
-            (FakeDisk::default(), Identity { cluster: CLUSTER, member: MemberId(1), shape });
+        let files = FakeDisk::default();
+        let identity = Identity { cluster: CLUSTER, member: MemberId(1), shape };
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         Disk::bootstrap(&shared, Path::new(FOLDER), &identity, "sim://m1", &access::founded())
             .expect("an empty disk has room");
@@ -54,7 +54,8 @@ impl LoneMaster {
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let (disk, recovered) =
             Disk::open(&shared, Path::new(FOLDER)).map_err(|it| it.to_string())?;
-        let (now, mut rng) = (Instant(0), Rng::with_seed(1));
+        let now = Instant(0);
+        let mut rng = Rng::with_seed(1);
         let params = MasterParams {
             fewer_replicas_after: None,
             introduction: Default::default(),
@@ -98,7 +99,8 @@ impl LoneMaster {
 
     /// Handles an event and all disk work that follows from it.
     fn handle(&mut self, event: Event<'_>) -> Vec<Vec<u8>> {
-        let (mut effects, mut sent) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut sent = Vec::new();
         self.logic.handle(self.now, event, &mut effects);
         while !effects.is_empty() {
             let mut jobs = Vec::new();

@@ -633,7 +633,8 @@ mod tests {
             };
             let mut network = Network::new(Rng::with_seed(seed), weather);
             network.listen(B, "sim://b");
-            let (agenda, report) = (EventQueue::new(), Report::default());
+            let agenda = EventQueue::new();
+            let report = Report::default();
             let mut pair = Pair { network, agenda, report, refused: Vec::new() };
             pair.open(1);
             pair

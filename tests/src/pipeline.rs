@@ -30,7 +30,8 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
         let jobs = ordered([0, 1].map(|number| plan(rng, place, number, storage_count > 0)));
         specs.push(ProcessSpec::JobClient { place, jobs, sends_extra_requests: false });
     }
-    let (after, pause) = (Duration::from_secs(1), Duration::from_millis(150));
+    let after = Duration::from_secs(1);
+    let pause = Duration::from_millis(150);
     let merge_at = if storage_count > 0 { [0, 4, 8, 16][rng.usize(0..4)] } else { 0 };
     specs.push(ProcessSpec::KeyClient { place: 0, after, pause, count: 400, merge_at });
     if storage_count > 0 {
@@ -63,7 +64,8 @@ fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<ProcessSpec> {
     // Neither of only two nodes leaves, because blocks would have a single replica for a while.
     if storage_count > 2 && chance(rng, 600) {
         let place = Some(rng.usize(0..storage_count));
-        let (after, back) = (at(rng), at(rng));
+        let after = at(rng);
+        let back = at(rng);
         let leave = if chance(rng, 700) { RingAction::Drain } else { RingAction::Remove };
         let leave = PlannedRingChange { is_forced: true, ..order(after, leave, place) };
         orders.extend([leave, order(after.max(back), RingAction::Add, place)]);
@@ -126,7 +128,8 @@ fn wishes(rng: &mut Rng) -> Vec<FileSpec> {
     if chance(rng, 250) {
         lengths.push(BLOCK_BYTES + rng.usize(1..200_000));
     }
-    let (low, high) = (Duration::from_secs(1), Duration::from_secs(55));
+    let low = Duration::from_secs(1);
+    let high = Duration::from_secs(55);
     let wish = |length| FileSpec { after: span(rng, low, high), seed: rng.u64(..), length };
     lengths.into_iter().map(wish).collect()
 }
@@ -154,7 +157,8 @@ pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<ProcessSpec> {
     // These tasks are so short that several queue in a worker. The job runs alone, so near its end
     // another worker is idle and some tasks are taken back.
     let short = Noop { shortest: Duration(100), longest: Duration::from_millis(4), ..noop };
-    let (id, after) = (JobId(7 << 64 | 2), Duration::from_secs(40));
+    let id = JobId(7 << 64 | 2);
+    let after = Duration::from_secs(40);
     let short = JobPlan { retries: 1, ..JobPlan::new(id, after, short, 4 * task_count) };
     for (place, jobs) in [vec![job(0)], vec![job(1), short]].into_iter().enumerate() {
         specs.push(ProcessSpec::JobClient { place, jobs, sends_extra_requests: place == 0 });

@@ -213,7 +213,9 @@ impl World {
     fn settle(&mut self, client: usize) {
         while let Some(ask) = self.clients[client].next_ask(self.now, self.mistake) {
             let life = self.clients[client].life;
-            let (to, key, record) = (ask.to, ask.key, ask.record);
+            let to = ask.to;
+            let key = ask.key;
+            let record = ask.record;
             self.send((client, to), ScheduledEvent::Request { client, life, to, key, record });
         }
         if let Some((wish, ended)) = self.clients[client].take_ended() {
@@ -231,7 +233,8 @@ impl World {
     }
 
     fn note(&mut self, client: usize, wish: PendingOperation, ended: Outcome) {
-        let (register, begin) = (wish.register, wish.begin.0);
+        let register = wish.register;
+        let begin = wish.begin.0;
         let (action, end) = match (wish.action, ended) {
             (Action::Write(value), Outcome::Done(_)) => (Action::Write(value), Some(self.now.0)),
             (Action::Write(value), Outcome::Unknown) => (Action::Write(value), None),

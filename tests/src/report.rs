@@ -272,7 +272,8 @@ impl fmt::Display for Summary {
         writeln!(f, "{:>24} {:>9} {:>9} {:>9}", "in each run", "median", "most", "total")?;
         for &happening in Counter::ALL {
             let most = self.reports.iter().map(|report| report.count(happening)).max();
-            let (median, total) = (self.median(happening), self.total(happening));
+            let median = self.median(happening);
+            let total = self.total(happening);
             let most = most.unwrap_or(0);
             writeln!(f, "{:>24} {median:>9} {most:>9} {total:>9}", happening.name())?;
         }

@@ -117,7 +117,8 @@ pub fn run_while(
     });
     let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
     results.sort_unstable_by_key(|(seed, _)| *seed);
-    let (mut summary, mut failures) = (Summary::default(), Vec::new());
+    let mut summary = Summary::default();
+    let mut failures = Vec::new();
     for (_, result) in results {
         match result {
             Ok(report) => summary.add(report),

@@ -52,7 +52,8 @@ pub fn one_record_is_lost(seed: u64, message_type: u8, nth: u64) -> Outcome {
     let crashes = [("w1", 9, 1), ("b1", 12, 1), ("w2", 14, 6)];
     for (name, at, down) in crashes {
         let process = world.named(name).expect("the small cluster has it");
-        let (death, down) = (Death::Killed, Duration::from_secs(down));
+        let death = Death::Killed;
+        let down = Duration::from_secs(down);
         world.enter(second(at), Fault::Crash { process, death, down });
     }
     world.run()
@@ -83,7 +84,8 @@ pub fn all_disks_are_full(seed: u64) -> Outcome {
 #[must_use]
 pub fn a_storage_disk_is_lost(seed: u64) -> Outcome {
     // The seed decides which node may lose its disk. The others ignore the fault.
-    let (death, down) = (Death::DiskLoss, Duration::from_secs(2));
+    let death = Death::DiskLoss;
+    let down = Duration::from_secs(2);
     let lost = |&process: &ProcessId| (10, Fault::Crash { process, death, down });
     stored(seed, 2, |nodes| nodes.iter().map(lost).collect())
 }
@@ -91,7 +93,8 @@ pub fn a_storage_disk_is_lost(seed: u64) -> Outcome {
 /// Removes a storage node permanently between two uploads.
 #[must_use]
 pub fn a_storage_node_is_gone(seed: u64) -> Outcome {
-    let (death, down) = (Death::Gone, Duration::ZERO);
+    let death = Death::Gone;
+    let down = Duration::ZERO;
     let gone = |&process: &ProcessId| (10, Fault::Crash { process, death, down });
     stored(seed, 3, |nodes| nodes.iter().map(gone).collect())
 }
@@ -101,8 +104,10 @@ pub fn a_storage_node_is_gone(seed: u64) -> Outcome {
 #[must_use]
 pub fn a_storage_disk_rots(seed: u64) -> Outcome {
     stored(seed, 2, |nodes| {
-        let (process, folder) = (nodes[0], "/data/storage");
-        let (death, down) = (Death::Killed, Duration::from_secs(1));
+        let process = nodes[0];
+        let folder = "/data/storage";
+        let death = Death::Killed;
+        let down = Duration::from_secs(1);
         let flips = [20, 40].into_iter().flat_map(|at| std::iter::repeat_n(at, 60));
         let mut faults: Vec<_> = flips.map(|at| (at, Fault::Rot { process, folder })).collect();
         faults.push((30, Fault::Crash { process, death, down }));
@@ -129,7 +134,8 @@ pub fn each_member_dies_in_turn(seed: u64) -> Outcome {
 #[must_use]
 pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
     reported(seed, |members| {
-        let (death, down) = (Death::DiskLoss, Duration::from_secs(2));
+        let death = Death::DiskLoss;
+        let down = Duration::from_secs(2);
         vec![(second(20), Fault::Crash { process: members[0], death, down })]
     })
 }
@@ -138,7 +144,8 @@ pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
 #[must_use]
 pub fn a_bit_of_the_log_flips(seed: u64) -> Outcome {
     reported(seed, |members| {
-        let (process, down) = (members[1], Duration::from_secs(2));
+        let process = members[1];
+        let down = Duration::from_secs(2);
         vec![
             (second(20), Fault::Crash { process, death: Death::Killed, down }),
             (second(21), Fault::BitRot { process, file: "/log-", offset: 100 }),

@@ -97,7 +97,8 @@ impl Reaction {
 
     /// Kills a process and restarts it after `down`.
     pub(crate) fn kill(&mut self, scene: &Scene<'_>, name: &str, down: Duration) {
-        let (process, death) = (scene.named(name), Death::Killed);
+        let process = scene.named(name);
+        let death = Death::Killed;
         self.begin(Fault::Crash { process, death, down });
     }
 
@@ -111,7 +112,8 @@ impl Reaction {
     ) {
         let pairs = these.iter().flat_map(|a| those.iter().map(move |b| (a, b)));
         let ways = pairs.filter(|(a, b)| a != b).flat_map(|(a, b)| {
-            let (a, b) = (scene.named(a), scene.named(b));
+            let a = scene.named(a);
+            let b = scene.named(b);
             [(a, b), (b, a)]
         });
         self.begin(Fault::Block { ways: ways.collect(), lasts });

@@ -49,7 +49,8 @@ impl Trace {
         }
         if self.print == Print::Lines {
             // A reader that closes the pipe early (`| head`) must not fail the run.
-            let (now, text) = (now.to_string(), text());
+            let now = now.to_string();
+            let text = text();
             let line = writeln!(std::io::stdout(), "{now:>11} {who:<4} {what:<9} {text}");
             drop(line);
         }

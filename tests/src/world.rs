@@ -405,7 +405,8 @@ impl World {
                 process.report(&mut self.report);
             }
         }
-        let (trace, events) = (self.trace.hash(), self.trace.events());
+        let trace = self.trace.hash();
+        let events = self.trace.events();
         Outcome { trace, events, report: self.report, failure }
     }
 
@@ -529,7 +530,8 @@ impl World {
     /// Checks that every queue of a process is within its bound (invariant 9).
     fn check_queues(&mut self, process: ProcessId) -> Result<(), Violation> {
         let Some(running) = &self.machines[process.0].process else { return Ok(()) };
-        let (mut worst, report) = (None, &mut self.report);
+        let mut worst = None;
+        let report = &mut self.report;
         running.queues(&mut |queue: Queue| {
             if queue.length > 0 {
                 report.fill(queue.name, queue.length, queue.bound);
@@ -582,7 +584,9 @@ impl World {
     /// Moves a process's outgoing frames into its sockets until they are full.
     fn send_frames(&mut self, process: ProcessId) {
         let Some(running) = &mut self.machines[process.0].process else { return };
-        let (network, agenda, report) = (&mut self.network, &mut self.agenda, &mut self.report);
+        let network = &mut self.network;
+        let agenda = &mut self.agenda;
+        let report = &mut self.report;
         running.with_edges(|edge| {
             while let Some((route, frame)) = edge.take_frame() {
                 let sent = match &route {

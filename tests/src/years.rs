@@ -131,7 +131,9 @@ impl Life {
     pub(crate) fn begin(plan: Plan, person_count: usize) -> Life {
         let files = LoneMaster::found(LogParams { seed: 1, file_bytes: plan.log_file_bytes });
         let master = LoneMaster::start(&files, config(plan, 1)).expect("a new disk opens");
-        let (people, workers, figures) = (Vec::new(), VecDeque::new(), Period::default());
+        let people = Vec::new();
+        let workers = VecDeque::new();
+        let figures = Period::default();
         let mut life =
             Life { files, master, plan, rng: Rng::with_seed(1), people, workers, figures };
         life.register(node_id(b'b', 0, 0), Role::Balancer);
@@ -195,9 +197,10 @@ impl Life {
 
     /// Adds a worker. The oldest worker leaves in order, vanishes, or is retired by an admin.
     fn replace_worker(&mut self) {
-        let (node, number) = (NodeId(self.rng.u128(..)), self.figures.workers);
+        let node = NodeId(self.rng.u128(..));
+        let number = self.figures.workers;
         self.figures.workers += 1;
-        let is_temporary = u8::from(number % 3 != 0);
+        let is_temporary = u8::from(!number.is_multiple_of(3));
         let join = AccessJoin {
             public_key: key_of(node).0,
             entry_uuid: node.to_wire(),
@@ -235,7 +238,8 @@ impl Life {
     }
 
     fn run_job(&mut self) {
-        let (job, task_count) = (JobId(self.rng.u128(..)), self.rng.u64(1..=16));
+        let job = JobId(self.rng.u128(..));
+        let task_count = self.rng.u64(1..=16);
         let description = JobDescription::new(Runtime::Noop(Noop::default()))
             .encode()
             .expect("a short description");
@@ -303,7 +307,8 @@ impl Life {
 /// Names the figure that grows. Memory and time are only reported, because they depend on the
 /// machine. The disk bounds the work of a restart.
 pub fn run(plan: Plan, mut each: impl FnMut(&Period)) -> Result<(), String> {
-    let (mut life, mut periods) = (Life::begin(plan, PEOPLE), Vec::new());
+    let mut life = Life::begin(plan, PEOPLE);
+    let mut periods = Vec::new();
     for number in 1..=PERIODS {
         while life.figures.day < plan.days * number / PERIODS {
             (0..ROUNDS_PER_DAY).for_each(|_| life.round());

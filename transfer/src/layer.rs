@@ -47,8 +47,11 @@ pub(crate) fn unpack(
         Hashing::new(Rationed(BufReader::with_capacity(BUFFER_BYTES, content), &allowance));
     // Some tools leave out the padding of the last file, and the end of the archive.
     let mut archive = tar::Archive::new((&mut content).chain(&[0; 1_024][..]));
-    let (mut members, mut buffer) = (Vec::new(), vec![0; BUFFER_BYTES]);
-    let (mut bytes, mut paths_bytes, mut end) = (0u64, 0, 0);
+    let mut members = Vec::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut bytes = 0u64;
+    let mut paths_bytes = 0;
+    let mut end = 0;
     for entry in archive.entries()? {
         let mut entry = entry?;
         let Some(member) = member_of(&entry)? else { continue };
@@ -79,7 +82,8 @@ pub(crate) fn unpack(
 }
 
 fn member_of(entry: &tar::Entry<'_, impl Read>) -> Result<Option<Member>> {
-    let (header, path) = (entry.header(), entry.path_bytes().into_owned());
+    let header = entry.header();
+    let path = entry.path_bytes().into_owned();
     let target = || entry.link_name_bytes().unwrap_or_default().into_owned();
     let kind = match header.entry_type() {
         EntryType::XGlobalHeader => return Ok(None),
@@ -92,6 +96,7 @@ fn member_of(entry: &tar::Entry<'_, impl Read>) -> Result<Option<Member>> {
         other => fail!("a layer has an entry of the unknown type {other:?}"),
     };
     parts(&path)?;
-    let (mode, modified_s) = ((header.mode()? & 0o777) as u16, header.mtime()?.cast_signed());
+    let mode = (header.mode()? & 0o777) as u16;
+    let modified_s = header.mtime()?.cast_signed();
     Ok(Some(Member { path, mode, modified_s, kind }))
 }

@@ -20,7 +20,8 @@ impl Meter {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         // Each write costs more than a small object, so at least a mebibyte lies between two.
         let step = (self.total_bytes / 100).max(1 << 20);
-        let (total, now) = (self.total_bytes, self.total_bytes.min(before + bytes));
+        let total = self.total_bytes;
+        let now = self.total_bytes.min(before + bytes);
         if now / step > before / step
             && let Some(path) = std::env::var_os("REMUDA_PROGRESS")
         {

@@ -79,8 +79,11 @@ pub(crate) fn persist_with<T>(
     progress: impl Fn() -> u64,
     mut attempt: impl FnMut() -> Result<T, Setback>,
 ) -> Result<T> {
-    let (clock, outage) = (Clock::start(), Duration(TIMEOUT.0 * OUTAGE));
-    let (mut best, mut failures, mut since) = (0, 0, None);
+    let clock = Clock::start();
+    let outage = Duration(TIMEOUT.0 * OUTAGE);
+    let mut best = 0;
+    let mut failures = 0;
+    let mut since = None;
     loop {
         let began = clock.now();
         let passing = match attempt() {

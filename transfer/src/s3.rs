@@ -98,10 +98,8 @@ impl Bucket {
         mut request: impl AsyncFnMut(&AmazonS3, &Path) -> object_store::Result<T>,
     ) -> Result<T> {
         check_key(key)?;
-        let (path, region) = (
-            Path::parse(key).map_err(|it| Error::Invalid(it.to_string()))?,
-            &self.connector.0.region,
-        );
+        let path = Path::parse(key).map_err(|it| Error::Invalid(it.to_string()))?;
+        let region = &self.connector.0.region;
         persist_with(progress, || {
             loop {
                 let before = region.get();
@@ -162,8 +160,9 @@ impl Bucket {
     }
 
     fn list_below(&self, prefix: &str, most: usize) -> Result<Vec<Object>> {
-        let (mut objects, mut options, is_truncated) =
-            (Vec::new(), PaginatedListOptions::default(), IsTruncated::default());
+        let mut objects = Vec::new();
+        let mut options = PaginatedListOptions::default();
+        let is_truncated = IsTruncated::default();
         options.extensions.insert(is_truncated.clone());
         loop {
             let page = self.ask(prefix, async |store, _| {

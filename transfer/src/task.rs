@@ -209,7 +209,8 @@ impl Task {
     }
 
     fn send(&self, to: &S3Location, parts: &[Part]) -> Result<Vec<String>> {
-        let (bucket, input) = (self.bucket(to)?, |at: usize| self.inputs.join(at.to_string()));
+        let bucket = self.bucket(to)?;
+        let input = |at: usize| self.inputs.join(at.to_string());
         let length = |at| input(at).metadata().map_or(0, |it| it.len());
         let meter = Meter::new((0..parts.len()).map(length).sum());
         in_parallel(parts, |at, part| {

@@ -33,7 +33,8 @@ pub(crate) fn follow(
     login: &Login,
     headers: Headers<'_>,
 ) -> Result<Response, Setback> {
-    let (mut url, mut cookies) = (url.clone(), Vec::<(Origin, String)>::new());
+    let mut url = url.clone();
+    let mut cookies = Vec::<(Origin, String)>::new();
     for _ in 0..=REDIRECTS {
         let is_own = |it: &&(Origin, String)| it.0 == url.origin();
         let cookie =
@@ -183,7 +184,8 @@ impl Version {
 
 impl Download<'_> {
     pub(crate) fn into_file(self, to: &Path) -> Result<()> {
-        let (file, mut begun) = (File::create(to)?, None);
+        let file = File::create(to)?;
+        let mut begun = None;
         let is_pinned = self.piece.object.tag.is_some() || self.sha256.is_some();
         let position = || (&file).stream_position().unwrap_or(0);
         persist_with(position, || {
@@ -201,7 +203,8 @@ impl Download<'_> {
         let Download { get, piece: piece @ Piece { object, range }, .. } = self;
         let start = range.as_ref().map_or(0, |it| it.start) + file.stream_position()?;
         let last = range.as_ref().map(|it| (it.end - 1).to_string()).unwrap_or_default();
-        let (wanted, tag) = (format!("bytes={start}-{last}"), object.tag.as_deref());
+        let wanted = format!("bytes={start}-{last}");
+        let tag = object.tag.as_deref();
         let mut headers = Vec::from_iter(tag.map(|it| ("if-match", it)));
         if range.is_some() || start > 0 {
             headers.extend(

@@ -37,7 +37,8 @@ impl Allocation {
     ) -> Allocation {
         let number = |name: &str| variable(name)?.trim().parse::<u64>().ok().filter(|it| *it > 0);
         let seconds = |count: u64| Duration(count.saturating_mul(1_000_000));
-        let (slurm, pbs) = (variable("SLURM_JOB_ID"), variable("PBS_JOBID"));
+        let slurm = variable("SLURM_JOB_ID");
+        let pbs = variable("PBS_JOBID");
         // `srun -n` starts several workers on one node, which share what the step has there.
         let node = variable("SLURM_NODEID").and_then(|it| it.parse().ok()).unwrap_or(0);
         let peers = variable("SLURM_STEP_TASKS_PER_NODE").and_then(|it| tasks_on(&it, node));

@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn the_task_that_filled_the_disk_is_found() {
         let place = tempfile::tempdir().unwrap();
-        let (few, much) = (place.path().join("few"), place.path().join("much"));
+        let few = place.path().join("few");
+        let much = place.path().join("much");
         fs::create_dir_all(much.join("a/b")).unwrap();
         fs::create_dir(&few).unwrap();
         fs::write(few.join("file"), vec![1; 10_000]).unwrap();

@@ -219,7 +219,8 @@ impl Inputs {
                 .ok(),
             InputsWay::Auto | InputsWay::Mount => Some(mount()?),
         };
-        let (state, changed) = (Mutex::default(), Condvar::new());
+        let state = Mutex::default();
+        let changed = Condvar::new();
         let shared = Shared {
             clock,
             client,
@@ -411,7 +412,9 @@ impl Shared {
                         continue;
                     }
                     job.user_count += 1;
-                    let (shared, job, number) = (self.clone(), spec.job, job.number);
+                    let shared = self.clone();
+                    let number = job.number;
+                    let job = spec.job;
                     // Dropping the previous guard, if any, locks the state.
                     drop(state);
                     used = Some(Use { shared, job, number });
@@ -419,7 +422,8 @@ impl Shared {
                     continue;
                 }
                 Some(Job { phase: Phase::Here(view), number, .. }) => {
-                    let (view, number) = (view.clone(), *number);
+                    let view = view.clone();
+                    let number = *number;
                     drop(state);
                     let is_shown = |mounted: &Mounted| mounted.is_shown(spec.job, number);
                     if self.mounted.as_ref().is_none_or(is_shown) {
@@ -457,7 +461,8 @@ impl Shared {
         state.last_number += 1;
         let number = state.last_number;
         state.fetch_count += 1;
-        let (idle_since, phase) = (self.clock.now(), Phase::Fetching);
+        let idle_since = self.clock.now();
+        let phase = Phase::Fetching;
         state.jobs.insert(job, Job { number, bytes: 0, user_count: 1, idle_since, phase });
         let trouble = "this machine gave no thread to fetch the inputs, or the thread died";
         let result = Err(InputError::Trouble(trouble.to_owned()));
@@ -598,7 +603,9 @@ impl FetchGuard {
     }
 
     fn fetch(mut self, spec: &JobSpec) {
-        let (shared, job, number) = (&*self.shared, self.job, self.number);
+        let shared = &*self.shared;
+        let job = self.job;
+        let number = self.number;
         let folder = shared.folder_of(job, number);
         tracing::debug!(%job, "the job's inputs are being fetched");
         let reserve = |bytes| shared.reserve(job, number, bytes);

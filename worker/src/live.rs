@@ -50,7 +50,8 @@ fn envelope(record: &Record<'_>) -> Envelope {
 
 fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
     let query = record.read::<ActivityQuery>().map_err(malformed(record))?;
-    let (mut activities, mut texts) = (Vec::new(), String::new());
+    let mut activities = Vec::new();
+    let mut texts = String::new();
     for task in running.list() {
         let is_wanted = query.job_uuid.value() == 0 || query.job_uuid == task.job.to_wire();
         if !is_wanted {
@@ -92,7 +93,8 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
             return Err(refused(ErrorCode::Invalid, text));
         }
     };
-    let (job, task) = (pull.job_uuid.into(), proto::ids::TaskIndex(pull.task_index));
+    let job = pull.job_uuid.into();
+    let task = proto::ids::TaskIndex(pull.task_index);
     let Some(found) = running.find(job, task) else {
         let text = format!("this worker does not execute task {task} of job {job}");
         return Err(refused(ErrorCode::NotFound, text));
@@ -304,7 +306,8 @@ mod tests {
     fn a_secret_stays_hidden_wherever_a_write_or_a_read_ends() {
         let mut fixture = Fixture::new();
         fixture.begin(JOB, 3, 1);
-        let (printed, masked) = (b"a #secret #sec.", b"a ******* #sec.");
+        let printed = b"a #secret #sec.";
+        let masked = b"a ******* #sec.";
         for length in 0..=printed.len() {
             fixture.write("stdout-3", &printed[..length]);
             for offset in 0..=length {

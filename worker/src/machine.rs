@@ -38,14 +38,15 @@ impl Ticks {
         // The fields after the eighth repeat the time of guests.
         let fields = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
         let fields: Vec<u64> = fields.map(|it| it.parse().ok()).collect::<Option<_>>()?;
-        let (all, idle) = (fields.iter().sum(), fields.get(3..5)?.iter().sum::<u64>());
+        let all = fields.iter().sum();
+        let idle = fields.get(3..5)?.iter().sum::<u64>();
         let cpu_count = stat.lines().skip(1).take_while(|it| it.starts_with("cpu")).count() as u64;
         Some(Ticks { cpu_count, busy: all - idle, all })
     }
 
     fn busy_milli_since(self, before: Ticks) -> u64 {
-        let (busy, all) =
-            (self.busy.saturating_sub(before.busy), self.all.saturating_sub(before.all));
+        let busy = self.busy.saturating_sub(before.busy);
+        let all = self.all.saturating_sub(before.all);
         1_000 * self.cpu_count * busy.min(all) / all.max(1)
     }
 }
@@ -78,8 +79,8 @@ mod tests {
     fn idle_time_and_waits_for_disks_are_not_busy() {
         let ticks =
             |line: &str| Ticks::of(&format!("cpu  {line}\ncpu0 1\ncpu1 1\nintr 5\n")).unwrap();
-        let (before, after) =
-            (ticks("10 0 10 100 0 0 0 0 0 0"), ticks("110 0 60 130 20 0 0 0 70 0"));
+        let before = ticks("10 0 10 100 0 0 0 0 0 0");
+        let after = ticks("110 0 60 130 20 0 0 0 70 0");
         assert_eq!(after.busy_milli_since(before), 1_500);
     }
 }

@@ -81,7 +81,8 @@ impl FromStr for Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (percent, tenth) = (self.thousandths / 10, self.thousandths % 10);
+        let percent = self.thousandths / 10;
+        let tenth = self.thousandths % 10;
         match tenth {
             0 => write!(f, "{percent}%")?,
             _ => write!(f, "{percent}.{tenth}%")?,

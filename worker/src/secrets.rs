@@ -78,9 +78,12 @@ impl Secrets {
     /// Hides the values in a stream that has ended. Returns true if there were any.
     pub(crate) fn mask_file(&self, file: &File, length: u64) -> io::Result<bool> {
         // `before` has the end of the previous piece as it was without masks.
-        let (margin, mut before, mut has_values) = (self.margin(), Vec::new(), false);
+        let margin = self.margin();
+        let mut before = Vec::new();
+        let mut has_values = false;
         for offset in (0..length).step_by(PIECE_BYTES) {
-            let (mut bytes, left) = (before, (length - offset) as usize);
+            let mut bytes = before;
+            let left = (length - offset) as usize;
             let piece = bytes.len()..bytes.len() + left.min(PIECE_BYTES);
             bytes.resize(piece.start + left.min(PIECE_BYTES + margin), 0);
             file.read_exact_at(&mut bytes[piece.start..], offset)?;
@@ -118,7 +121,8 @@ mod tests {
     fn values_across_two_pieces_of_a_file_are_hidden() {
         let secrets = Secrets::new(["abcde", "defg"].map(|it| ("A".into(), it.into())).into());
         for length in PIECE_BYTES - 8..=PIECE_BYTES {
-            let (file, start) = (tempfile::NamedTempFile::new().unwrap(), ".".repeat(length));
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let start = ".".repeat(length);
             std::fs::write(&file, format!("{start}abcdefg.")).unwrap();
             assert!(secrets.mask_file(file.as_file(), length as u64 + 8).unwrap());
             let kept = std::fs::read_to_string(&file).unwrap();

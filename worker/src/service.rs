@@ -145,7 +145,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         true => Cgroups::default(),
         false => Cgroups::open(owner).with_process_limit(owner, limit),
     };
-    let (spawner, memory_limits) = (spawner.with_cgroups(cgroups.clone()), cgroups.way());
+    let spawner = spawner.with_cgroups(cgroups.clone());
+    let memory_limits = cgroups.way();
     let waker = daemon.network.waker();
     let client = Client::connect_as(masters.clone(), daemon.credentials.clone(), setting.machine);
     let client = Arc::new(client.map_err(WorkerError::Client)?);
@@ -178,7 +179,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         context.inherited =
             std::env::vars_os().filter(|(name, _)| !is_own(name.as_encoded_bytes())).collect();
     }
-    let (running, inputs) = (context.running.clone(), context.inputs.clone());
+    let running = context.running.clone();
+    let inputs = context.inputs.clone();
     let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;
     let checked = context.clone();
@@ -327,7 +329,8 @@ impl Service {
     /// Runs the loop until the worker has stopped. Returns true if it stopped by itself.
     fn run(mut self, stop: &Stop) -> Result<bool, WorkerError> {
         let mut effects = Vec::new();
-        let (mut is_stopping, mut is_due) = (false, false);
+        let mut is_stopping = false;
+        let mut is_due = false;
         if let Some(at) = self.leaves_at {
             self.logic.handle(self.daemon.clock.now(), Event::Leaves { at }, &mut effects);
         }
@@ -382,7 +385,9 @@ impl Service {
             let own = self.logic.next_deadline(now);
             let deadline = [own, self.slots.next_deadline(), Some(self.status_due)];
             let deadline = deadline.into_iter().flatten().min();
-            let (logic, running, locator) = (&mut self.logic, &self.running, &self.locator);
+            let logic = &mut self.logic;
+            let running = &self.running;
+            let locator = &self.locator;
             self.daemon.poll(deadline, &mut |now, event| {
                 if matches!(&event, NetworkEvent::Record { record, .. } if is_notice(record)) {
                     logic.handle(now, Event::Reminded, &mut effects);
@@ -433,7 +438,8 @@ impl Service {
 
     /// Returns true if the worker's time is up or its idle timeout has expired.
     fn is_due_to_leave(&mut self) -> bool {
-        let (now, ended_count) = (self.daemon.clock.now(), self.logic.ended_count());
+        let now = self.daemon.clock.now();
+        let ended_count = self.logic.ended_count();
         if self.logic.is_busy()
             || self.logic.storage_trouble().is_some()
             || ended_count != self.last_busy.1

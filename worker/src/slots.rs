@@ -100,7 +100,8 @@ impl Slots {
         context: &RuntimeContext,
         wake: impl Fn() + Clone + Send + 'static,
     ) -> io::Result<Slots> {
-        let (clock, context) = (context.clock, context.clone());
+        let clock = context.clock;
+        let context = context.clone();
         let loans =
             Arc::new(Loans { left: AtomicU32::new(loan_limit(count)), limit: loan_limit(count) });
         (0..count).for_each(|_| context.interpreters.add_slot());
@@ -187,7 +188,8 @@ impl Slots {
     /// # Panics
     /// Propagates the panic of a slot's thread, whose task would otherwise never end.
     pub fn take(&mut self) -> Option<Event<'static>> {
-        let (mut ends, mut given_up) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut given_up = Vec::new();
         let now = self.clock.now();
         let mut is_long_piece_out = false;
         for (slot, number) in self.slots.iter_mut().zip(0..) {
@@ -345,7 +347,8 @@ impl<W: Fn()> Executor<W> {
             let epoch = time_of_day() - Duration(self.clock.now().0);
             let mut next = self.next_task(&piece, None);
             while let Some(index) = next {
-                let (spec, attempt) = (piece.spec.as_ref(), piece.attempt);
+                let spec = piece.spec.as_ref();
+                let attempt = piece.attempt;
                 let task = Task {
                     spec,
                     index: TaskIndex(index),
@@ -443,7 +446,8 @@ mod tests {
             let client = Arc::new(client::Client::connect(Vec::new()).unwrap());
             let clock = Clock::start();
             let settings = WorkerConfig { inputs: InputsWay::Materialise, ..Default::default() };
-            let (incarnation, reader) = (Incarnation(1), client.clone());
+            let incarnation = Incarnation(1);
+            let reader = client.clone();
             let inputs = Inputs::open(data.path(), incarnation, &settings, clock, reader);
             let context = RuntimeContext::new(clock, spawner, client, inputs.unwrap(), &[]);
             let slots = Slots::start(count, &context, wake).unwrap();
@@ -452,7 +456,8 @@ mod tests {
 
         /// Waits until `end_count` tasks have ended and `given_up_count` slots have given up.
         fn wait(&mut self, end_count: usize, given_up_count: usize) -> (Vec<TaskEnd>, Vec<u32>) {
-            let (mut ends, mut given_up) = (Vec::new(), Vec::new());
+            let mut ends = Vec::new();
+            let mut given_up = Vec::new();
             while ends.len() < end_count || given_up.len() < given_up_count {
                 self.woken.recv().unwrap();
                 if let Some(Event::Ended { ends: more, given_up: slots }) = self.slots.take() {

@@ -114,7 +114,8 @@ impl HelperProgram {
 /// Removes the tasks' folders without killing the processes that they name, if the data folder is not
 /// the copy that made them. Those processes have ended in a reboot, or belong to the original.
 pub(crate) fn disown_tasks_of_other_copy(data: &Path, copy: u128) -> io::Result<()> {
-    let (path, own) = (data.join(COPY), format!("{copy:032x}\n"));
+    let path = data.join(COPY);
+    let own = format!("{copy:032x}\n");
     let found = fs::read_to_string(&path).ok();
     if found.as_ref().is_some_and(|found| *found != own) && data.join(TASKS).exists() {
         crate::runtime::remove_folder(&data.join(TASKS))?;
@@ -202,11 +203,13 @@ impl Spawner {
         }
         // Unmount overlays first, so that nothing is removed through them.
         mount::clean_overlays(&folder);
-        let (mut killed, mut tasks) = (0, Vec::new());
+        let mut killed = 0;
+        let mut tasks = Vec::new();
         // Kill the helpers first, because they could start more processes.
         for entry in fs::read_dir(&folder)? {
             let entry = entry?;
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             if path.is_dir() {
                 tasks.push(path);
             } else if name.as_bytes().starts_with(PID_FILE.as_bytes()) {
@@ -351,14 +354,18 @@ impl Spawner {
         report_start: ReportStart,
     ) -> io::Result<Running> {
         let (id, mut idle) = self.shared.take(self.person.as_ref(), self.root.as_ref());
-        let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
+        let has_cgroup = entrance.is_some();
+        let has_stdin = stdin.is_some();
         let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
         let report_start = report_start == ReportStart::Yes;
         let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, report_start });
         let ask = |(number, helper): (u64, Arc<Helper>)| {
             // If the write fails, dropping `running` stops the helper.
-            let (shared, incoming) = (self.shared.clone(), Incoming::default());
-            let (has_started, is_good, stops) = (false, false, 0);
+            let shared = self.shared.clone();
+            let incoming = Incoming::default();
+            let has_started = false;
+            let is_good = false;
+            let stops = 0;
             let running =
                 Running { id, number, helper, incoming, has_started, is_good, stops, shared };
             let bytes = bytes
@@ -715,8 +722,12 @@ mod tests {
         let state = Mutex::new(State { helpers, ..State::default() });
         let temporary = TemporaryFolders::open(tempfile::tempdir().unwrap().path()).unwrap();
         let shared = Arc::new(Shared { program, folder, temporary, state });
-        let (incoming, has_started, is_good, stops) = (Incoming::default(), false, false, 0);
-        let (id, number) = (7, 1);
+        let incoming = Incoming::default();
+        let has_started = false;
+        let is_good = false;
+        let stops = 0;
+        let id = 7;
+        let number = 1;
         let of = shared.clone();
         let running =
             Running { id, number, helper, incoming, has_started, is_good, stops, shared: of };
@@ -731,7 +742,9 @@ mod tests {
     #[test]
     fn a_helper_is_reused_only_if_its_process_left_nothing_running() {
         let ended = |left_no_processes| {
-            let (exit_code, cpu_us, peak_memory_bytes) = (0, 1, 1);
+            let exit_code = 0;
+            let cpu_us = 1;
+            let peak_memory_bytes = 1;
             Answer::Ended {
                 id: 7,
                 exit_code,

@@ -93,7 +93,9 @@ impl StandIns {
         credentials: Option<Credentials>,
         slot_count: u32,
     ) -> io::Result<()> {
-        let (cluster, role, incarnation) = (ClusterId(0), Role::Worker, INCARNATION);
+        let cluster = ClusterId(0);
+        let role = Role::Worker;
+        let incarnation = INCARNATION;
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let identity =
             Identity { node, role, cluster, incarnation, version, address: String::new() };
@@ -122,7 +124,8 @@ impl StandIns {
             json!({ "slots": slot_count, "free_slots": slot_count, "filler": " ".repeat(350) })
                 .to_string();
         publisher.status(status.as_bytes());
-        let (logic, due) = (Worker::new(setting, node::random::generator()?), self.clock.now());
+        let logic = Worker::new(setting, node::random::generator()?);
+        let due = self.clock.now();
         self.due.insert((due, self.all.len()));
         self.all.push(StandIn { node, logic, network, publisher, timers: Timers::default(), due });
         self.serve(self.all.len() - 1, Some(Event::Published(status)));
@@ -155,7 +158,8 @@ impl StandIns {
     /// Does one turn of a worker's event loop, without waiting.
     fn serve(&mut self, at: usize, event: Option<Event<'_>>) {
         let StandIn { logic, network, publisher, timers, due, .. } = &mut self.all[at];
-        let (now, mut effects) = (self.clock.now(), Vec::new());
+        let now = self.clock.now();
+        let mut effects = Vec::new();
         self.lag = self.lag.max(now.since(*due));
         self.due.remove(&(*due, at));
         network.poll(Some(now), &mut |event| match publisher.answer(&event) {
@@ -212,10 +216,13 @@ impl StandIns {
         tasks: std::ops::Range<u64>,
         attempt: u64,
     ) {
-        let (node, credentials) = (self.all[at].node, self.all[at].network.credentials().cloned());
-        let (masters, folder, finished) =
-            (self.masters.clone(), self.folder.clone(), self.finish.clone());
-        let (clock, epoch) = (self.clock, self.epoch);
+        let node = self.all[at].node;
+        let credentials = self.all[at].network.credentials().cloned();
+        let masters = self.masters.clone();
+        let folder = self.folder.clone();
+        let finished = self.finish.clone();
+        let clock = self.clock;
+        let epoch = self.epoch;
         std::thread::spawn(move || {
             let client =
                 Client::connect_as(masters, credentials, MachineId(node.0)).ok().map(Arc::new);

@@ -25,7 +25,8 @@ pub fn fetch_state(client: &Client) -> Result<(BackupPiece, Vec<u8>)> {
 }
 
 fn fetch_once(client: &Client) -> Result<(BackupPiece, Vec<u8>), ClientError> {
-    let (mut query, mut state) = (BackupQuery::default(), Vec::new());
+    let mut query = BackupQuery::default();
+    let mut state = Vec::new();
     loop {
         let reply = client.ask(&query, &[])?;
         let (piece, [content]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;

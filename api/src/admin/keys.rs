@@ -40,7 +40,8 @@ pub fn invite(
 
 /// Connects with the key of an invitation or of a node.
 pub fn connect_as(credentials: &Credentials) -> Result<Client> {
-    let (masters, own) = (credentials.masters.clone(), Some(credentials.clone()));
+    let masters = credentials.masters.clone();
+    let own = Some(credentials.clone());
     let mut client = Client::connect_as(masters, own, MachineId(0))?;
     client.set_timeout(TIMEOUT);
     Ok(client)

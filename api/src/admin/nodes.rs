@@ -13,7 +13,9 @@ use crate::view::{Health, Tier};
 
 /// Describes a node for use in a message.
 pub fn described(roster: &Roster, node: &NodeSummary) -> String {
-    let (role, id, address) = (node.role, node.node, node.plain_address());
+    let role = node.role;
+    let id = node.node;
+    let address = node.plain_address();
     match &*roster.profile(id).name {
         "" => format!("{role} {id} at {address}"),
         name => format!("{role} {name} ({id}) at {address}"),
@@ -111,7 +113,8 @@ fn only<'a>(roster: &Roster, text: &str, found: &[&'a NodeSummary]) -> Result<&'
     match found {
         [node] => Ok(node),
         [one, other, ..] => {
-            let (one, other) = (described(roster, one), described(roster, other));
+            let one = described(roster, one);
+            let other = described(roster, other);
             Err(Error::invalid(format!("{text:?} is ambiguous: {one} or {other}"))
                 .with_hint("give its UUID; `remuda nodes` shows which of them answers"))
         }
@@ -153,7 +156,8 @@ mod tests {
     fn a_node_is_selected_by_name_uuid_prefix_or_address() {
         let node =
             |number, role, address: &str| NodeSummary::new(NodeId(number), role, address.into());
-        let (one, other) = (0x12ab << 112, 0x12cd << 112);
+        let one = 0x12ab << 112;
+        let other = 0x12cd << 112;
         let roster = roster_of([
             (node(one, Role::Storage, "tcp://a:1"), "head"),
             (node(other, Role::Storage, "tcp://a:2"), ""),

@@ -30,7 +30,8 @@ pub struct RingChange {
 impl RingChange {
     /// Requests an operation.
     pub fn request(client: &Client, order: RingOrder) -> Result<RingChange> {
-        let (before, action) = (client.ring_status()?, order.action);
+        let before = client.ring_status()?;
+        let action = order.action;
         Ok(RingChange { action, before, version: client.change_ring(order)? })
     }
 

@@ -57,7 +57,8 @@ impl Cluster {
         // The home of a task is its working folder, whose files may be outputs.
         let is_task = std::env::var_os("REMUDA_TASK").is_some();
         client.remember_files(crate::home::cache_folder("files").filter(|_| !is_task));
-        let (client, endings) = (SlowDrop::new(client), Endings::default());
+        let client = SlowDrop::new(client);
+        let endings = Endings::default();
         Cluster(Arc::new(Connection { client, addresses, endings }))
     }
 

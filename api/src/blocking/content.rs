@@ -52,8 +52,9 @@ impl Cluster {
         is_executable: bool,
     ) -> Result<Stored> {
         name.map(check_name).transpose()?;
-        let (client, mut writer, mut buffer) =
-            (self.client(), FileWriter::default(), vec![0; 256 << 10]);
+        let client = self.client();
+        let mut writer = FileWriter::default();
+        let mut buffer = vec![0; 256 << 10];
         loop {
             match from.read(&mut buffer) {
                 Ok(0) => break,
@@ -151,7 +152,8 @@ impl Content {
             OutputContent::File { file, .. } => *file,
         };
         // Pieces arrive out of order. The client's window bounds the early ones.
-        let (mut early, mut at) = (BTreeMap::new(), range.start);
+        let mut early = BTreeMap::new();
+        let mut at = range.start;
         let mut pieces = self.cluster.client().stream(file, range);
         while let Some(piece) = pieces.next_piece()? {
             early.insert(piece.offset, piece.content);

@@ -22,7 +22,8 @@ impl Job {
     /// Cancels some tasks, and lets the others go on. Those that have ended keep their outcomes.
     pub fn cancel_tasks(&self, tasks: impl IntoIterator<Item = Range<u64>>) -> Result<JobStatus> {
         self.refuse_shared_name()?;
-        let (whole, tasks) = (self.whole()?, node::logic::ranges::joined(tasks));
+        let whole = self.whole()?;
+        let tasks = node::logic::ranges::joined(tasks);
         if let Some(beyond) = tasks.last().filter(|it| it.end > whole.task_count()) {
             return Err(
                 ClientError::NoTask { job: self.id, task: TaskIndex(beyond.end - 1) }.into()

@@ -25,14 +25,16 @@ impl Job {
     /// Describes a task. Refuses code of another owner, unless the user trusts that owner by `flag`.
     #[doc(hidden)]
     pub fn debugged(&self, task: u64, (flag, is_trusted): (&str, bool)) -> Result<Debugged> {
-        let (client, whole) = (self.client(), self.whole()?);
+        let client = self.client();
+        let whole = self.whole()?;
         if task >= whole.task_count() {
             return Err(client::ClientError::NoTask { job: self.id, task: TaskIndex(task) }.into());
         }
         let (part, position) = whole.locate(task);
         if !is_trusted {
             // A retry has the code of the parts before it.
-            let (own, all) = (self.cluster.own_name()?, client.lineage(part)?);
+            let own = self.cluster.own_name()?;
+            let all = client.lineage(part)?;
             let mut owners = all
                 .parts()
                 .iter()
@@ -47,8 +49,8 @@ impl Job {
             }
         }
         let (full, script) = client.describe_fully(part)?;
-        let (options, mut description) =
-            (full.options(), client.whole_description(full.description)?);
+        let options = full.options();
+        let mut description = client.whole_description(full.description)?;
         if options.second_memory_bytes > 0 {
             let last = self.task(task)?.used.and_then(|it| it.memory_limit_bytes);
             description.memory_bytes = last.unwrap_or(description.memory_bytes);

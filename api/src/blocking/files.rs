@@ -133,7 +133,8 @@ impl Cluster {
         let notes = self.download_with_kinds(source, &target, progress)?;
         notes.iter().for_each(|(kind, text)| note(kind, text));
         if let Some(folder) = folder.filter(|_| target.is_dir()) {
-            let (folder, target) = (folder.display(), target.display());
+            let folder = folder.display();
+            let target = target.display();
             note(NoteKind::Transfer, &format!("{folder} exists, so the files are in {target}"));
         }
         Ok(())
@@ -195,7 +196,8 @@ impl Cluster {
     }
 
     pub(crate) fn resolve(&self, source: &Source) -> Result<Resolved> {
-        let (client, path) = (self.client(), source.rooted_path());
+        let client = self.client();
+        let path = source.rooted_path();
         Ok(match &source.root {
             Root::File(file) => client.resolve_file(*file, &path).map_err(|error| match error {
                 ClientError::Transfer(TransferError::NotFound { .. }) => {
@@ -240,7 +242,8 @@ pub(super) fn is_link(kind: ErrorKind, target: &[u8]) -> Error {
 
 fn already_stored(report: &PutReport) -> Option<String> {
     let PutReport { block_count, block_bytes, present_count, present_bytes, .. } = *report;
-    let (present, all) = (format_bytes(present_bytes), format_bytes(block_bytes));
+    let present = format_bytes(present_bytes);
+    let all = format_bytes(block_bytes);
     (present_count > 0).then(|| {
         format!("{present_count} of {block_count} blocks ({present} of {all}) were already stored")
     })

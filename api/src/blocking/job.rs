@@ -126,7 +126,8 @@ impl Job {
         if self.name.is_none() && !self.is_last {
             return Ok(None);
         }
-        let (client, owner) = (self.client(), self.summary()?.owner);
+        let client = self.client();
+        let owner = self.summary()?.owner;
         // Old masters cannot answer the further questions, and a remark must not stop a command.
         let Ok(own) = self.cluster.own_name() else { return Ok(None) };
         if client.user_of(&owner) == client.user_of(&own) {

@@ -118,15 +118,19 @@ impl Job {
         is_wanted: &dyn Fn() -> bool,
         take: &mut dyn FnMut(TaskResult),
     ) -> Result<()> {
-        let (client, whole, rows) = (self.client(), self.whole()?, self.rows()?);
-        let (parts, in_order) = (whole.parts(), order == Order::OfTasks);
+        let client = self.client();
+        let whole = self.whole()?;
+        let rows = self.rows()?;
+        let parts = whole.parts();
+        let in_order = order == Order::OfTasks;
         // In order, each part has a reader, and the next task says whose turn it is.
         let readers: Vec<Results> = parts.iter().map(|_| Results::default()).collect();
         let reader_of = |part: usize| &readers[if in_order { part } else { 0 }];
         let mut tasks = vec![Vec::new(); parts.len()];
         whole.portions(0..u64::MAX).into_iter().for_each(|it| tasks[it.part].push(it.tasks));
         (0..parts.len()).for_each(|at| reader_of(at).add(parts[at].id(), &tasks[at], in_order));
-        let (mut count, mut may_be_waiting) = (0, true);
+        let mut count = 0;
+        let mut may_be_waiting = true;
         while count < whole.task_count() && is_wanted() {
             let reader = reader_of(whole.part_of(count));
             let Some(arrival) = reader.next(client, CHECK_INTERVAL).map_err(|it| it.1)? else {

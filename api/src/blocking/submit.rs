@@ -141,7 +141,9 @@ impl Cluster {
     }
 
     fn notes_of_equal(&self, equal: &JobSummary, draft: &CheckedDraft) -> Vec<String> {
-        let (job, age, state) = (equal.job, span(equal.age), JobStatus::of(equal).label());
+        let job = equal.job;
+        let age = span(equal.age);
+        let state = JobStatus::of(equal).label();
         let same = format!("job {job} of {age} ago is the same, nothing new runs; it is {state}");
         let kept = (!equal.state.is_final()).then(|| self.kept_options(job, draft)).flatten();
         [same].into_iter().chain(kept).collect()
@@ -163,7 +165,9 @@ impl Cluster {
 
     /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
     fn add_notes_of_cluster(&self, job: JobId, draft: &CheckedDraft, notes: &mut Notes) {
-        let (client, settings, options) = (self.client(), draft.settings(), draft.options());
+        let client = self.client();
+        let settings = draft.settings();
+        let options = draft.options();
         if options.is_transfer {
             return;
         }

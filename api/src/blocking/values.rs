@@ -50,7 +50,8 @@ impl Cluster {
 
     /// Lists the keys that begin with `prefix`, in order.
     pub fn values(&self, prefix: &str) -> Result<Vec<Value>> {
-        let (mut all, mut next) = (Vec::new(), Some(Vec::new()));
+        let mut all = Vec::new();
+        let mut next = Some(Vec::new());
         while let Some(after) = next {
             let page = self.client().keys(&stored(prefix), &after, 0)?;
             all.extend(page.items.into_iter().map(|it| Value::of(it, PREFIX)));
@@ -71,7 +72,8 @@ impl Cluster {
 
     /// Applies a transaction. Returns the new version, or `None` if a condition does not hold.
     pub fn transact(&self, transaction: &Transaction) -> Result<Option<u64>> {
-        let (mut writes, mut written) = (Vec::new(), BTreeSet::new());
+        let mut writes = Vec::new();
+        let mut written = BTreeSet::new();
         for (key, value) in &transaction.changes {
             if !written.insert(key) {
                 return Err(Error::invalid(format!(

@@ -82,7 +82,8 @@ impl Job {
             return Ok(true);
         }
         let stuck = whole.summary();
-        let (missing, all) = (stuck.task_count - stuck.done_count, stuck.task_count);
+        let missing = stuck.task_count - stuck.done_count;
+        let all = stuck.task_count;
         let how = if stuck.state == JobState::Failed { "failed" } else { "was cancelled" };
         let [own, other] = [self, &other].map(Job::label);
         if missing == 0 {
@@ -127,7 +128,8 @@ impl Job {
             view::JobState::Failed => Err(failure(self, &self.whole()?)),
             _ => {
                 let text = format!("job {job} is {state}: {done} of {tasks} tasks are done");
-                let (name, flags) = (self.whole_job()?.label(), retry_flags(&self.summary()?));
+                let name = self.whole_job()?.label();
+                let flags = retry_flags(&self.summary()?);
                 Err(Error::new(ErrorKind::Unsuccessful, text)
                     .with_hint(format!("run the others: remuda retry {name} {flags}")))
             }
@@ -136,7 +138,8 @@ impl Job {
 }
 
 fn failure(handle: &Job, whole: &client::Lineage) -> Error {
-    let (client, job) = (handle.client(), &whole.summary());
+    let client = handle.client();
+    let job = &whole.summary();
     let JobSummary { job: id, task_count, done_count, failed_count, .. } = *job;
     // The details are optional, so ignore errors while fetching them.
     let runs = Outcomes::of_whole(client, whole, 0..task_count).map_while(Result::ok);
@@ -144,7 +147,8 @@ fn failure(handle: &Job, whole: &client::Lineage) -> Error {
     let has = |cause| runs.iter().any(|run| run.cause == cause);
     let change = [(Cause::MemoryLimit, " --mem MORE"), (Cause::TimeLimit, " --time-limit LONGER")];
     let change: String = change.iter().filter(|it| has(it.0)).map(|it| it.1).collect();
-    let (name, first) = (handle.label(), runs.first().map_or(0, |run| run.tasks.start));
+    let name = handle.label();
+    let first = runs.first().map_or(0, |run| run.tasks.start);
     let mut hint = format!(
         "see what they printed: remuda logs {name}/{first}\n      see which failed: remuda tasks {name} --failed\n      run them again: remuda retry {} {}{change}",
         handle.whole_job().map_or_else(|_| name.clone(), |it| it.label()),
@@ -161,7 +165,8 @@ fn failure(handle: &Job, whole: &client::Lineage) -> Error {
         let names: Vec<_> = runs.iter().flat_map(|it| failed.of_tasks(it.tasks.clone())).collect();
         (!names.is_empty()).then(|| format!(" on {}", node::text::first_few(names)))
     });
-    let (reasons, place) = (commonest_reasons(&runs), place.unwrap_or_default());
+    let reasons = commonest_reasons(&runs);
+    let place = place.unwrap_or_default();
     let text = format!("job {id} failed: {failed_count} of {task_count} tasks ({reasons}){place}");
     Error::new(ErrorKind::Unsuccessful, text).with_hint(hint)
 }

@@ -319,7 +319,8 @@ impl Command {
 
     /// Runs one task for each item, which it gets unchanged as `{line}` and `$REMUDA_LINE`.
     pub fn lines(&mut self, items: impl IntoIterator<Item: AsRef<OsStr>>) -> &mut Command {
-        let (mut text, mut is_plain) = (Vec::new(), true);
+        let mut text = Vec::new();
+        let mut is_plain = true;
         for item in items {
             let item = item.as_ref().as_encoded_bytes();
             if item.contains(&0) || text.is_empty() && item.starts_with("\u{feff}".as_bytes()) {

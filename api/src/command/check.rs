@@ -104,8 +104,10 @@ impl Command {
             return Err(Error::invalid("the job waits for one that it names without a UUID")
                 .with_hint("Cluster::submit finds such a job"));
         }
-        let (mut notes, mut imports) = (self.notes.clone(), Imports::default());
-        let (mut draft, mut extras) = (Draft::new(self.work(&mut notes)?), Extras::default());
+        let mut notes = self.notes.clone();
+        let mut imports = Imports::default();
+        let mut draft = Draft::new(self.work(&mut notes)?);
+        let mut extras = Extras::default();
         (extras.is_table, extras.keeps_links) = (self.has_table(), self.keeps_links);
         extras.has_exact_rows = self.has_exact_rows;
         extras.labels.program.clone_from(&self.script_name);
@@ -137,8 +139,9 @@ impl Command {
             draft.count_named_scripts();
         }
         self.add_notes(&draft, &mut notes)?;
-        let (identity, front_end, _stdin_file) =
-            (self.identity, self.front_end, self.stdin_file.clone());
+        let identity = self.identity;
+        let front_end = self.front_end;
+        let _stdin_file = self.stdin_file.clone();
         let list = self.local_list().map(Path::to_owned);
         Ok(CheckedCommand {
             draft,

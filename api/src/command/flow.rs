@@ -69,7 +69,8 @@ impl Flow {
             let found = flow.find_jobs(&mut command, connect);
             let followed = found.and_then(|()| flow.follow(&mut command, connect));
             let followed = followed.map_err(|error| command.own_error(error))?;
-            let (origin, front_end) = (command.origin.clone(), command.front_end);
+            let origin = command.origin.clone();
+            let front_end = command.front_end;
             let checked = command.check_complete()?;
             for (name, tasks) in followed {
                 let same = check_same_tasks(&checked.draft.tasks()?, &tasks, &name);
@@ -172,7 +173,8 @@ impl Flow {
         }
         let cluster = connect()?;
         let job = cluster.job_to_use(text)?;
-        let (found, original) = (job.status()?, job.whole_job()?.id());
+        let found = job.status()?;
+        let original = job.whole_job()?.id();
         Ok(Needed {
             job: found.job,
             original,
@@ -217,7 +219,8 @@ impl Flow {
     /// Acts as if it submitted the next job. Returns the notes on its reuse.
     fn rehearse_next(&mut self, cluster: &Cluster, client: &Client) -> Result<Vec<String>> {
         let Some(mut command) = self.next_command() else { return Ok(Vec::new()) };
-        let (mut job, mut notes) = (stand_in(self.submitted.len()), Notes::default());
+        let mut job = stand_in(self.submitted.len());
+        let mut notes = Notes::default();
         if command.needs_workers() {
             let text = "a dry run imports nothing, so it cannot tell which tasks would be reused";
             let is_compared = matches!(command.identity, Identity::OfTasks(_));
@@ -242,7 +245,8 @@ impl Flow {
             names.find(|it| stand_in(it.0) == job).map_or(job.to_string(), |it| it.1.clone())
         };
         let plan = |command: &CheckedCommand| {
-            let (plan, mut draft) = (command.plan_with(&name_of)?, command.draft.clone());
+            let plan = command.plan_with(&name_of)?;
+            let mut draft = command.draft.clone();
             let is_to_come = |it| command.import_of(it).is_some() || command.rows_of(it).is_some();
             draft.rename_files(|file| (!is_to_come(file)).then_some(file));
             if draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {
@@ -313,7 +317,8 @@ impl Cluster {
 
     /// Checks several jobs, and then submits them in order.
     pub fn submit_all(&self, commands: &[Command]) -> Result<Vec<Job>> {
-        let (flow, mut notes) = (Flow::check(commands, &|| Ok(self.clone()))?, Notes::default());
+        let flow = Flow::check(commands, &|| Ok(self.clone()))?;
+        let mut notes = Notes::default();
         let mut jobs = flow.submit(self, &mut notes)?;
         jobs.iter_mut().take(1).for_each(|first| first.add_notes(&notes));
         Ok(jobs)

@@ -52,8 +52,8 @@ impl CheckedCommand {
         watcher: &mut dyn Watcher,
         Imported(done): &mut Imported,
     ) -> Result<()> {
-        let (replicas, priority) =
-            (self.draft.settings().replica_count, self.draft.settings().priority);
+        let replicas = self.draft.settings().replica_count;
+        let priority = self.draft.settings().priority;
         let client = cluster.client().protecting();
         for (stand_in, import) in std::mem::take(&mut self.imports.wholes) {
             let file = match done.iter().find(|it| it.0 == import && it.1 == replicas) {

@@ -214,8 +214,9 @@ impl Imports {
     }
 
     fn add_rows(&mut self, name: String, template: Vec<u8>) -> DraftInput {
-        let (file, cells, extent) =
-            (FileId(Uuid::new_v4().as_u128()), Vec::new(), Default::default());
+        let file = FileId(Uuid::new_v4().as_u128());
+        let cells = Vec::new();
+        let extent = Default::default();
         self.of_rows.push(RowInput { stand_in: file, name: name.clone(), template, cells, extent });
         DraftInput {
             name,

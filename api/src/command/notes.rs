@@ -120,7 +120,8 @@ fn missing_entries(draft: &CheckedDraft) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     for input in draft.draft().inputs.iter().filter(|it| !it.entry.is_empty()) {
         let client::InputFrom::Local(folder) = &input.from else { continue };
-        let (tasks, columns) = (draft.tasks()?, draft.options().columns.as_deref());
+        let tasks = draft.tasks()?;
+        let columns = draft.options().columns.as_deref();
         let entry = |origin| tasks.values(origin, columns).fill(input.entry.as_bytes(), PATH_BYTES);
         let entries = tasks.origins.iter().cloned().flatten().take(100_000).map(entry);
         let mut entries = entries

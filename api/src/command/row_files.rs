@@ -25,9 +25,11 @@ use crate::transfer::Transferred;
 impl RowInput {
     /// Reads the cells, and fails for the first row whose file is missing.
     pub(super) fn read_cells(&mut self, command: &Command, draft: &CheckedDraft) -> Result<()> {
-        let (tasks, columns) = (draft.tasks()?, draft.options().columns.as_deref());
+        let tasks = draft.tasks()?;
+        let columns = draft.options().columns.as_deref();
         let template = String::from_utf8_lossy(&self.template).into_owned();
-        let (mut first_error, mut error_count) = (None, 0);
+        let mut first_error = None;
+        let mut error_count = 0;
         for origin in tasks.origins.iter().cloned().flatten() {
             let values = tasks.values(origin, columns);
             let mut used =
@@ -137,7 +139,8 @@ impl RowInput {
         transfers.priority = draft.settings().priority;
         let row_of = |at: usize| format!("the input {:?} of row {}", self.name, indexes[at] + 1);
         let mut imported = transfers.import_each(&urls, &row_of)?.into_iter();
-        let (mut folders, mut rows) = (BTreeMap::new(), Vec::with_capacity(self.cells.len()));
+        let mut folders = BTreeMap::new();
+        let mut rows = Vec::with_capacity(self.cells.len());
         for (index, cell) in self.cells {
             let file = match cell {
                 Cell::Empty => None,
@@ -176,7 +179,8 @@ fn stored_cell(
     source: &Source,
     folders: &mut BTreeMap<String, Resolved>,
 ) -> Result<RowFile> {
-    let (name, path) = (source.file_name(), Path::new(OsStr::from_bytes(&source.path)));
+    let name = source.file_name();
+    let path = Path::new(OsStr::from_bytes(&source.path));
     if let Some(parent) = path.parent() {
         let parent = Source { path: parent.as_os_str().as_bytes().to_vec(), ..source.clone() };
         let known = match folders.entry(parent.to_string()) {

@@ -73,7 +73,8 @@ impl Command {
             .with_hint("put these columns into the table"));
         }
         // Each factor has the fields that it may add to a row.
-        let (mut header, mut factors) = (Vec::new(), Vec::new());
+        let mut header = Vec::new();
+        let mut factors = Vec::new();
         if !self.file_patterns.is_empty() {
             header.extend(FILE_COLUMNS.map(String::from));
             factors
@@ -131,7 +132,8 @@ impl Command {
                 list.lines().count() as u64
             }
             None => {
-                let (first, last) = (tasks.array.first, tasks.at_origin(end - 1).0);
+                let first = tasks.array.first;
+                let last = tasks.at_origin(end - 1).0;
                 (self.tasks, self.step) = (Tasks::Array { first, last }, Some(tasks.array.step));
                 end
             }

@@ -58,7 +58,9 @@ fn directives(
     notes: &mut Notes,
 ) -> Result<Vec<Submit>> {
     let mut note = |text| notes.add(NoteKind::Program, [text]);
-    let (mut all, mut is_head, mut has_slurm) = (Vec::new(), true, false);
+    let mut all = Vec::new();
+    let mut is_head = true;
+    let mut has_slurm = false;
     for (number, line) in (1..).zip(text::lines(script)) {
         let line = line.trim_ascii_start();
         is_head &= line.is_empty() || line.starts_with(b"#");

@@ -104,7 +104,8 @@ fn parse(content: &str) -> Result<Table, toml::de::Error> {
 
 /// Converts a table to the equivalent command line.
 fn words(table: &Table) -> Result<Vec<OsString>, String> {
-    let (mut words, mut command) = (Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut command = Vec::new();
     for (key, value) in table {
         let flag = key.replace('_', "-");
         let text = |value| scalar(value).ok_or_else(|| format!("{key} takes a text or a number"));

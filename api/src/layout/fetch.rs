@@ -79,8 +79,10 @@ impl Job {
         overwrites: bool,
         progress: &mut dyn FnMut(Transferred),
     ) -> Result<Vec<String>> {
-        let (client, whole) = (&self.cluster.with_umask(), &self.whole()?);
-        let (tasks, summary) = (client.tasks_of(whole)?, whole.summary());
+        let client = &self.cluster.with_umask();
+        let whole = &self.whole()?;
+        let tasks = client.tasks_of(whole)?;
+        let summary = whole.summary();
         let places = Places::of(&tasks, layouts)?;
         let provenance = Provenance::of(client, whole)?;
         let mut fetch = Fetch {
@@ -125,7 +127,8 @@ impl Job {
         let leftovers = Vec::from_iter(leftovers.filter(|_| summary.retry_of.is_none()));
         save(&records);
         written?;
-        let (new, all) = (plan.wanted.len(), plan.claims.0.len());
+        let new = plan.wanted.len();
+        let all = plan.claims.0.len();
         let replaced = match plan.replaced_count {
             0 => String::new(),
             count => format!(", {count} in place of older ones"),
@@ -183,7 +186,8 @@ fn counted(all: Vec<String>, what: &str) -> Option<String> {
 }
 
 fn nothing_fits(layout: &Layout, example: &[String]) -> Error {
-    let (pattern, example) = (layout.pattern(), first_few(example.to_vec()));
+    let pattern = layout.pattern();
+    let example = first_few(example.to_vec());
     let has = if example.is_empty() { String::new() } else { format!("; one has {example}") };
     let (text, hint) = match &layout.output {
         Some(name) => (
@@ -237,8 +241,8 @@ impl Fetch<'_> {
         let mut visit_task = |task: u64, outputs: &[Output]| {
             visit(task, &self.places.values(task, origins.number(task).unwrap_or(task)), outputs)
         };
-        let (mut outputs, mut seen) =
-            (self.client.outputs_in(self.whole, tasks), RoaringTreemap::new());
+        let mut outputs = self.client.outputs_in(self.whole, tasks);
+        let mut seen = RoaringTreemap::new();
         while let Some(task) = outputs.next_task()? {
             seen.insert(task.task_index);
             visit_task(task.task_index, &task.outputs)?;
@@ -330,7 +334,8 @@ impl Fetch<'_> {
         let tasks = BTreeSet::from_iter(plan.wanted.iter().map(|path| plan.claims.0[path]));
         let mut runs = Vec::new();
         tasks.into_iter().for_each(|task| node::logic::ranges::push(&mut runs, task..task + 1));
-        let (mut folders, mut so_far) = (BTreeSet::new(), client::TreeProgress::default());
+        let mut folders = BTreeSet::new();
+        let mut so_far = client::TreeProgress::default();
         self.each_task(&runs, &mut |layout, _, _, placed| {
             for (path, output) in placed
                 .into_iter()
@@ -378,7 +383,8 @@ fn standing(
         }
         Ok(now) => now,
     };
-    let (wanted, written) = (content_id(output)?, record.content(path, &now));
+    let wanted = content_id(output)?;
+    let written = record.content(path, &now);
     let content = match written {
         Some((content, true)) => content,
         None if now.len() != output_length(output) => {

@@ -11,7 +11,8 @@ use super::kind::Kind;
 use super::settings::{Limits, Settings};
 
 fn argument(declared: &'static Declaration) -> Arg {
-    let (kind, help) = (declared.kind, declared.help());
+    let kind = declared.kind;
+    let help = declared.help();
     // Clap takes only names that live as long as the program.
     static FLAGS: LazyLock<BTreeMap<&str, String>> =
         LazyLock::new(|| DECLARATIONS.iter().map(|it| (it.key, it.flag())).collect());

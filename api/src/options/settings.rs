@@ -179,7 +179,8 @@ mod tests {
     #[test]
     fn each_option_survives_a_description_and_json() {
         for it in DECLARATIONS {
-            let (mut settings, word) = (Settings::default(), sample(it.kind));
+            let mut settings = Settings::default();
+            let word = sample(it.kind);
             settings.give(it.key, it.kind.of_word(&word).unwrap());
             let mut job = JobDescription::new(Runtime::Noop(Noop::default()));
             let mut options = Options::default();

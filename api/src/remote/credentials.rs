@@ -65,7 +65,8 @@ pub fn check(name: &str, value: &[u8]) -> Result<()> {
 
 /// Returns the value of a secret for S3, from the variables of this process and the user's profile.
 pub fn of_environment() -> Result<String> {
-    let (given, profile) = (variables(), Profile::read());
+    let given = variables();
+    let profile = Profile::read();
     let mut found = settings_of(&profile);
     if given.contains_key(KEY_ID) {
         found.retain(|name, _| ![SECRET_KEY, TOKEN].contains(name));

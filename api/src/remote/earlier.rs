@@ -27,7 +27,8 @@ impl Transfers<'_> {
         remote: &Remote,
         pieces: &[(&Location, Piece)],
     ) -> Result<Vec<Option<StoredFile>>> {
-        let (mut files, mut wanted) = (vec![None; pieces.len()], Wanted::new());
+        let mut files = vec![None; pieces.len()];
+        let mut wanted = Wanted::new();
         for (at, (from, piece)) in pieces.iter().enumerate() {
             if let Some(it) = identity(from, piece) {
                 wanted.entry(it).or_default().push(at);
@@ -36,10 +37,8 @@ impl Transfers<'_> {
         let Some(owner) = self.owner.as_deref().filter(|_| !wanted.is_empty()) else {
             return Ok(files);
         };
-        let (name, states) = (
-            Step::single(remote, "import").name(),
-            [JobState::Done, JobState::Failed, JobState::Cancelled],
-        );
+        let name = Step::single(remote, "import").name();
+        let states = [JobState::Done, JobState::Failed, JobState::Cancelled];
         let found = self.client.search_jobs(&states, owner, &name, LogIndex(0), IMPORTS)?.items;
         for job in found.iter().filter(|it| it.name == name && it.retry_of.is_none()) {
             if wanted.is_empty() {

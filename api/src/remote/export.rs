@@ -100,7 +100,8 @@ impl Transfers<'_> {
             }
         })?;
         notes.iter().for_each(|it| self.watcher.note(it));
-        let (mut files, mut skipped) = (BTreeMap::new(), Vec::new());
+        let mut files = BTreeMap::new();
+        let mut skipped = Vec::new();
         let to = match found {
             Resolved::Link(_) => fail!("{source} is a symbolic link: name its target"),
             Resolved::Folder(folder) => {

@@ -48,7 +48,8 @@ impl Transfers<'_> {
         if let Some(folder) = sif::unpack(path, &processor)? {
             return self.put_software(&folder.path().join(sif::ROOT));
         }
-        let (archive, client) = (Archive::open(path)?, self.cluster.client());
+        let archive = Archive::open(path)?;
+        let client = self.cluster.client();
         let work =
             |it: &Layer| Ok((Order::Unpack(None, it.clone()), vec![archive.store(it, client)?]));
         self.stack(&remote, &archive.image(&processor)?, work)

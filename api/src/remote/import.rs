@@ -116,7 +116,8 @@ impl Transfers<'_> {
         remote: &Remote,
         sources: &[(&Location, &[Object], bool)],
     ) -> Result<Vec<Option<StoredFile>>> {
-        let (mut pieces, mut counts) = (Vec::new(), Vec::new());
+        let mut pieces = Vec::new();
+        let mut counts = Vec::new();
         for (from, objects, has_ranges) in sources {
             for object in *objects {
                 let before = pieces.len();

@@ -337,7 +337,9 @@ impl<'a> Transfers<'a> {
     }
 
     fn wait(&mut self, job: &Job, step: &Step<'_>) -> Result<()> {
-        let (id, mut look_count, mut said) = (job.id(), 0, BTreeSet::new());
+        let id = job.id();
+        let mut look_count = 0;
+        let mut said = BTreeSet::new();
         let activities = || {
             let asked =
                 self.client.workers().and_then(|mut it| it.activities(Some(JobId(id.as_u128()))));
@@ -379,7 +381,8 @@ impl<'a> Transfers<'a> {
 
     /// Takes the outputs of the tasks that are done. Returns the error of one that has failed.
     fn collect(&mut self, id: JobId, started: &mut Started<'_>) -> Result<Option<Error>> {
-        let (missing, mut reason) = (started.missing(), None);
+        let missing = started.missing();
+        let mut reason = None;
         let job = self.cluster.job_with_id(id.to_uuid());
         let has_failures = job.status()?.failed > 0;
         self.has_stale_upload = false;

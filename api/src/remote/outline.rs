@@ -66,7 +66,8 @@ impl Outline {
 
     pub(crate) fn into_folder(self) -> Result<Folder> {
         let entry = |(name, it): (Vec<u8>, Outline)| {
-            let (mode, modified) = (it.mode, it.modified);
+            let mode = it.mode;
+            let modified = it.modified;
             let node = match it.node {
                 Some(node) => node,
                 None => Node::Folder(it.into_folder()?),

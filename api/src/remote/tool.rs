@@ -16,8 +16,10 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 
 /// Runs a command to its end, and returns its standard output. The error has its last lines.
 pub(crate) fn output(command: &mut Command, timeout: Duration) -> Result<String> {
-    let (name, clock) = (command.get_program().display().to_string(), Clock::start());
-    let (stdout, stderr) = (NamedTempFile::new()?, NamedTempFile::new()?);
+    let name = command.get_program().display().to_string();
+    let clock = Clock::start();
+    let stdout = NamedTempFile::new()?;
+    let stderr = NamedTempFile::new()?;
     let mut child = match command
         .stdin(Stdio::null())
         .stdout(stdout.reopen()?)

@@ -49,8 +49,8 @@ pub struct AccessKey {
 impl Cluster {
     /// Lists the keys and invitations of a closed cluster.
     pub fn access_keys(&self) -> Result<Vec<AccessKey>> {
-        let (reply, roster) =
-            (self.client().ask(&AccessQuery::default(), &[])?, self.client().roster()?);
+        let reply = self.client().ask(&AccessQuery::default(), &[])?;
+        let roster = self.client().roster()?;
         let addresses: BTreeMap<_, _> =
             roster.nodes.iter().map(|it| (key_of(&it.address), it.plain_address())).collect();
         let mut keys = Vec::new();
@@ -59,7 +59,8 @@ impl Cluster {
             let [name, invited_by] = parts.map(|it: &[u8]| {
                 (!it.is_empty()).then(|| String::from_utf8_lossy(it).into_owned())
             });
-            let (key, node) = (PublicKey(entry.public_key), NodeId::from(entry.entry_uuid));
+            let key = PublicKey(entry.public_key);
+            let node = NodeId::from(entry.entry_uuid);
             keys.push(AccessKey {
                 key: key.to_string(),
                 role: KeyRole::of(entry.role),

@@ -100,7 +100,9 @@ impl Job {
         &self,
         mut each: impl FnMut(TaskUsage) -> Result<(), E>,
     ) -> Result<UsageSummary, E> {
-        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
+        let client = self.client();
+        let whole = self.whole()?;
+        let mut rows = self.rows()?;
         let entries = client.accounting_in(&whole).map_err(Error::from)?;
         let roster = client.roster().map_err(Error::from)?;
         let versions = client.versions(&whole).map_err(Error::from)?;
@@ -108,7 +110,8 @@ impl Job {
         let [mut wall, mut cpu, mut memory] = [(); 3].map(|()| Histogram::default());
         for entry in entries {
             let entry = entry.map_err(Error::from)?;
-            let (run, node) = (outcomes.of(entry.task_index)?, NodeId::from(entry.node_uuid));
+            let run = outcomes.of(entry.task_index)?;
+            let node = NodeId::from(entry.node_uuid);
             if TaskState::of(run.state) == TaskState::Queued {
                 // It has ended after the outcomes were read.
                 continue;

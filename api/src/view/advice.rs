@@ -126,7 +126,8 @@ fn two_sizes(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Adv
 /// A lower limit could kill tasks, so it needs the peak of every task. The peak of a call is that of
 /// its interpreter.
 fn less_memory(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
-    let (limit, peak) = (job.memory_bytes?, usage.peak_memory_bytes.statistics.max);
+    let limit = job.memory_bytes?;
+    let peak = usage.peak_memory_bytes.statistics.max;
     let is_known = status.success() && usage.tasks == status.tasks && !job.is_python;
     let needed = limit_for(peak);
     let text =
@@ -138,7 +139,8 @@ fn cpus(job: &Description, usage: &Usage) -> Option<Advice> {
     // The CPU time of a short task is mostly that of its start.
     let requested = job.cpus.filter(|_| usage.wall_us.statistics.p50 >= SHORT_US)?;
     let used = usage.cpu_milli.statistics;
-    let (typical, high) = (used.p50 as f64 / 1_000.0, used.p95 as f64 / 1_000.0);
+    let typical = used.p50 as f64 / 1_000.0;
+    let high = used.p95 as f64 / 1_000.0;
     let better = (high - 0.1).ceil().max(1.0);
     let text = match () {
         () if better <= requested / 2.0 => {
@@ -155,7 +157,8 @@ fn cpus(job: &Description, usage: &Usage) -> Option<Advice> {
 fn short_tasks(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
     let is_short =
         |typical: &u64| status.done - status.reused >= 1_000 && (1..SHORT_US).contains(typical);
-    let (array, typical) = (job.array?, Some(usage.wall_us.statistics.p50).filter(is_short)?);
+    let array = job.array?;
+    let typical = Some(usage.wall_us.statistics.p50).filter(is_short)?;
     let step = if typical < SHORT_US / 10 { 100 } else { 10 };
     let text = format!(
         "A typical task took only {}. Let the program loop over {step} items, and step through them.",

@@ -67,9 +67,11 @@ pub struct Description {
 impl Job {
     /// Returns the job's program and requests. After retries, they are those of the newest.
     pub fn description(&self) -> Result<Description> {
-        let (client, newest) = (self.client(), self.whole()?.newest().id());
+        let client = self.client();
+        let newest = self.whole()?.newest().id();
         let full = client.describe_fully(newest)?.0;
-        let (options, job) = (full.options(), client.whole_description(full.description)?);
+        let options = full.options();
+        let job = client.whole_description(full.description)?;
         Ok(Description::of(&job, &options, &client.labels(newest)?))
     }
 
@@ -172,7 +174,8 @@ impl Description {
     pub(super) fn of(job: &JobDescription, options: &Options, labels: &Labels) -> Description {
         let mut inputs = inputs(job, options);
         let mut software = |name| options.is_software(name).then(|| inputs.remove(name)).flatten();
-        let (image, conda) = (software(IMAGE_INPUT), software(CONDA_INPUT));
+        let image = software(IMAGE_INPUT);
+        let conda = software(CONDA_INPUT);
         Description {
             options: Settings::of(job, options),
             inputs,

@@ -126,7 +126,8 @@ impl Event {
         let known = wire::EventKind::from_wire(entry.kind);
         let kind = known.and_then(|it| EventKind::named(it.name())).unwrap_or(EventKind::Unknown);
         let subject = Some(Uuid::from_u128(entry.subject_uuid.value())).filter(|it| !it.is_nil());
-        let (is_of_job, key) = (known.map(wire::EventKind::is_of_job), PublicKey(entry.public_key));
+        let is_of_job = known.map(wire::EventKind::is_of_job);
+        let key = PublicKey(entry.public_key);
         Ok(Event {
             id: entry.id,
             time: time_of(entry.unix_us),

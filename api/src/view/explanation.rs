@@ -157,7 +157,8 @@ impl Job {
             false => Vec::new(),
         };
         pools.retain(|it| it.shared || it.owner == status.owner);
-        let (mut reasons, unresponsive) = (reasons.collect::<Vec<_>>(), unresponsive.collect());
+        let mut reasons = reasons.collect::<Vec<_>>();
+        let unresponsive = unresponsive.collect();
         for it in reasons.iter_mut().filter(|it| it.reason == wire::Reason::NoWorker.name()) {
             it.advice.take_if(|_| !pools.is_empty());
         }

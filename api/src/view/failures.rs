@@ -91,7 +91,8 @@ impl Job {
     /// Groups the failed tasks, the largest group first. The counts are exact. The messages come
     /// from up to 1,000 evenly spread tasks, or 64 in a job of more than a million.
     pub fn failures(&self) -> Result<Vec<FailureGroup>> {
-        let (client, whole) = (self.client(), self.whole()?);
+        let client = self.client();
+        let whole = self.whole()?;
         let sample_count = if whole.task_count() <= SMALL_JOB_TASKS { 1_000 } else { 64 };
         let counts = client.failure_counts_in(&whole, sample_count)?;
         if counts.is_empty() {
@@ -99,7 +100,8 @@ impl Job {
         }
         let samples =
             self.samples(&whole, counts.iter().flat_map(|(_, tasks)| tasks).copied().collect())?;
-        let (mut rows, roster) = (self.rows()?, client.roster()?);
+        let mut rows = self.rows()?;
+        let roster = client.roster()?;
         let worker_count = roster.nodes.iter().filter(|it| it.role == wire::Role::Worker).count();
         let mut groups = Vec::new();
         for (count, tasks) in counts {
@@ -135,7 +137,8 @@ impl Job {
         let client = self.client();
         let mut sections =
             client.sections_in(whole, &Vec::from_iter(tasks.iter().map(|it| *it..it + 1)));
-        let (mut samples, mut byte_count) = (BTreeMap::<u64, Sample>::new(), 0);
+        let mut samples = BTreeMap::<u64, Sample>::new();
+        let mut byte_count = 0;
         while let Some(section) = sections.next_section()? {
             for entry in section.entries()? {
                 samples.entry(entry.task_index).or_default().worker = Some(entry.node_uuid.into());

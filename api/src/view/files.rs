@@ -125,7 +125,8 @@ impl Entry {
         };
         let of =
             |kind| Entry { file, is_cut: output.is_cut, ..Entry::new(output_path(output), kind) };
-        let (mode, bytes) = (Some(output.mode), Some(output_length(output)));
+        let mode = Some(output.mode);
+        let bytes = Some(output_length(output));
         match output.kind {
             OutputKind::Stdout => Entry { bytes, ..of(EntryKind::Stdout) },
             OutputKind::Stderr => Entry { bytes, ..of(EntryKind::Stderr) },
@@ -140,7 +141,8 @@ impl Entry {
 impl Cluster {
     /// Lists the names that begin with `prefix`, in order.
     pub fn names(&self, prefix: &str) -> Result<Vec<Name>> {
-        let (mut names, mut next) = (Vec::new(), Some(String::new()));
+        let mut names = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next {
             let page = self.names_after(prefix, &after, PAGE)?;
             names.extend(page.0);
@@ -176,7 +178,8 @@ impl Job {
         let mut sizes = BTreeMap::new();
         let mut written = self.client().outputs_in(&self.whole()?, client::Lineage::ALL);
         while let Some(it) = written.next_task()? {
-            let (task, bytes) = (it.task_index, it.outputs.iter().map(output_length).sum());
+            let task = it.task_index;
+            let bytes = it.outputs.iter().map(output_length).sum();
             sizes.insert(task, OutputSize { task, outputs: it.outputs.len(), bytes });
         }
         Ok(sizes.into_values().collect())

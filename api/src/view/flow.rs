@@ -33,7 +33,8 @@ impl Job {
     /// Returns this job, those that it needs and those that need it, directly or not, the oldest first.
     /// It has at most 40, and finds those that need it among the newest 200 jobs.
     pub fn flow(&self) -> Result<Vec<FlowJob>> {
-        let (client, own) = (self.client(), self.whole_job()?.whole()?);
+        let client = self.client();
+        let own = self.whole_job()?.whole()?;
         let mut newer = client.wholes(&client.jobs(LogIndex(0), SEARCHED)?.items)?;
         newer.retain(|it| {
             it.may_need_others()

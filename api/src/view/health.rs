@@ -121,7 +121,8 @@ pub(super) fn health(survey: &Survey) -> Health {
             (tier.state, tier.text, tier.notes) = (HealthState::Degraded, text, Vec::new());
         }
     }
-    let (roster, faults) = (&survey.roster, survey.faults());
+    let roster = &survey.roster;
+    let faults = survey.faults();
     for tier in &mut tiers {
         let own: Vec<_> =
             faults.iter().filter(|(node, _)| Tier::of(node.role) == tier.tier).collect();
@@ -130,7 +131,8 @@ pub(super) fn health(survey: &Survey) -> Health {
         }
         for (node, text) in own {
             tier.notes.push(format!("{} {}: {text}", tier.tier, roster.place(node)));
-            let (name, address) = (roster.name(node.node), node.plain_address().to_owned());
+            let name = roster.name(node.node);
+            let address = node.plain_address().to_owned();
             tier.faults.push(Fault {
                 node: node.node.to_uuid(),
                 name,
@@ -172,7 +174,8 @@ fn has_only_personal_workers(client: &Client, survey: &Survey) -> bool {
 
 /// Rates a tier only by which of its nodes are alive.
 fn tier(role: Role, survey: &Survey) -> (TierHealth, Vec<&NodeState>) {
-    let (nodes, roster) = (survey.of(role), &survey.roster);
+    let nodes = survey.of(role);
+    let roster = &survey.roster;
     let unresponsive: Vec<_> =
         nodes.iter().filter(|it| !survey.is_alive(it)).map(|it| &it.node).collect();
     let answering = nodes.len() - unresponsive.len();
@@ -204,9 +207,11 @@ fn tier(role: Role, survey: &Survey) -> (TierHealth, Vec<&NodeState>) {
 
 /// Says that a node does not answer, and what to do if its machine was set up again.
 fn silence(survey: &Survey, node: &NodeSummary, living_names: &BTreeSet<String>) -> String {
-    let (roster, role) = (&survey.roster, node.role);
+    let roster = &survey.roster;
+    let role = node.role;
     let on_ring = survey.ring.as_ref().and_then(|it| it.node(node.node)).map(|it| it.state);
-    let (id, has_namesake) = (node.node, living_names.contains(&roster.name(node.node)));
+    let id = node.node;
+    let has_namesake = living_names.contains(&roster.name(node.node));
     let advice = match role {
         Role::Storage if matches!(on_ring, Some(RingState::Drained | RingState::Spare)) => {
             format!("; start it, or: remuda nodes forget {id}")
@@ -339,7 +344,8 @@ fn storage(survey: &Survey) -> TierHealth {
         let full =
             states().filter(|(_, it)| it.free_bytes < LITTLE_SPACE).map(|(it, _)| it.node.node);
         if least < LITTLE_SPACE {
-            let (names, least) = (survey.roster.listed(full), format_bytes(least));
+            let names = survey.roster.listed(full);
+            let least = format_bytes(least);
             let advice = "add a node, or use `remuda rm`, `remuda forget` and `remuda ring sweep`";
             storage.degrade(&format!("nearly full: {names}, one has {least}: {advice}"));
         }
@@ -347,7 +353,8 @@ fn storage(survey: &Survey) -> TierHealth {
     let damaged = nodes.iter().map(|it| (it.node.node, unrepaired(survey, it)));
     let (on, counts): (Vec<NodeId>, Vec<u64>) = damaged.filter(|(_, count)| *count > 0).unzip();
     if !on.is_empty() {
-        let (count, on) = (counts.iter().sum::<u64>(), survey.roster.listed(on));
+        let count = counts.iter().sum::<u64>();
+        let on = survey.roster.listed(on);
         storage.degrade(&format!(
             "{count} blocks were found damaged on {on}, and await repair: `remuda check`"
         ));

@@ -286,7 +286,8 @@ impl Cluster {
     /// Lists jobs, the newest first.
     pub fn jobs(&self, filter: JobFilter, limit: usize) -> Result<JobList> {
         let is_all = filter == JobFilter::All;
-        let (mut jobs, mut before) = (Vec::new(), Some(LogIndex(0)));
+        let mut jobs = Vec::new();
+        let mut before = Some(LogIndex(0));
         // One job more than the limit shows that the list is cut.
         let page_size = if is_all { limit.saturating_add(1).min(PAGE) } else { PAGE };
         while let Some(index) = before.filter(|_| jobs.len() <= limit) {

@@ -65,10 +65,11 @@ impl Cluster {
     /// Lists the nodes, by tier and address.
     pub fn nodes(&self) -> Result<Vec<Node>> {
         let roster = self.client().roster()?;
-        let (statuses, ring) =
-            (self.client().recent_statuses(&roster.nodes)?, report_if_quick(self.client()));
+        let statuses = self.client().recent_statuses(&roster.nodes)?;
+        let ring = report_if_quick(self.client());
         let nodes = roster.nodes.iter().zip(statuses).map(|(node, status)| {
-            let (profile, answers) = (roster.profile(node.node), status.is_some());
+            let profile = roster.profile(node.node);
+            let answers = status.is_some();
             let worker = Published::read(node.role, status.as_deref()).worker;
             let machine = worker.as_ref().and_then(|it| it.machine);
             Node {

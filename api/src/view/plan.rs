@@ -199,7 +199,8 @@ fn plan(
     notes: Vec<String>,
     name_of: NameOf<'_>,
 ) -> Plan {
-    let (draft, options) = (&command.draft, command.draft.options());
+    let draft = &command.draft;
+    let options = command.draft.options();
     let after = |is_any_end| {
         options
             .after
@@ -211,7 +212,8 @@ fn plan(
     let own = |name: &str| {
         draft.draft().inputs.iter().find(|it| it.name == name).map(|it| source(it, command))
     };
-    let (settings, whole) = (draft.settings(), survey.whole());
+    let settings = draft.settings();
+    let whole = survey.whole();
     let (program, arguments) = match &draft.draft().work {
         Work::Noop(_) => (None, Vec::new()),
         Work::Command { program, arguments } => {

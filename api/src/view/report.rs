@@ -105,7 +105,8 @@ impl Job {
     }
 
     fn report_from(&self, limit_bytes: u64) -> Result<Report> {
-        let (mut scan, mut byte_count) = (self.scan()?, 0);
+        let mut scan = self.scan()?;
+        let mut byte_count = 0;
         self.client().accounting_of_parts(&scan.whole)?;
         while !scan.is_complete() && byte_count < limit_bytes {
             byte_count += scan.step()?;
@@ -173,8 +174,8 @@ impl Scan {
         let mut unread = (unread - &self.counted).into_iter();
         let runs = std::iter::from_fn(|| unread.next_range());
         let runs = runs.map(|it| u64::from(*it.start())..u64::from(*it.end()) + 1);
-        let (mut sections, mut byte_count) =
-            (job.client().sections_in(&self.whole, &Vec::from_iter(runs)), 0);
+        let mut sections = job.client().sections_in(&self.whole, &Vec::from_iter(runs));
+        let mut byte_count = 0;
         let before = self.counted.len();
         while !stripes.is_empty()
             && byte_count < STEP_BYTES
@@ -200,7 +201,8 @@ impl Scan {
 
     /// Returns the next stripes with unread outcomes, and true if they end this round.
     fn next_stripes(&self) -> Result<(Vec<u32>, bool)> {
-        let (client, task_count) = (self.job.client(), self.whole.task_count());
+        let client = self.job.client();
+        let task_count = self.whole.task_count();
         let cells = client.task_map_in(&self.whole, 0..task_count, STRIPE_TASKS)?;
         let unread = (0..).zip(cells).map(|(stripe, cell)| {
             let counted = self.counted.range_cardinality(tasks_of(stripe));
@@ -209,7 +211,8 @@ impl Scan {
         let mut unread: Vec<(u32, u64)> =
             unread.filter(|(stripe, count)| *count > 0 && !self.visited.contains(stripe)).collect();
         unread.sort_by_key(|(stripe, _)| stripe.reverse_bits());
-        let (mut stripes, mut task_count) = (Vec::new(), 0);
+        let mut stripes = Vec::new();
+        let mut task_count = 0;
         while task_count < STEP_TASKS
             && let Some((stripe, count)) = unread.get(stripes.len())
         {
@@ -235,7 +238,8 @@ impl Scan {
         let usage = self.tally.usage(&roster, self.bars(&status)?, self.is_complete);
         status.run_time = status.run_time.min(self.busy_time(&status).unwrap_or(Duration::MAX));
         self.update_rows(&usage)?;
-        let (description, mut failures) = (self.description.clone(), self.failures.0.clone());
+        let description = self.description.clone();
+        let mut failures = self.failures.0.clone();
         for group in &mut failures {
             // A worker that also ran most of the other tasks is not a suspect.
             let part =
@@ -266,7 +270,8 @@ impl Scan {
 
     /// Reads the rows of the slowest and the largest tasks, as far as they are new.
     fn update_rows(&mut self, usage: &Usage) -> Result<()> {
-        let (mut rows, mut known) = (self.job.rows()?, std::mem::take(&mut self.rows));
+        let mut rows = self.job.rows()?;
+        let mut known = std::mem::take(&mut self.rows);
         let tasks =
             BTreeSet::from_iter(usage.slowest.iter().chain(&usage.largest).map(|it| it.task));
         let with_row = |task| Some((task, known.remove(&task).or_else(|| rows.row(task))?));
@@ -276,7 +281,8 @@ impl Scan {
 
     /// Reads the notices again when the job has ended, or has got a quarter further.
     fn update_notices(&mut self, status: &JobStatus) -> Result<()> {
-        let (count, read_count) = (status.done + status.lost_attempts, self.notices.1);
+        let count = status.done + status.lost_attempts;
+        let read_count = self.notices.1;
         if count != read_count && (status.state.is_final() || count >= read_count + read_count / 4)
         {
             self.notices = (self.job.notices()?, count);
@@ -315,7 +321,9 @@ impl Scan {
             }
         }
         let bar = |it: &AccountingEntry| {
-            let (task, start_unix_us, wall_us) = (it.task_index, it.start_unix_us, it.wall_us);
+            let task = it.task_index;
+            let start_unix_us = it.start_unix_us;
+            let wall_us = it.wall_us;
             (
                 it.node_uuid.into(),
                 Bar { task, start_unix_us, wall_us, is_failed: failed.contains(&task) },

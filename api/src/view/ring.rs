@@ -202,7 +202,8 @@ impl RingNode {
     pub const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(3);
 
     fn of(report: &NodeRingReport, roster: &Roster) -> RingNode {
-        let (known, it) = (roster.nodes.iter().find(|it| it.node == report.node), &report.progress);
+        let known = roster.nodes.iter().find(|it| it.node == report.node);
+        let it = &report.progress;
         RingNode {
             node: report.node.to_uuid(),
             name: roster.profile(report.node).name.clone(),
@@ -278,7 +279,8 @@ fn movement(report: &RingReport, roster: &Roster) -> Vec<String> {
     }];
     for node in report.members().filter(|it| !is_heard(it)) {
         let Some(unheard_for) = node.silent.map(span) else { continue };
-        let (name, address) = (roster.name(node.node), RingNode::of(node, roster).address);
+        let name = roster.name(node.node);
+        let address = RingNode::of(node, roster).address;
         let removal = node.removal.map(|it| format!(", and is taken off the ring in {}", span(it)));
         let removal = removal.unwrap_or_default();
         lines.push(format!(
@@ -293,7 +295,8 @@ fn movement(report: &RingReport, roster: &Roster) -> Vec<String> {
 
 /// Describes repairs, scrubs and garbage collection.
 fn maintenance(report: &RingReport) -> Vec<String> {
-    let (mut lines, members) = (Vec::new(), || report.members().map(|it| &it.progress));
+    let mut lines = Vec::new();
+    let members = || report.members().map(|it| &it.progress);
     if let count @ 1.. = report.lacking_count() {
         lines.push(format!(
             "{count} blocks have fewer replicas than they should: remuda ring lacking"

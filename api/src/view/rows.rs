@@ -69,7 +69,8 @@ impl Job {
 
     pub(crate) fn rows(&self) -> Result<Rows<'_>> {
         let (client, (full, _)) = (self.client(), self.client().describe_fully(self.id)?);
-        let (options, job) = (full.options(), client.whole_description(full.description)?);
+        let options = full.options();
+        let job = client.whole_description(full.description)?;
         let lines = job.lines.filter(|_| matches!(job.runtime, Runtime::Command { .. }));
         let files =
             |Lines { offsets, text, .. }| [offsets, text].map(|file| Blocks { file, last: None });
@@ -162,11 +163,13 @@ impl Rows<'_> {
 
     /// Returns up to `most` bytes of a task's line, if it has one.
     fn bytes(&mut self, task: u64, most: u64) -> Result<Option<Vec<u8>>> {
-        let (client, at) = (self.client, self.origin(task).saturating_mul(8));
+        let client = self.client;
+        let at = self.origin(task).saturating_mul(8);
         let Some([offsets, text]) = &mut self.lines else { return Ok(None) };
         let offsets = offsets.read(client, at..at.saturating_add(16))?;
         let &[start, end] = offsets.as_chunks().0 else { return Ok(None) };
-        let (start, end) = (u64::from_le_bytes(start), u64::from_le_bytes(end));
+        let start = u64::from_le_bytes(start);
+        let end = u64::from_le_bytes(end);
         Ok(Some(text.read(client, start..end.min(start.saturating_add(most)))?))
     }
 }

@@ -93,7 +93,8 @@ impl Cluster {
     pub fn storage(&self) -> Result<Storage> {
         let client = self.client();
         let replicas = client.ring()?.replica_count;
-        let (ring, roster) = (report_if_quick(client), client.roster()?);
+        let ring = report_if_quick(client);
+        let roster = client.roster()?;
         let states = client.storage()?;
         let (answering, free): (Vec<_>, Vec<u64>) = states
             .iter()

@@ -52,15 +52,17 @@ impl Job {
     /// Writes a table with each task's row, state, time, memory and standard output, in the order of the
     /// tasks. Returns remarks for people.
     pub fn write_table(&self, format: TableFormat, to: impl Write) -> Result<Vec<String>> {
-        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
+        let client = self.client();
+        let whole = self.whole()?;
+        let mut rows = self.rows()?;
         // The outcomes come first: none is recorded before its outputs.
         let runs = Outcomes::of_whole(client, &whole, 0..whole.task_count())
             .collect::<Result<Vec<_>>>()?;
-        let (mut entries, mut logs) =
-            (client.accounting_in(&whole)?.peekable(), client.logs_in(&whole).peekable());
+        let mut entries = client.accounting_in(&whole)?.peekable();
+        let mut logs = client.logs_in(&whole).peekable();
         let columns = with_own(rows.columns()?);
-        let (mut to, mut incomplete) =
-            (std::io::BufWriter::with_capacity(64 << 10, to), Vec::new());
+        let mut to = std::io::BufWriter::with_capacity(64 << 10, to);
+        let mut incomplete = Vec::new();
         let failed = |error| Error::cannot("write the table".to_owned(), &error);
         if format == TableFormat::Csv {
             let head = Vec::from_iter(columns.iter().map(|it| Cell::Text(it.as_bytes())));
@@ -103,7 +105,8 @@ impl Job {
             to.write_all(line(format, &columns, &cells).as_bytes()).map_err(failed)?;
         }
         to.flush().map_err(failed)?;
-        let (status, count) = (super::JobStatus::of_whole(&whole), incomplete.len());
+        let status = super::JobStatus::of_whole(&whole);
+        let count = incomplete.len();
         let incomplete = (count > 0).then(|| {
             let tasks = node::text::first_few(incomplete);
             format!("{count} tasks have no result here, because they printed more than 16 MiB or were cut: {tasks}; fetch them with `remuda get`")

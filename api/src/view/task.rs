@@ -114,7 +114,9 @@ pub struct Tail {
 impl Job {
     /// Returns the facts about one task.
     pub fn task(&self, task: u64) -> Result<Task> {
-        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
+        let client = self.client();
+        let whole = self.whole()?;
+        let mut rows = self.rows()?;
         let (part, position) = whole.locate(task);
         let run = Outcomes::of_task(client, part, position)?;
         let state = TaskState::of(run.state);
@@ -158,7 +160,8 @@ impl Job {
     /// Returns a function that gives the memory limit of each attempt in a part of the job.
     pub(super) fn memory_limits(&self, part: JobId) -> Result<impl Fn(u64) -> Option<u64> + use<>> {
         let full = self.client().describe_fully(part)?.0;
-        let (options, first) = (full.options(), full.description.memory_bytes);
+        let options = full.options();
+        let first = full.description.memory_bytes;
         Ok(move |attempt| Some(options.memory_bytes(first, attempt)).filter(|it| *it > 0))
     }
 

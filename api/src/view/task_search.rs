@@ -55,18 +55,25 @@ impl Job {
         first_task: u64,
         limit: usize,
     ) -> Result<(Vec<FoundTask>, Option<u64>)> {
-        let (client, whole, mut rows) = (self.client(), self.whole()?, self.rows()?);
-        let (text, end) = (text.to_lowercase(), whole.task_count());
-        let (mut found, mut runs, mut next) = (Vec::new(), Vec::new(), first_task.min(end));
+        let client = self.client();
+        let whole = self.whole()?;
+        let mut rows = self.rows()?;
+        let text = text.to_lowercase();
+        let end = whole.task_count();
+        let mut found = Vec::new();
+        let mut runs = Vec::new();
+        let mut next = first_task.min(end);
         let mut outcomes = Outcomes::of_whole(client, &whole, next..end);
         while found.len() < limit && next < end && next - first_task < SEARCHED {
-            let (task, row) = (next, rows.row(next));
+            let task = next;
+            let row = rows.row(next);
             rows.check()?;
             next += 1;
             let searched = row.as_ref().map_or_else(|| task.to_string(), |it| it.to_lowercase());
             if text.split_whitespace().all(|word| searched.contains(word)) {
                 let OutcomeRun { state, .. } = outcomes.of(task)?;
-                let (state, result) = (TaskState::of(state), String::new());
+                let state = TaskState::of(state);
+                let result = String::new();
                 found.push(FoundTask {
                     task,
                     row,
@@ -86,7 +93,8 @@ impl Job {
                 let Ok(at) = found.binary_search_by_key(&{ entry.task_index }, |it| it.task) else {
                     continue;
                 };
-                let (task, is_known) = (&mut found[at], entry.start_unix_us > 0);
+                let task = &mut found[at];
+                let is_known = entry.start_unix_us > 0;
                 task.reused = entry.attempt == REUSED_ATTEMPT;
                 task.wall_us = is_known.then_some(entry.wall_us);
                 task.peak_memory_bytes = is_known.then_some(entry.peak_memory_bytes);

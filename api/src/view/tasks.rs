@@ -166,8 +166,10 @@ impl Job {
         state: Option<TaskState>,
         (most_read, most_listed): (usize, usize),
     ) -> Result<(Vec<TaskRun>, Option<u64>)> {
-        let (task_count, versions) = (whole.task_count(), self.client().versions(whole)?);
-        let (mut runs, mut next) = (Vec::new(), first_task.min(task_count));
+        let task_count = whole.task_count();
+        let versions = self.client().versions(whole)?;
+        let mut runs = Vec::new();
+        let mut next = first_task.min(task_count);
         let mut outcomes =
             Outcomes::of_whole(self.client(), whole, next..task_count).take(most_read);
         while runs.len() < most_listed
@@ -197,8 +199,9 @@ impl Job {
 
     /// Asks all workers for the job's running tasks.
     pub fn running(&self) -> Result<RunningTasks> {
-        let (whole, roster, mut rows) =
-            (self.whole()?, self.client().roster()?, self.rows_at_hand());
+        let whole = self.whole()?;
+        let roster = self.client().roster()?;
+        let mut rows = self.rows_at_hand();
         let only = (!whole.has_retries()).then_some(self.id);
         let mut found = self.client().workers()?.activities(only)?;
         found.tasks.retain_mut(|(_, it)| {

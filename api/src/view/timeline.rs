@@ -65,7 +65,8 @@ pub(super) struct BusyTime {
 
 impl BusyTime {
     pub(super) fn add(&mut self, entry: &AccountingEntry) {
-        let (start, end) = (entry.start_unix_us, entry.start_unix_us.saturating_add(entry.wall_us));
+        let start = entry.start_unix_us;
+        let end = entry.start_unix_us.saturating_add(entry.wall_us);
         let known = self.span_us.clone().unwrap_or(start..end);
         let span = known.start.min(start)..known.end.max(end);
         while (span.end >> self.shift) - (span.start >> self.shift) >= BINS {

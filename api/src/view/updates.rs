@@ -86,8 +86,10 @@ fn follow(client: &Client, outlet: &Outlet<NodeUpdate>) -> Result<()> {
     let mut network = network.with_credentials(client.credentials().cloned());
     let mut subscriber = Subscriber::new(network.context()).map_err(|error| failed(&error))?;
     let mut followed: BTreeSet<String> = BTreeSet::new();
-    let (mut roster_due, mut refresh_due) = (Instant(0), Instant(0));
-    let (mut roster, mut effects) = (Roster::default(), Vec::new());
+    let mut roster_due = Instant(0);
+    let mut refresh_due = Instant(0);
+    let mut roster = Roster::default();
+    let mut effects = Vec::new();
     while outlet.is_open() {
         let now = clock.now();
         if roster_due <= now {

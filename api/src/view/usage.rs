@@ -71,7 +71,8 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn add(&mut self, entry: &AccountingEntry) {
-        let (task, wall_us) = (entry.task_index, entry.wall_us);
+        let task = entry.task_index;
+        let wall_us = entry.wall_us;
         self.wall.add(wall_us);
         if wall_us >= 1_000 {
             self.cpu.add(entry.cpu_us.saturating_mul(1_000) / wall_us);

@@ -59,7 +59,8 @@ impl Value {
 
 impl Register {
     pub(crate) fn of(register: u64, found: TaggedValue) -> Register {
-        let (written, tag) = (found.is_written(), found.tag);
+        let written = found.is_written();
+        let tag = found.tag;
         let bytes = written.then_some(found.value);
         Register {
             register,

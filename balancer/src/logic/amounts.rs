@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn the_scarcest_resource_decides_how_many_tasks_fit() {
-        let (capacity, none) =
-            (amounts(&[("gpu", 4), ("a100", u32::MAX.into())]), Amounts::default());
+        let capacity = amounts(&[("gpu", 4), ("a100", u32::MAX.into())]);
+        let none = Amounts::default();
         let needs = amounts(&[("a100", 1), ("gpu", 2), ("tpu", 0)]);
         assert_eq!(capacity.lanes(&none, &needs), 2);
         assert_eq!(capacity.lanes(&none.plus(&needs.times(2)), &needs), 0);

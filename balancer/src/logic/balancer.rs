@@ -440,7 +440,8 @@ impl Balancer {
             incarnation: self.setting.incarnation.0,
             ..NodeRegister::default()
         };
-        let (address, telemetry) = (&self.setting.address, &self.setting.telemetry_address);
+        let address = &self.setting.address;
+        let telemetry = &self.setting.telemetry_address;
         let parts = [address.as_bytes(), telemetry.as_bytes(), self.setting.zone.as_bytes()];
         self.send_master(encode(&register, &parts), request, effects);
     }
@@ -458,14 +459,16 @@ impl Balancer {
             }
         }
         let Some(role) = &self.role else { return };
-        let (group, epoch) = (role.group, role.epoch);
+        let group = role.group;
+        let epoch = role.epoch;
         let request = self.next_request();
         let incarnation = self.setting.incarnation;
         if let Some(pull) = self.feed.pull(now, group, incarnation, request) {
             self.masters.send(pull, effects);
         }
         let request = self.next_request();
-        let (tasks, workers) = (&self.tasks, &self.workers);
+        let tasks = &self.tasks;
+        let workers = &self.workers;
         let next = |limit| tasks.questions(limit).or_else(|| workers.questions(limit));
         if may_dispatch && let Some(question) = self.lost.ask(now, group, epoch, request, next) {
             self.masters.send(question, effects);
@@ -477,7 +480,8 @@ impl Balancer {
         let mut gone = self.workers.take_gone(now);
         gone.retain(|worker| !self.may_have_tasks_in_place(worker.worker_uuid.into()));
         let Some(role) = self.role.as_ref().filter(|_| !gone.is_empty()) else { return };
-        let (group, epoch) = (role.group, role.epoch.0);
+        let group = role.group;
+        let epoch = role.epoch.0;
         let unresponsive = WorkersSilent { group, epoch, ..WorkersSilent::default() };
         self.masters.send(encode(&unresponsive, &[bytes_of(&gone)]), effects);
     }

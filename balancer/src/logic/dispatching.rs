@@ -267,10 +267,12 @@ impl Balancer {
                 && self.has_other_taker(now, job, *worker, &self.avoided(now, job, size))
         });
         let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
-        let (machine, is_only_near) = (worker.machine, dispatch.is_only_near);
+        let machine = worker.machine;
+        let is_only_near = dispatch.is_only_near;
         let meant =
             PlacementPreference { worker: dispatch.worker, machine, is_only_near, shunned, size };
-        let (mut left, mut orders) = (dispatch.task_count, Vec::new());
+        let mut left = dispatch.task_count;
+        let mut orders = Vec::new();
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this
             // group's.

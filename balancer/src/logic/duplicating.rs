@@ -103,8 +103,10 @@ impl Balancer {
         size: MemorySize,
         slow: NodeId,
     ) -> Option<NodeId> {
-        let (epoch, machine) = (self.role.as_ref()?.epoch, self.workers.get(slow)?.machine);
-        let (barred, open) = (self.barred(now, job, size), self.open_jobs(now));
+        let epoch = self.role.as_ref()?.epoch;
+        let machine = self.workers.get(slow)?.machine;
+        let barred = self.barred(now, job, size);
+        let open = self.open_jobs(now);
         let idle = self.queue.idle().filter(|it| *it != slow && !barred.contains(it));
         let views = idle.filter_map(|it| self.workers.view(it, epoch, &self.tasks));
         let spare =

@@ -106,7 +106,8 @@ impl Balancer {
         }
         let mut reasons: Vec<TaskReason> = Vec::new();
         for (tasks, dispatched) in job.overlaps(&(0..job.task_count)) {
-            let (reason, count) = (reason_of(dispatched.stage), tasks.end - tasks.start);
+            let reason = reason_of(dispatched.stage);
+            let count = tasks.end - tasks.start;
             let is_it =
                 |it: &&mut TaskReason| (it.reason, it.subject) == (reason, dispatched.worker);
             match reasons.iter_mut().find(is_it) {

@@ -106,8 +106,10 @@ impl GroupRole {
         registered: &NodeRegistered,
         before: Option<&GroupRole>,
     ) -> GroupRole {
-        let (group, epoch) = (registered.group, Epoch(registered.epoch));
-        let (number, is_primary) = (LogIndex(registered.index), registered.is_primary == 1);
+        let group = registered.group;
+        let epoch = Epoch(registered.epoch);
+        let number = LogIndex(registered.index);
+        let is_primary = registered.is_primary == 1;
         let role = GroupRole {
             group,
             epoch,
@@ -293,7 +295,8 @@ impl GroupRole {
         is_known: bool,
         mut known: impl Iterator<Item = NodeId>,
     ) -> bool {
-        let (worker_count, length) = (self.worker_count, self.grace_length());
+        let worker_count = self.worker_count;
+        let length = self.grace_length();
         let Some(grace) = &mut self.grace else { return false };
         if !is_known {
             grace.known_at = None;

@@ -213,7 +213,8 @@ impl Balancer {
         let mut others = Vec::new();
         let foreign = foreign.iter().map(|run| (run, false));
         for (run, is_own) in own.iter().map(|run| (run, true)).chain(foreign) {
-            let (job, tasks) = (run.job_uuid.into(), range_of(run));
+            let job = run.job_uuid.into();
+            let tasks = range_of(run);
             listed.entry((job, run.attempt)).or_default().insert(tasks.clone());
             let stage = if is_busy(run) { DispatchState::Busy } else { DispatchState::Free };
             let mut pieces = vec![tasks.clone()];
@@ -226,7 +227,8 @@ impl Balancer {
             }
             let mut superseded = Vec::new();
             for piece in pieces {
-                let (end, attempt) = (piece.end, run.attempt);
+                let end = piece.end;
+                let attempt = run.attempt;
                 let held = DispatchedRun {
                     end,
                     attempt,

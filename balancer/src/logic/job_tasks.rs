@@ -276,7 +276,8 @@ impl JobTasks {
         limit: u64,
         from: PlacementPreference,
     ) -> Option<(Range<u64>, Locality)> {
-        let (near, waiting) = (&mut self.near, &mut self.waiting);
+        let near = &mut self.near;
+        let waiting = &mut self.waiting;
         let PlacementPreference { machine, worker, is_only_near, .. } = from;
         let site = Site::of(near.is_by_worker(), worker, machine);
         let here = near.take_here(site, waiting, limit).map(|it| (it, Locality::Here));

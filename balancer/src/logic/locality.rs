@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_machine_gets_its_local_tasks_then_those_of_the_longest_backlog() {
-        let (mut near, mut waiting) = (InputLocality::default(), waiting(0..20));
+        let mut near = InputLocality::default();
+        let mut waiting = waiting(0..20);
         assert_eq!(near.question(Instant(5), &waiting, 20), Some(0..20));
         assert_eq!(near.question(Instant(6), &waiting, 20), None, "it is asked");
         assert_eq!(near.held_until(Instant(6)), Some(Instant(5) + TIMEOUT));
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn the_next_window_is_queried_when_the_current_one_runs_low() {
-        let (mut near, mut waiting) = (InputLocality::default(), waiting(0..5_000));
+        let mut near = InputLocality::default();
+        let mut waiting = waiting(0..5_000);
         assert_eq!(near.question(Instant(1), &waiting, 5_000), Some(0..1_024));
         let late = Instant(1) + UNANSWERED;
         assert_eq!(near.question(late, &waiting, 5_000), Some(0..1_024), "of another worker");

@@ -27,7 +27,8 @@ impl Moves {
     /// Returns the longest prefix of `range` that has a single move number, and that number. The
     /// number is 0 for tasks that were granted here first.
     pub(super) fn first_of(&self, range: Range<u64>) -> (Range<u64>, Epoch) {
-        let (mut end, mut number) = (range.end, Epoch(0));
+        let mut end = range.end;
+        let mut number = Epoch(0);
         for (&of, ranges) in &self.ranges {
             for piece in ranges.within(&range) {
                 if piece.start > range.start {

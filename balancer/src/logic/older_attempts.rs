@@ -94,7 +94,9 @@ impl OlderAttempts {
 /// Returns the younger attempts of a run's tasks, with their workers. That of a straggler does not
 /// count, because the straggler may never end.
 fn younger(run: &TaskRun, tasks: &Tasks) -> impl Iterator<Item = (NodeId, TaskRun)> {
-    let (id, attempt, range) = (run.job_uuid.into(), run.attempt, range_of(run));
+    let id = run.job_uuid.into();
+    let attempt = run.attempt;
+    let range = range_of(run);
     let job = tasks.job(id).filter(|job| {
         job.stragglers.as_ref().is_none_or(|it| !it.duplicated.contains_key(&range.start))
     });

@@ -260,7 +260,8 @@ pub struct Dispatch {
 /// promptly next to a huge one.
 #[must_use]
 pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
-    let (mut workers, mut jobs) = (workers.to_vec(), jobs.to_vec());
+    let mut workers = workers.to_vec();
+    let mut jobs = jobs.to_vec();
     let place = |at: usize, worker: &WorkerView| {
         Some(worker.need()).filter(|need| need.wants_tasks()).map(|need| Reverse((need, at)))
     };
@@ -312,7 +313,8 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         needy.extend(place(at, worker));
         job.busy_count += task_count;
         job.pending_count -= task_count;
-        let (owner, added) = (job.owner.id, (task_count * load) as f64 / job.owner.weight);
+        let owner = job.owner.id;
+        let added = (task_count * load) as f64 / job.owner.weight;
         for job in jobs.iter_mut().filter(|job| is_shared && job.owner.id == owner) {
             job.owner.load += added;
             job.owner.served += added;
@@ -434,7 +436,8 @@ mod tests {
     #[test]
     fn a_slot_gets_a_second_task_whose_inputs_can_arrive_meanwhile() {
         let fetching = |mean_us| JobView { fetches_ahead: true, ..job(9, 100, 0, Some(mean_us)) };
-        let (idle, one) = (worker(1, 1, 0, 0.0), planned_us(1e6, true));
+        let idle = worker(1, 1, 0, 0.0);
+        let one = planned_us(1e6, true);
         for (worker, job, count) in [
             (idle.clone(), fetching(1e6), 2),
             (worker(1, 1, 1, one), fetching(1e6), 1),

@@ -92,7 +92,8 @@ impl Ranges {
         }
         self.remove(range.clone());
         self.count += range.end - range.start;
-        let (mut first, mut end) = (range.start, range.end);
+        let mut first = range.start;
+        let mut end = range.end;
         if let Some((&before, &before_end)) = self.runs.range(..first).next_back()
             && before_end == first
         {

@@ -49,8 +49,10 @@ impl Dispatching<'_> {
     /// Adds tasks that may have been dispatched but that no worker lists. The balancer then asks
     /// the masters for their outcomes.
     pub(super) fn put_unlisted(&mut self, tasks: &Range<u64>) {
-        let (worker, stage) = (NO_WORKER, DispatchState::Asked(TaskState::Returned));
-        let (end, locality) = (tasks.end, Locality::Any);
+        let worker = NO_WORKER;
+        let stage = DispatchState::Asked(TaskState::Returned);
+        let end = tasks.end;
+        let locality = Locality::Any;
         self.put(
             tasks.start,
             DispatchedRun { end, attempt: 0, worker, dispatch: 0, stage, locality },
@@ -228,7 +230,8 @@ impl Tasks {
         };
         self.owners.update(job.owner, job.noted, (None, 0));
         self.owners.remove_job(job.owner);
-        let (mut busy, mut counts) = (Vec::new(), BTreeMap::new());
+        let mut busy = Vec::new();
+        let mut counts = BTreeMap::new();
         for (&first, dispatched) in &job.dispatched {
             self.index.remove(id, first, dispatched);
             if dispatched.stage == DispatchState::Busy {
@@ -301,9 +304,10 @@ impl Tasks {
             return Unadopted { superseded: vec![range.clone()], twins: Vec::new() };
         };
         let range = dispatching.job.clip(range);
-        let (is_running, is_limited) =
-            (state == Some(TaskState::Running), !dispatching.job.at_most.is_empty());
-        let (mut superseded, mut twins) = (Vec::new(), Vec::new());
+        let is_running = state == Some(TaskState::Running);
+        let is_limited = !dispatching.job.at_most.is_empty();
+        let mut superseded = Vec::new();
+        let mut twins = Vec::new();
         let mut unknown = Ranges::default();
         unknown.insert(range.clone());
         for (piece, known) in dispatching.job.overlaps(&range) {

@@ -263,7 +263,8 @@ mod tests {
             }
             trials.blamed_count(SICK, 10)
         };
-        let (good, bad) = (|| (SICK, Done, 0..1), || (SICK, Failed, 20..30));
+        let good = || (SICK, Done, 0..1);
+        let bad = || (SICK, Failed, 20..30);
         assert_eq!(blamed(&vec![(SICK, Failed, 20..21); 10]), 0, "one task with retries");
         assert_eq!(blamed(&[bad()]), 0, "the end of an array");
         assert_eq!(blamed(&[good(), bad(), (OTHER, Done, 30..40)]), 0, "its middle");

@@ -681,8 +681,8 @@ mod tests {
 
     /// Returns a handle of an inbound connection, which tests cannot construct directly.
     pub(super) fn inbound() -> Inbound {
-        let (mut here, mut there) =
-            (sessions(NodeId(1), Role::Balancer), sessions(WORKER, Role::Worker));
+        let mut here = sessions(NodeId(1), Role::Balancer);
+        let mut there = sessions(WORKER, Role::Worker);
         let open = NetworkEffect::Open { link: Link(1), address: "tcp://10.0.0.9:1".into() };
         let _ = there.perform(Instant(1), open);
         let mut joined = None;

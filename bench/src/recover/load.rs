@@ -145,8 +145,10 @@ impl Load {
     /// Returns the tasks without an outcome starting at `from`, and the end of the last run that
     /// has one.
     fn look(&self, client: &Client, from: u64) -> Result<(BTreeSet<u64>, u64), Failure> {
-        let (mut open, mut waiting) = (BTreeSet::new(), Vec::new());
-        let (mut end, mut next) = (from, Some(from));
+        let mut open = BTreeSet::new();
+        let mut waiting = Vec::new();
+        let mut end = from;
+        let mut next = Some(from);
         while let Some(first) = next {
             let page = client.outcomes(self.job, first, PAGE).or_fail()?;
             for run in page.items {

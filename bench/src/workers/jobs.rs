@@ -63,7 +63,8 @@ impl TimerJob {
     /// Reads the output of every task from storage, and checks it. Returns the microseconds of the day
     /// in which each task ran.
     pub(super) fn read_back(&self, client: &Client) -> Result<Vec<Range<u64>>, Failure> {
-        let (mut sections, mut spans) = (client.sections(self.id, 0..self.task_count), Vec::new());
+        let mut sections = client.sections(self.id, 0..self.task_count);
+        let mut spans = Vec::new();
         let mut right_count = 0;
         while let Some(section) = sections.next_section().or_fail()? {
             let entries = section.entries().or_fail()?;

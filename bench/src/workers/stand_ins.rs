@@ -41,11 +41,12 @@ impl Herd {
     pub(super) fn start(site: &Site, shape: Shape) -> Result<Herd, Failure> {
         let fitting = u32::try_from(node::descriptors::limit() / DESCRIPTORS).unwrap_or(u32::MAX);
         let each = shape.workers.div_ceil(10).min(fitting).max(1);
-        let (folder, invitation) = (site.cluster.folder(), site.invitation(Role::Worker)?);
+        let folder = site.cluster.folder();
+        let invitation = site.invitation(Role::Worker)?;
         let mut herd = Herd { processes: Vec::new(), reports: Vec::new() };
         for first in (0..shape.workers).step_by(each as usize) {
-            let (count, path) =
-                (each.min(shape.workers - first), folder.join(format!("lag-{first}")));
+            let count = each.min(shape.workers - first);
+            let path = folder.join(format!("lag-{first}"));
             let failed = || format!("open {}", path.display());
             let mut command = node_command(folder, "")?;
             command.args(["bench", "workers", "--stand-ins-of", &site.first_master]);
@@ -101,7 +102,8 @@ pub(crate) fn serve(master: &str, flags: &Bench) -> Result<(), Failure> {
 /// Enters a new key of a worker into the access list.
 fn join(door: &Client, invitation: &Credentials, node: NodeId) -> Result<Credentials, Failure> {
     let key = KeyPair::generate().context(|| "draw a key".into())?;
-    let (role, entry_uuid) = (Role::Worker.to_wire(), node.to_wire());
+    let role = Role::Worker.to_wire();
+    let entry_uuid = node.to_wire();
     let join = AccessJoin { public_key: key.public().0, role, entry_uuid, ..AccessJoin::default() };
     door.ask(&join, &[b""]).or_fail()?;
     Ok(Credentials { key, ..invitation.clone() })

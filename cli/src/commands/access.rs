@@ -87,7 +87,10 @@ pub(super) fn new_token(flags: &NewToken) -> Result<(), Failure> {
     if flags.listing.json {
         return json::print(&token);
     }
-    let (role, name, key, time) = (token.role, token.name, token.key, span(flags.lifetime));
+    let role = token.role;
+    let name = token.name;
+    let key = token.key;
+    let time = span(flags.lifetime);
     output::note(&format!(
         "this {role} token of {name} is a secret, and works for {time}; to end it: remuda revoke {key:.12}"
     ));
@@ -96,8 +99,10 @@ pub(super) fn new_token(flags: &NewToken) -> Result<(), Failure> {
 
 /// Runs `remuda revoke`.
 pub(super) fn revoke(flags: &Revoke) -> Result<(), Failure> {
-    let (cluster, subject) = (cluster(&flags.cluster_args)?, flags.subject.as_str());
-    let (keys, client) = (keys(&cluster)?, cluster.client());
+    let cluster = cluster(&flags.cluster_args)?;
+    let subject = flags.subject.as_str();
+    let keys = keys(&cluster)?;
+    let client = cluster.client();
     if keys.iter().any(|it| it.name.as_deref() == Some(subject)) {
         admin::keys::revoke_person(client, subject)?;
         return output::print(&format!("{subject} has no access any more\n"));

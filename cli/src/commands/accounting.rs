@@ -26,9 +26,11 @@ const CSV_HEAD: &str = "task,state,exit_code,attempts,attempt,node,start_unix_us
 /// Runs `remuda accounting`.
 pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     let job = job_to_read(&cluster(&flags.cluster_args)?, &flags.job)?;
-    let (status, id) = (job.status()?, job.id());
+    let status = job.status()?;
+    let id = job.id();
     let task_width = status.tasks.saturating_sub(1).to_string().len().max(4);
-    let (is_json, mut comma) = (flags.json && !flags.csv, "");
+    let is_json = flags.json && !flags.csv;
+    let mut comma = "";
     let mut text = match flags.csv {
         true => CSV_HEAD.to_owned(),
         false if is_json => format!("{{\"job\":\"{id}\",\"tasks\":["),
@@ -80,7 +82,8 @@ fn csv_row(row: &TaskUsage) -> String {
 fn table_row(task_width: usize, row: &TaskUsage) -> String {
     let [task, attempts] = [row.task, row.attempts].map(|it| it.to_string());
     let [wall, cpu] = [row.wall, row.cpu].map(|it| format_time(Duration::from_std(it)));
-    let (memory, started) = (format_bytes(row.peak_memory_bytes), utc(row.started));
+    let memory = format_bytes(row.peak_memory_bytes);
+    let started = utc(row.started);
     let version =
         if row.version > 1 { format!(" (version {})", row.version) } else { String::new() };
     let shown = row.row.clone().unwrap_or_default() + &version;
@@ -129,7 +132,8 @@ mod tests {
     #[test]
     fn cells_are_aligned_with_their_headers() {
         let cells = ["7", "done", "1", "1.0 s", "2 µs", "1.0 MiB", "1970-01-01 00:00:00", "w", ""];
-        let (head, row) = (line(4, HEAD), line(4, cells));
+        let head = line(4, HEAD);
+        let row = line(4, cells);
         for (name, cell) in [("STATE", "done"), ("CPU", "2 µs"), ("WORKER", "w\n")] {
             assert_eq!(head.find(name), row.find(cell).map(|at| row[..at].chars().count()));
         }

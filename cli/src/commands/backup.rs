@@ -29,7 +29,9 @@ pub(super) fn save_with_files(
     verifies: bool,
     cluster: &ClusterArgs,
 ) -> Result<(), Failure> {
-    let (saved, client, mut stop) = (SavedState::open(address(place))?, connect(cluster)?, None);
+    let saved = SavedState::open(address(place))?;
+    let client = connect(cluster)?;
+    let mut stop = None;
     // Until the copying begins, a signal may simply end the process.
     let begin = || Ok(bar(stop.insert(Stop::on_signals()?).clone()));
     let result = saved.save_with_files(&client, verifies, begin, &mut output::note);
@@ -61,7 +63,8 @@ fn print_written(
     place: &BackupPlace,
     Written { byte_count, index }: Written,
 ) -> Result<(), Failure> {
-    let (place, size) = (place.folder.display(), format_bytes(byte_count));
+    let place = place.folder.display();
+    let size = format_bytes(byte_count);
     output::print(&format!("{place}: {size}, as of log index {index}\n"))
 }
 

@@ -15,7 +15,8 @@ use crate::flags::Check;
 pub(super) fn run(flags: &Check) -> Result<(), Failure> {
     let mut options = CheckOptions::default();
     (options.verify, options.give_up) = (flags.verify, flags.give_up);
-    let (cluster, bar) = (cluster(&flags.listing.cluster_args)?, Progress::walk());
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let bar = Progress::walk();
     let found = cluster.check_data(options, move |it| bar.show_walk(it.blocks, it.bytes))?;
     if flags.listing.json { json::print(&found) } else { print(&found) }?;
     let is_well = found.findings.iter().all(|it| it.state == DataState::GivenUp);
@@ -39,8 +40,8 @@ fn print(found: &DataCheck) -> Result<(), Failure> {
         count => (table.render(), format!("{count} are listed")),
     };
     let DataCheck { names, jobs, blocks, .. } = found;
-    let (how, size) =
-        (if found.verified { "verified" } else { "looked up" }, format_bytes(found.bytes));
+    let how = if found.verified { "verified" } else { "looked up" };
+    let size = format_bytes(found.bytes);
     output::print(&format!(
         "{table}{names} names and {jobs} jobs, {blocks} blocks ({size}) {how}: {verdict}\n"
     ))?;

@@ -86,7 +86,8 @@ mod tests {
     #[test]
     fn a_second_initialization_names_the_cluster() {
         let folder = tempfile::tempdir().unwrap();
-        let (config, data) = (folder.path().join("master.toml"), folder.path().join("data"));
+        let config = folder.path().join("master.toml");
+        let data = folder.path().join("data");
         let text = format!("[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:7000\"\n");
         std::fs::write(&config, text).unwrap();
         let InitResult::Now(cluster) = initialize(Some(&config), false).unwrap() else {

@@ -26,7 +26,8 @@ pub(super) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
         .map_err(|it| it.hint("choose another: --port 0"))?;
     let is_read_only = flags.url.as_ref().is_some_and(PublicUrl::is_shared) && !flags.write;
     output::end_on_signals()?;
-    let (links, ends_with_input) = (dashboard.links(), flags.until_end_of_input);
+    let links = dashboard.links();
+    let ends_with_input = flags.until_end_of_input;
     print_link(&links, job)?;
     let port = dashboard.port().context(|| "find the port".into())?;
     output::note(&format!(

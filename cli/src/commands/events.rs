@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) fn run(flags: &Events) -> Result<(), Failure> {
-    let (cluster, mut filter) = (cluster(&flags.listing.cluster_args)?, EventFilter::default());
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let mut filter = EventFilter::default();
     (filter.kinds, filter.person) = (flags.kind.clone(), flags.person.clone().unwrap_or_default());
     filter.subject = flags.job.as_deref().map(|it| cluster.job(it)).transpose()?.map(|it| it.id());
     if !flags.follow && flags.after.is_none() && flags.cursor.is_none() {
@@ -40,8 +41,8 @@ pub(super) fn run(flags: &Events) -> Result<(), Failure> {
         saved: None,
         file: file.map(|it| it.0),
     };
-    let (stop, thread) =
-        (Stop::on_signals().context(|| "watch for signals".into())?, std::thread::current());
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    let thread = std::thread::current();
     stop.on_request(move || thread.unpark());
     let mut is_waiting = false;
     while !stop.is_requested() {
@@ -75,7 +76,8 @@ pub(super) fn run(flags: &Events) -> Result<(), Failure> {
 
 /// Runs the command until it succeeds. Returns false if a signal has ended the attempts.
 fn deliver(command: &str, event: &Event, may_repeat: bool, stop: &Stop) -> Result<bool, Failure> {
-    let (line, mut pause) = (json::text(event)? + "\n", Duration::from_secs(1));
+    let line = json::text(event)? + "\n";
+    let mut pause = Duration::from_secs(1);
     while !stop.is_requested() {
         let failed = || "run the command of --exec".to_owned();
         let mut child = Command::new("/bin/sh")

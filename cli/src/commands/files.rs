@@ -30,7 +30,8 @@ pub(super) fn job_of(source: &Source) -> Option<String> {
 
 /// Runs `remuda put`, which prints the stored file's source on standard output.
 pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
-    let (path, replicas) = (&flags.path, flags.replicas.unwrap_or(0));
+    let path = &flags.path;
+    let replicas = flags.replicas.unwrap_or(0);
     // Accept the `name:` prefix that other commands use. A name that began with it would be
     // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
@@ -91,12 +92,14 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     } else if let Some(url) = url_of(flags.to.as_deref().map(Path::as_os_str).unwrap_or_default())?
     {
         S3Location::parse(url)?;
-        let (cluster, mut bar) = (cluster(&flags.cluster_args)?, RemoteBar::default());
+        let cluster = cluster(&flags.cluster_args)?;
+        let mut bar = RemoteBar::default();
         return Ok(cluster.export_watched(&source, url, flags.overwrite, &mut bar)?);
     } else if flags.overwrite {
         return Err(Failure::usage("--overwrite is only for a destination in S3, and for --as"));
     }
-    let (cluster, mut bar) = (cluster(&flags.cluster_args)?, TransferBar::default());
+    let cluster = cluster(&flags.cluster_args)?;
+    let mut bar = TransferBar::default();
     guard_download()?;
     let show = move |so_far| bar.show(so_far);
     cluster.fetch(&source, flags.to.as_deref(), show, &mut |_, text| output::note(text))?;
@@ -117,7 +120,8 @@ pub(super) fn lay_out(job: &Job, layouts: &[Layout], overwrites: bool) -> Result
 
 /// Runs `remuda results`.
 pub(crate) fn results(flags: &Results) -> Result<(), Failure> {
-    let (job, mut printer) = (cluster(&flags.cluster_args)?.job(&flags.job)?, Printer(Ok(())));
+    let job = cluster(&flags.cluster_args)?.job(&flags.job)?;
+    let mut printer = Printer(Ok(()));
     let written = job
         .write_table(if flags.json { TableFormat::Jsonl } else { TableFormat::Csv }, &mut printer);
     printer.0?;
@@ -140,7 +144,8 @@ pub(super) fn guard_download() -> Result<(), Failure> {
 
 /// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
-    let (source, mut printer) = (Source::parse(&flags.source)?, Printer(Ok(())));
+    let source = Source::parse(&flags.source)?;
+    let mut printer = Printer(Ok(()));
     let cluster = cluster(&flags.cluster_args)?;
     job_of(&source).map(|job| job_to_read(&cluster, &job)).transpose()?;
     let read = cluster.read_into(&source, &mut printer);

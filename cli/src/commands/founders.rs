@@ -40,7 +40,8 @@ pub(super) fn print_secret(release: &str) -> Result<(), Failure> {
             .collect::<Result<_, Failure>>()?,
         masters: masters.collect::<Result<_, Failure>>()?,
     };
-    let (masters, failed) = (founders.addresses(), || "write the keys".into());
+    let masters = founders.addresses();
+    let failed = || "write the keys".into();
     let mut entries = json!({"founders": toml::to_string(&founders).context(failed)?});
     for (person, key) in [("admin", &founders.admin), ("pools", &founders.pools)] {
         let file = KeyFile { addresses: masters.clone(), key: Some(key.clone()) };

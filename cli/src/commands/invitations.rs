@@ -111,7 +111,8 @@ fn read_invitation(flags: &Join) -> Result<String, Failure> {
     if let Some(text) = &flags.invitation {
         return Ok(text.clone());
     }
-    let (mut input, mut bytes) = (std::io::stdin().lock().take(1 << 16), Vec::new());
+    let mut input = std::io::stdin().lock().take(1 << 16);
+    let mut bytes = Vec::new();
     let read = if std::io::stdin().is_terminal() {
         output::note("paste the invitation");
         input.read_until(b'\n', &mut bytes)

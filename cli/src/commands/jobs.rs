@@ -56,8 +56,10 @@ fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
         Some(Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
-    let (job, tasks) = (job_to_read(cluster, job)?, Numbers::tasks(tasks)?);
-    let (before, asked) = (job.status()?, tasks.iter().map(|run| run.end - run.start).sum::<u64>());
+    let job = job_to_read(cluster, job)?;
+    let tasks = Numbers::tasks(tasks)?;
+    let before = job.status()?;
+    let asked = tasks.iter().map(|run| run.end - run.start).sum::<u64>();
     let first = tasks.first().map_or(0, |run| run.start);
     let after = job.cancel_tasks(tasks)?;
     output::notes(job.row(first).map(|row| format!("task {first} is {row}")));
@@ -134,7 +136,8 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     ]);
     for it in list.jobs {
         let counts = [it.tasks, it.done, it.failed, it.running].map(|count| count.to_string());
-        let (age, state) = (span(Duration::from_std(it.age)), it.label().to_owned());
+        let age = span(Duration::from_std(it.age));
+        let state = it.label().to_owned();
         let mut command = it.command.unwrap_or_default();
         if let Some((end, _)) = command.char_indices().nth(LISTED_CHARACTERS) {
             command.replace_range(end.., "…");

@@ -41,8 +41,10 @@ fn lost(flags: &flags::Lock) -> Failure {
 
 /// Waits for the lock and returns its token.
 fn acquire(lock: &Lock, flags: &flags::Lock, stop: &Stop) -> Result<u64, Failure> {
-    let (clock, name) = (Clock::start(), &flags.name);
-    let (began, mut is_announced) = (clock.now(), !std::io::stderr().is_terminal());
+    let clock = Clock::start();
+    let name = &flags.name;
+    let began = clock.now();
+    let mut is_announced = !std::io::stderr().is_terminal();
     while !stop.is_requested() {
         let is_late = flags.wait.is_some_and(|wait| clock.now().since(began) >= wait);
         match lock.wait_for(CHECK_INTERVAL).or_fail()? {

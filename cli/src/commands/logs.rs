@@ -101,7 +101,8 @@ fn show_newest(
     task: TaskIndex,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
-    let (part, position) = (whole.part_of(task.0), whole.locate(task.0).1.0);
+    let part = whole.part_of(task.0);
+    let position = whole.locate(task.0).1.0;
     let newest = newest_attempts(client, whole, part, position..position + 1)?;
     newest.values().try_for_each(|it| printer.attempt(client, task, it))
 }
@@ -113,7 +114,8 @@ fn newest_attempts(
     part: usize,
     tasks: Range<u64>,
 ) -> Result<BTreeMap<u64, Attempt>, Failure> {
-    let (job, mut found) = (whole.parts()[part].id(), BTreeMap::new());
+    let job = whole.parts()[part].id();
+    let mut found = BTreeMap::new();
     let attempts = client.other_attempts(job, tasks).or_fail()?;
     for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
         let Some(task) = whole.counted_number(part, newest.task.0) else { continue };
@@ -195,7 +197,8 @@ fn show_task(
 ) -> Result<(), Failure> {
     let (job, position) = whole.locate(task.0);
     let mut follow = client.follow_task(job, position).or_fail()?;
-    let (mut next, mut has_ended) = (follow.next_so_far().or_fail()?, false);
+    let mut next = follow.next_so_far().or_fail()?;
+    let mut has_ended = false;
     if follow.worker().is_none() {
         show_newest(client, whole, task, printer)?;
     }
@@ -226,7 +229,9 @@ fn show_task(
 }
 
 fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {
-    let (job, cancelled, mut stopped) = (whole.summary(), whole.cancelled_count(), BTreeMap::new());
+    let job = whole.summary();
+    let cancelled = whole.cancelled_count();
+    let mut stopped = BTreeMap::new();
     for (at, part) in
         whole.parts().iter().enumerate().filter(|_| cancelled > 0 && job.state.is_final())
     {
@@ -251,7 +256,8 @@ fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Resu
         ));
     }
     if job.failed_count > 0 {
-        let (failed, all) = (job.failed_count, job.task_count);
+        let failed = job.failed_count;
+        let all = job.task_count;
         let which = format!("remuda tasks {} --state failed", job.job);
         note(&format!("{failed} of {all} tasks failed; which: {which}"));
     }
@@ -286,7 +292,8 @@ fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Re
     if now.parts().len() > whole.parts().len() {
         note("the job was retried meanwhile; run this again for the outputs that count now");
     } else if job.state != JobState::Done {
-        let (failed, all) = (job.failed_count, job.task_count);
+        let failed = job.failed_count;
+        let all = job.task_count;
         note(&format!("the job is {}: {failed} of {all} tasks failed", job.state));
     }
     Ok(())

@@ -22,7 +22,8 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
         };
         let node = if it.node.is_nil() { String::new() } else { it.node.to_string() };
         let answers = if answers { "yes" } else { "no" };
-        let (address, name) = (it.summary.plain_address(), &roster.profile(it.node).name);
+        let address = it.summary.plain_address();
+        let name = &roster.profile(it.node).name;
         table.row(vec![address.into(), state.into(), answers.into(), node, name.clone()]);
     }
     output::print(&table.render())

@@ -13,7 +13,8 @@ use crate::flags::{Ls, Rm};
 
 /// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
-    let (text, as_json) = (&flags.source, flags.listing.json);
+    let text = &flags.source;
+    let as_json = flags.listing.json;
     // No name has a slash, so a URL would give an empty list.
     if !Source::has_prefix(text) && !node::text::is_url(text.as_encoded_bytes()) {
         let prefix =
@@ -60,7 +61,8 @@ fn entries_table(entries: Vec<Entry>) -> String {
 }
 
 fn list_tasks(job: &Job, as_json: bool) -> Result<(), Failure> {
-    let (status, sizes) = (job.status()?, job.output_sizes()?);
+    let status = job.status()?;
+    let sizes = job.output_sizes()?;
     if as_json {
         json::print(&sizes)?;
     } else {

@@ -55,7 +55,8 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     let roster = cluster.client().roster().or_fail()?;
     let gone = gone(&roster, &cluster.health()?, &flags.nodes, flags.silent)?;
     let mut last_states = if flags.listing.json { cluster.nodes()? } else { Vec::new() };
-    let (mut forgotten, mut result) = (Vec::new(), Ok(()));
+    let mut forgotten = Vec::new();
+    let mut result = Ok(());
     for node in gone {
         result = cluster.client().forget_node(node.node, node.incarnation).or_fail().map(drop);
         if result.is_err() {

@@ -23,7 +23,8 @@ pub(super) fn run(flags: &Register) -> Result<(), Failure> {
 
 /// Prints the raw value, so that it can be redirected to a file.
 fn get(flags: &GetRegister) -> Result<(), Failure> {
-    let (cluster, address) = (cluster(&flags.listing.cluster_args)?, flags.address);
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let address = flags.address;
     let (found, lack) = match &flags.node {
         None => (cluster.register(address)?, "no value was ever written to".to_owned()),
         Some(node) => {
@@ -48,7 +49,8 @@ fn set(flags: &SetRegister) -> Result<(), Failure> {
 
 /// Prints each new value until interrupted. Continues if a majority is temporarily unavailable.
 fn watch(flags: &WatchRegister) -> Result<(), Failure> {
-    let (cluster, mut latest) = (cluster(&flags.listing.cluster_args)?, None);
+    let cluster = cluster(&flags.listing.cluster_args)?;
+    let mut latest = None;
     output::end_on_signals()?;
     loop {
         match cluster.register(flags.address) {

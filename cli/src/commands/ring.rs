@@ -57,7 +57,8 @@ pub(super) fn note_missing(client: &client::Client) -> Result<bool, Failure> {
 /// Runs `remuda ring lacking`.
 pub(super) fn lacking(flags: &OutputArgs) -> Result<(), Failure> {
     let cluster = cluster(&flags.cluster_args)?;
-    let (lacking, roster) = (cluster.lacking_blocks()?, cluster.client().roster().or_fail()?);
+    let lacking = cluster.lacking_blocks()?;
+    let roster = cluster.client().roster().or_fail()?;
     let has_missing = note_missing(cluster.client())?;
     if flags.json {
         return json::print(&lacking.blocks);
@@ -81,7 +82,8 @@ pub(super) fn lacking(flags: &OutputArgs) -> Result<(), Failure> {
             it.missing.iter().map(place).collect::<Vec<_>>().join(", "),
         ]);
     }
-    let (count, total) = (lacking.blocks.len() as u64, lacking.total);
+    let count = lacking.blocks.len() as u64;
+    let total = lacking.total;
     let shown = if count < total {
         format!(", the first {count} of which are listed")
     } else {

@@ -25,7 +25,8 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
         Ring::Status(listing) => status(listing),
         Ring::Lacking(listing) => lacking(listing),
         Ring::Add(it) => {
-            let (weight, zone) = (it.weight, it.zone.clone());
+            let weight = it.weight;
+            let zone = it.zone.clone();
             let add = RingOrder { weight, zone, is_forced: it.force, ..order(RingAction::Add) };
             change_node(add, &it.node, &it.waiting)
         }
@@ -61,7 +62,9 @@ fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
 /// Requests a ring operation, prints its effect, and waits for it if `--wait` is set.
 fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
     let change = RingChange::request(client, order)?;
-    let (action, before, version) = (change.action, &change.before, change.version);
+    let action = change.action;
+    let before = &change.before;
+    let version = change.version;
     output::print(&format!("{}\n", effect(action, node, before.version, version)))?;
     if !waiting.wait {
         return Ok(());

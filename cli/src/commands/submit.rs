@@ -15,7 +15,8 @@ use terminal::output::progress::RemoteBar;
 use terminal::output::{self, json};
 
 pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
-    let (commands, found) = (flags.commands()?, OnceCell::new());
+    let commands = flags.commands()?;
+    let found = OnceCell::new();
     let connect = &|| found.get_or_init(|| connect::cluster(&flags.listing.cluster_args)).clone();
     let mut flow = Flow::check(&commands, connect)?;
     output::notes(notes_of_shell(&flags, &commands));
@@ -27,7 +28,8 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let (cluster, mut submitted) = (connect()?, Vec::new());
+    let cluster = connect()?;
+    let mut submitted = Vec::new();
     flow.prepare(&cluster, &mut RemoteBar::default())?;
     // The bar of a job is gone before its UUID is printed.
     let mut submit_next = || flow.submit_next(&cluster, &mut RemoteBar::default());

@@ -96,7 +96,8 @@ fn table(runs: Vec<TaskRun>) -> String {
         "version",
         "row",
     ];
-    let (mut table, is_repaired) = (Table::new(&head), runs.iter().any(|it| it.version > 1));
+    let mut table = Table::new(&head);
+    let is_repaired = runs.iter().any(|it| it.version > 1);
     for run in runs {
         let (exit_code, attempts) = match matches!(run.state, TaskState::Done | TaskState::Failed) {
             true => (run.exit_code.to_string(), run.earlier_attempts.saturating_add(1)),

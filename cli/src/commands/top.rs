@@ -49,7 +49,8 @@ pub(super) fn run(flags: &ClusterArgs) -> Result<(), Failure> {
 
 /// Sends the overview, or the report of the opened job, until the screen has ended.
 fn look(cluster: &Cluster, wishes: &Receiver<Option<Uuid>>, news: &Sender<remuda::Result<News>>) {
-    let (mut opened, mut scan) = (None, None);
+    let mut opened = None;
+    let mut scan = None;
     loop {
         match wishes.recv_timeout(PAUSE) {
             Ok(wish) => (opened, scan) = (wishes.try_iter().last().unwrap_or(wish), None),

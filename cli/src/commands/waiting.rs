@@ -42,7 +42,8 @@ pub(super) fn wait_for_outcome(
 ) -> Result<Result<(), Failure>, Failure> {
     let client = cluster.client();
     let wholes: Vec<Lineage> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
-    let (stop, mut outcome) = (Stop::on_signals().context(|| "watch for signals".into())?, Ok(()));
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+    let mut outcome = Ok(());
     'jobs: for (job, mut whole) in jobs.iter().zip(wholes) {
         if outcome.is_err()
             && client.describe_fully(whole.id()).or_fail()?.0.options().after_each.is_empty()
@@ -107,7 +108,8 @@ fn await_end(
     stop: &Stop,
 ) -> Result<Option<Failure>, Failure> {
     let client = cluster.client();
-    let (job, clock) = (handle.id(), Clock::start());
+    let job = handle.id();
+    let clock = Clock::start();
     let mut progress = Progress::tasks(shown.task_count);
     let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
     let mut watch = client.watch(&[shown.job], interest).or_fail()?;

@@ -139,7 +139,8 @@ fn not_utf8() -> Option<Error> {
 /// Formats the grouped list of commands with their descriptions.
 fn groups(command: &Command) -> String {
     let style = style::help();
-    let (head, name_style) = (style.get_header(), style.get_literal());
+    let head = style.get_header();
+    let name_style = style.get_literal();
     let shown: Vec<&Command> = command.get_subcommands().filter(|it| !it.is_hide_set()).collect();
     let width = shown.iter().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut text = String::new();

@@ -36,7 +36,8 @@ impl Client {
         job: JobId,
         tasks: Range<u64>,
     ) -> Result<Vec<Attempt>, ClientError> {
-        let (first_task, task_count) = (tasks.start, tasks.end.saturating_sub(tasks.start));
+        let first_task = tasks.start;
+        let task_count = tasks.end.saturating_sub(tasks.start);
         let query = AttemptQuery {
             job_uuid: job.to_wire(),
             first_task,
@@ -54,7 +55,9 @@ impl Client {
             let state = TaskState::from_wire(log.state).unwrap_or(TaskState::Lost);
             let cause = Cause::from_wire(log.cause).unwrap_or(Cause::None);
             let ended = TaskEnded { state, exit_code: log.exit_code, cause };
-            let (attempt, number, segment) = (log.attempt, log.number, log.segment_uuid.into());
+            let attempt = log.attempt;
+            let number = log.number;
+            let segment = log.segment_uuid.into();
             let run = tasks.start.max(log.first_task)
                 ..tasks.end.min(log.first_task.saturating_add(log.task_count));
             all.extend(run.map(|task| Attempt {

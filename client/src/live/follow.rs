@@ -257,7 +257,8 @@ impl TaskFollow<'_> {
     fn pull_once(&mut self, place: &WorkerPlace) -> Pulled {
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         let offsets = kinds.map(|kind| (kind, self.position.offset(kind)));
-        let (position, events) = (&mut self.position, &mut self.events);
+        let position = &mut self.position;
+        let events = &mut self.events;
         let mut pulled = Pulled::Gone;
         self.workers.pull(place, self.job, self.task, offsets, &mut |chunk| {
             let shown = position.live(chunk);
@@ -293,7 +294,9 @@ impl TaskFollow<'_> {
             self.stage = Stage::Ended;
             return Ok(());
         };
-        let (attempt, kind, offset) = (unread.attempt, stream.kind, unread.offset);
+        let attempt = unread.attempt;
+        let kind = stream.kind;
+        let offset = unread.offset;
         let content = self.workers.client.read_output_piece(stream, offset)?;
         let shown = self.position.recorded(Chunk { attempt, kind, offset, content: &content });
         self.events.extend(shown.into_iter().map(FollowEvent::Shown));

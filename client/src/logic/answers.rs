@@ -414,7 +414,8 @@ impl AnswerReader {
             Expected::Ring => (Answer::Ring(read_ring(record)?), LogIndex(0)),
             Expected::RingChanged => {
                 let changed: RingChanged = record.read()?;
-                let (version, index) = (RingVersion(changed.ring_version), LogIndex(changed.index));
+                let version = RingVersion(changed.ring_version);
+                let index = LogIndex(changed.index);
                 (Answer::RingChanged { version, index }, index)
             }
             Expected::RingStatus => (Answer::RingStatus(read_ring_status(record)?), LogIndex(0)),
@@ -623,7 +624,8 @@ fn read_roots(record: &Record<'_>) -> Result<(Answer, LogIndex), RecordError> {
     };
     let roots = items_of::<Root>(roots).ok_or(wrong("roots"))?;
     let roots: Vec<NamedFile> = roots.iter().map(root).collect::<Result<_, _>>()?;
-    let (index, total) = (LogIndex(list.index), list.root_total);
+    let index = LogIndex(list.index);
+    let total = list.root_total;
     Ok((Answer::Roots(RootPage { index, total, roots }), LogIndex(0)))
 }
 

@@ -318,7 +318,8 @@ impl<'a, S: BlockStore> Walk<'a, S> {
 
     /// Adds up these branches and all below them, each once.
     fn sum(&self, mut open: Vec<usize>) -> Tally {
-        let (mut sum, mut seen) = (Tally::default(), BTreeSet::new());
+        let mut sum = Tally::default();
+        let mut seen = BTreeSet::new();
         while let Some(branch) = open.pop().map(|at| &self.branches[at]) {
             sum.add(&branch.tally);
             open.extend(branch.children.iter().filter(|child| seen.insert(**child)));

@@ -46,13 +46,15 @@ impl FilePlan {
     /// Returns the plan of a file with several blocks.
     pub(crate) fn of_manifest(manifest: &Manifest) -> FilePlan {
         let contents = (0..).map_while(|index| manifest.block(index));
-        let (kind, bytes) = (BlockKind::Content, manifest.encode());
+        let kind = BlockKind::Content;
+        let bytes = manifest.encode();
         let mut blocks = Vec::from_iter(contents.map(|it| SourceBlock {
             block: it.0,
             kind,
             length: it.1 as u64,
         }));
-        let (kind, digest) = (BlockKind::Manifest, Digest::of(BlockKind::Manifest, &bytes));
+        let kind = BlockKind::Manifest;
+        let digest = Digest::of(BlockKind::Manifest, &bytes);
         blocks.push(SourceBlock { block: digest.block_id(), kind, length: bytes.len() as u64 });
         FilePlan {
             file: digest.file_id(),

@@ -217,7 +217,8 @@ impl Opened {
         for first in (0..section.output_count).step_by(OUTPUTS as usize) {
             let bytes = self.read(visitor, place(first)..place(first + OUTPUTS), BLOCK_BYTES)?;
             for output in items_of::<OutputEntry>(&bytes).ok_or(Stop::Malformed)? {
-                let (file, length) = (FileId::from(output.file_uuid), output.content_length);
+                let file = FileId::from(output.file_uuid);
+                let length = output.content_length;
                 if file.is_nil() || wanted.is_some_and(|it| !is_used(it, output)) {
                     continue;
                 } else if output.kind == OutputKind::Folder.to_wire() {
@@ -232,7 +233,8 @@ impl Opened {
 }
 
 fn is_used(wanted: &SegmentUse, output: &OutputEntry) -> bool {
-    let (task, kind) = (output.task_index, OutputKind::from_wire(output.kind));
+    let task = output.task_index;
+    let kind = OutputKind::from_wire(output.kind);
     match wanted {
         SegmentUse::Outcomes(runs) => runs
             .get(runs.partition_point(|run| run.end <= task))

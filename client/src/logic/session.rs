@@ -343,7 +343,8 @@ impl Session {
                 ..
             } if *link == self.link || self.is_hedging() && *link == self.hedge.link => {
                 (self.cluster, self.denials) = (*cluster, 0);
-                let (index, masters) = (*applied_index, named(masters));
+                let index = *applied_index;
+                let masters = named(masters);
                 let is_of_use = sender.role == Role::Master || !masters.is_empty();
                 if *link == self.hedge.link && is_of_use {
                     self.switch_to_hedge(&mut failed);

@@ -145,7 +145,8 @@ impl Lineage {
             // That part may be forgotten instead.
             ranks.swap(1, 2);
         }
-        let (mut taken, mut runs) = (BTreeMap::new(), Vec::new());
+        let mut taken = BTreeMap::new();
+        let mut runs = Vec::new();
         for (rank, order) in ranks {
             for &at in order {
                 for run in parts[at].ranked(rank) {
@@ -251,7 +252,8 @@ impl Lineage {
     #[must_use]
     pub fn portions(&self, tasks: Range<u64>) -> Vec<Portion> {
         if !self.has_retries() {
-            let (first, tasks) = (tasks.start, tasks.start..tasks.end.min(self.task_count()));
+            let first = tasks.start;
+            let tasks = tasks.start..tasks.end.min(self.task_count());
             return Vec::from_iter((!tasks.is_empty()).then_some(Portion {
                 part: 0,
                 first,
@@ -260,7 +262,8 @@ impl Lineage {
         }
         let mut all: Vec<Portion> = Vec::new();
         for (OutcomeRun { tasks, .. }, part) in self.outcomes(tasks) {
-            let (first, start) = (tasks.start, self.locate(tasks.start).1.0);
+            let first = tasks.start;
+            let start = self.locate(tasks.start).1.0;
             let end = start + (tasks.end - first);
             match all.last_mut().filter(|last| last.part == part) {
                 Some(last) => last.tasks.end = end,
@@ -285,7 +288,8 @@ impl Lineage {
     pub(crate) fn repeatable(&self, job: JobId, tasks: Vec<Range<u64>>) -> (Vec<Range<u64>>, bool) {
         let own = self.parts.iter().find(|it| it.id() == job && self.has_retries());
         let Some(own) = own else { return (tasks, false) };
-        let (mut kept, mut is_repeated) = (Vec::new(), false);
+        let mut kept = Vec::new();
+        let mut is_repeated = false;
         let numbers = tasks.into_iter().flat_map(|run| own.numbering.numbers(run));
         for (run, part) in numbers.flat_map(|run| self.outcomes(run)) {
             let other = &self.parts[part].summary;
@@ -352,7 +356,8 @@ impl Lineage {
     /// Returns the state and the counts of the whole.
     #[must_use]
     pub fn summary(&self) -> JobSummary {
-        let (first, newest) = (self.parts[0].summary.clone(), &self.newest().summary);
+        let first = self.parts[0].summary.clone();
+        let newest = &self.newest().summary;
         if !self.has_retries() {
             return first;
         }

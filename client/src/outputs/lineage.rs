@@ -109,7 +109,8 @@ impl Client {
                 },
             },
             None => {
-                let (mut writer, mut entries) = (TreeWriter::new(self), Vec::new());
+                let mut writer = TreeWriter::new(self);
+                let mut entries = Vec::new();
                 self.each_result(lineage, cut, &mut |task, outputs| {
                     let node = Node::Folder(writer.folder(&outputs)?);
                     entries.push(Entry {

@@ -65,7 +65,9 @@ impl ResultTree {
         cut: &mut CutStreams,
     ) -> Result<(ResultTree, Vec<u64>), ClientError> {
         let mut tree = ResultTree { reader: Some(reader.clone()), ..ResultTree::default() };
-        let (mut entries, mut tasks, modified) = (Vec::new(), Vec::new(), Some(modified));
+        let mut entries = Vec::new();
+        let mut tasks = Vec::new();
+        let modified = Some(modified);
         client.each_result(&reader.whole(), cut, &mut |task, outputs| {
             let mut node = |content: &OutputContent| Ok(tree.node(content, Some(task)));
             let node = Node::Folder(folder_of(&outputs, (Modes::ReadOnly, modified), &mut node)?);

@@ -56,7 +56,8 @@ impl Selection {
     /// Selects a stored file, as if a task had written it under this name.
     #[must_use]
     pub fn of_file(name: &[u8], mode: u16, (file, length): (FileId, u64)) -> Selection {
-        let (name, content) = (name.to_vec(), OutputContent::File { file, length });
+        let name = name.to_vec();
+        let content = OutputContent::File { file, length };
         let output = Output { kind: OutputKind::File, name, mode, is_cut: false, content };
         Selection { outputs: vec![output], is_file: true }
     }

@@ -119,7 +119,9 @@ impl<'a> TreeDownload<'a> {
         modes: Modes,
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> TreeDownload<'a> {
-        let (so_far, window, folders) = (TreeProgress::default(), Window::new(), Vec::new());
+        let so_far = TreeProgress::default();
+        let window = Window::new();
+        let folders = Vec::new();
         TreeDownload { client, modes, progress, so_far, window, folders }
     }
 

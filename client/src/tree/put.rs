@@ -153,7 +153,8 @@ impl<'a> TreeUpload<'a> {
         client: &Client,
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> TreeUpload<'a> {
-        let (so_far, report) = (TreeProgress::default(), PutReport::default());
+        let so_far = TreeProgress::default();
+        let report = PutReport::default();
         TreeUpload {
             client: client.protecting(),
             progress,

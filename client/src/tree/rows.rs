@@ -34,9 +34,11 @@ impl Client {
     ) -> Result<(Pointer, Vec<String>), ClientError> {
         let links = if keeps_links { Links::Keep } else { Links::FollowOutside };
         let options = FolderOptions { links, ..FolderOptions::default() };
-        let (mut storing, mut notes) = (TreeUpload::new(self, progress), Vec::new());
+        let mut storing = TreeUpload::new(self, progress);
+        let mut notes = Vec::new();
         // Many rows may name one reference.
-        let (mut known, mut folders) = (BTreeMap::new(), Vec::new());
+        let mut known = BTreeMap::new();
+        let mut folders = Vec::new();
         for (index, file) in rows {
             let entry = match file {
                 Some(RowFile::Local(path)) => Some(match known.entry(path) {

@@ -269,7 +269,8 @@ impl CheckedDraft {
         if self.options().has_image && !matches!(self.options().start, Start::InPlace(_)) {
             return;
         }
-        let (job, start) = (self.draft.trial(), local_start(self.options(), self.labels()));
+        let job = self.draft.trial();
+        let start = local_start(self.options(), self.labels());
         let mut named = NamedFiles::of(&job, &self.draft.script(start), start);
         for input in &self.draft.inputs {
             if let InputFrom::Local(path) = &input.from {
@@ -287,7 +288,8 @@ impl CheckedDraft {
         if let Work::Command { arguments, .. } = &self.draft.work
             && self.task_count <= ReuseBy::TASKS
         {
-            let (tasks, columns) = (self.tasks().ok()?, self.options().columns.as_deref());
+            let tasks = self.tasks().ok()?;
+            let columns = self.options().columns.as_deref();
             let mut patterns = Vec::from_iter(arguments.iter().map(Vec::as_slice));
             patterns.retain(|it| it.contains(&b'{'));
             patterns.extend(named.reads_line.then_some(&b"{line}"[..]));
@@ -377,7 +379,9 @@ impl Draft {
             if let InputFrom::Local(path) = &input.from {
                 check_input(path)?;
                 if !input.entry.is_empty() && !path.is_dir() {
-                    let (what, path, found) = ("input", path.clone(), "not a folder");
+                    let what = "input";
+                    let path = path.clone();
+                    let found = "not a folder";
                     return Err(DraftError::OtherKind { what, path, found });
                 }
             }

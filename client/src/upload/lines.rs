@@ -27,7 +27,8 @@ impl LineIndex {
     pub(super) fn of(text: impl Read) -> Result<LineIndex, DraftError> {
         let mut text = BufReader::with_capacity(1 << 20, text);
         let mut index = LineIndex::default();
-        let (mut is_at_begin, mut line_bytes) = (true, 0);
+        let mut is_at_begin = true;
+        let mut line_bytes = 0;
         loop {
             let bytes = text.fill_buf().map_err(DraftError::ReadLines)?;
             let length = bytes.len();
@@ -55,7 +56,8 @@ impl LineIndex {
     pub(super) fn join(
         lines: impl Iterator<Item: AsRef<[u8]>>,
     ) -> Result<(Vec<u8>, LineIndex), DraftError> {
-        let (mut text, mut index) = (Vec::new(), LineIndex::default());
+        let mut text = Vec::new();
+        let mut index = LineIndex::default();
         for line in lines {
             let line = line.as_ref();
             index.begin(text.len() as u64)?;

@@ -117,7 +117,9 @@ fn scan_clean(list: impl Read, name: &str) -> Result<Option<Oddities>, DraftErro
     if start.starts_with(BYTE_ORDER_MARK) {
         return Ok(None);
     }
-    let (mut oddities, mut line, mut ends_blank) = (Oddities::default(), Vec::new(), false);
+    let mut oddities = Oddities::default();
+    let mut line = Vec::new();
+    let mut ends_blank = false;
     while list
         .by_ref()
         .take(CONVERTED_BYTES)

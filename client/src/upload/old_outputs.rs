@@ -25,7 +25,9 @@ pub(super) fn note(
         _ => workdir?,
     };
     let patterns: Vec<Pattern> = patterns.iter().map(|text| Pattern::new(text)).collect();
-    let (mut open, mut found, mut visits) = (vec![(PathBuf::new(), false)], Vec::new(), 0..VISITS);
+    let mut open = vec![(PathBuf::new(), false)];
+    let mut found = Vec::new();
+    let mut visits = 0..VISITS;
     while let Some((folder, is_inside_match)) = open.pop() {
         let entries = std::fs::read_dir(root.join(&folder)).into_iter().flatten().flatten();
         for (entry, _) in entries.zip(&mut visits) {

@@ -45,7 +45,8 @@ impl Client {
             Some("{task}") => false,
             _ => return Ok(None),
         };
-        let (readers, writers) = (tasks_to_compare(self, job)?, tasks_to_compare(self, input.job)?);
+        let readers = tasks_to_compare(self, job)?;
+        let writers = tasks_to_compare(self, input.job)?;
         // Positions and numbers ascend, so one pass finds all pairs.
         let mut writers = (0..).zip(samples(&writers));
         let mut pairs = (0..).zip(samples(&readers)).map_while(|(position, reader)| {

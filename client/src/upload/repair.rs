@@ -110,7 +110,9 @@ impl Client {
             return Err(DraftError::from(Invalid::new(text, hint)).into());
         }
         if !folder.is_dir() {
-            let (what, path, found) = ("working folder", folder.to_owned(), "not a folder");
+            let what = "working folder";
+            let path = folder.to_owned();
+            let found = "not a folder";
             return Err(DraftError::OtherKind { what, path, found }.into());
         }
         let from = InputFrom::Local(folder.to_owned());
@@ -183,7 +185,8 @@ fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<&'static str> {
     let Runtime::Command { program, .. } = &draft.description.runtime else {
         return Some("the retry runs the stored program");
     };
-    let (start, is_sent) = (&draft.options.start, !matches!(program, Program::Path(_)));
+    let start = &draft.options.start;
+    let is_sent = !matches!(program, Program::Path(_));
     let keeps_folder = *start == Start::Workdir && repair.workdir.is_none();
     Some(match &repair.command {
         Some((DraftProgram::Local(_), _)) if keeps_folder => {

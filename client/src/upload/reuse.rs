@@ -52,7 +52,8 @@ impl Client {
     ) -> Result<(JobId, Option<JobSummary>), ClientError> {
         let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
         let content = self.content_of(submission.task_count, &submission.program, full.clone())?;
-        let (content, mut note) = (Digest::of(BlockKind::Content, &content).file_id(), None);
+        let content = Digest::of(BlockKind::Content, &content).file_id();
+        let mut note = None;
         let job_of = |counter: u64| {
             let text = format!("remuda: job {content}, number {counter}{series}");
             JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0)
@@ -166,7 +167,8 @@ impl Client {
         script: &[u8],
         full: FullDescription,
     ) -> Result<Vec<u8>, ClientError> {
-        let (given, all) = (full.options(), self.whole_description(full.description)?);
+        let given = full.options();
+        let all = self.whole_description(full.description)?;
         let JobDescription {
             runtime,
             mut environment,

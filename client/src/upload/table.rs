@@ -56,8 +56,10 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]], is_exact: bool) -> Result<T
     let columns = placeholders.columns(&header.names, &mut notes)?;
 
     let named = header.names.iter().rposition(|it| !it.is_empty()).map_or(0, |at| at + 1);
-    let (mut lines, mut doubts) = (Vec::new(), Doubts::default());
-    let (mut blank, mut blank_before_task) = (None, None);
+    let mut lines = Vec::new();
+    let mut doubts = Doubts::default();
+    let mut blank = None;
+    let mut blank_before_task = None;
     for row in header.rows.clone() {
         check_quotes(&row, &name)?;
         if row.width() == 0 && !is_exact {
@@ -104,7 +106,9 @@ pub(super) fn take(
     given: &TaskList,
     texts: &[&[u8]],
 ) -> Result<(List, Option<Columns>), DraftError> {
-    let (placeholders, mut notes, mut columns) = (Placeholders::of(texts), Vec::new(), None);
+    let placeholders = Placeholders::of(texts);
+    let mut notes = Vec::new();
+    let mut columns = None;
     if let Some(header) = &given.header {
         check_names(header, "the table")?;
         let used = placeholders.columns(header, &mut notes)?;
@@ -134,7 +138,8 @@ pub(super) fn columns_again(
     header: &[String],
     notes: &mut Vec<String>,
 ) -> Result<Vec<(u32, String)>, Invalid> {
-    let (old, new) = (Placeholders::of(old), Placeholders::of(new));
+    let old = Placeholders::of(old);
+    let new = Placeholders::of(new);
     if !header.is_empty() {
         return new.columns(header, notes);
     }
@@ -177,7 +182,9 @@ fn check_quotes(row: &Row, name: &str) -> Result<(), Invalid> {
 
 /// Returns the error for a row with too few or too many fields.
 fn other_width(row: &Row, header: &Header<'_>, name: &str) -> Invalid {
-    let (line, count, wanted) = (row.line, row.fields.len(), header.names.len());
+    let line = row.line;
+    let count = row.fields.len();
+    let wanted = header.names.len();
     let above = if header.is_first { "the first row" } else { "the header" };
     let hint = match count < wanted {
         true => "give the row all its fields, or remove it if it is a comment or a total".into(),

@@ -100,7 +100,8 @@ impl Client {
     /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
     pub fn tasks_of(&self, whole: &Lineage) -> Result<JobTasks, ClientError> {
         let full = self.describe_fully(whole.id())?.0;
-        let (columns, job) = (full.options().columns, self.whole_description(full.description)?);
+        let columns = full.options().columns;
+        let job = self.whole_description(full.description)?;
         // The lines of calls are their arguments.
         let lines = job.lines.filter(|_| !matches!(job.runtime, Runtime::Calls(_)));
         let mut list = lines.map(|it| self.task_list(it)).transpose()?;
@@ -119,7 +120,8 @@ impl Client {
 
     /// Fetches lines, without their header.
     pub(crate) fn task_list(&self, lines: Lines) -> Result<TaskList, ClientError> {
-        let (text, offsets) = (self.get_bytes(lines.text)?, self.get_bytes(lines.offsets)?);
+        let text = self.get_bytes(lines.text)?;
+        let offsets = self.get_bytes(lines.offsets)?;
         Ok(TaskList { header: None, text, offsets })
     }
 }

@@ -45,7 +45,8 @@ impl Client {
     ) -> Result<(JobId, Option<JobSummary>), ClientError> {
         let submission = self.with_names_resolved(submission)?;
         let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
-        let (name, owner) = (&full.description.name, self.user_of(owner));
+        let name = &full.description.name;
+        let owner = self.user_of(owner);
         let equal = |found: (JobId, Option<JobSummary>), notes: &mut Vec<String>| {
             let caveat =
                 if is_installed(&full) { format!("; {NOT_COMPARED}") } else { String::new() };
@@ -131,7 +132,8 @@ impl Client {
         let mut resolved = submission.clone();
         for (input, file) in full.description.inputs.iter_mut().zip(&mut resolved.inputs) {
             if let InputSource::Name(name) = &input.source {
-                let (round, pointer) = (self.sweep_round()?, self.name(name)?.pointer);
+                let round = self.sweep_round()?;
+                let pointer = self.name(name)?.pointer;
                 self.keep(&pointer.into())?;
                 (input.source, *file) = (of_pointer(pointer), pointer.file);
                 resolved.stored_round =

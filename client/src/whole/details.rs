@@ -34,7 +34,8 @@ impl Client {
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let [noticed, retried, overtaken] = [noticed, retried, overtaken]
             .map(|it| items_of(it).unwrap_or_default().iter().map(TaskRange::tasks).collect());
-        let (labels, trouble) = (Labels::decode(labels), trouble.to_vec());
+        let labels = Labels::decode(labels);
+        let trouble = trouble.to_vec();
         Ok(Details {
             labels,
             trouble,

@@ -67,10 +67,11 @@ impl Client {
 
     /// Returns the notices, and the last reason of a lost attempt.
     fn tally(&self, whole: &Lineage) -> Result<(Tally, Option<String>), ClientError> {
-        let (mut tally, mut trouble) = (Tally::default(), None);
+        let mut tally = Tally::default();
+        let mut trouble = None;
         for (at, part) in whole.counted_parts() {
-            let (noticed_count, lost_count) =
-                (part.entry.noticed_count, part.summary.lost_attempts);
+            let noticed_count = part.entry.noticed_count;
+            let lost_count = part.summary.lost_attempts;
             if noticed_count + lost_count == 0 {
                 continue;
             }
@@ -78,7 +79,8 @@ impl Client {
             trouble = (lost_count > 0 && !reason.is_empty()).then(|| plain(&reason)).or(trouble);
             let counted = tasks.iter().filter_map(|it| whole.counted_number(at, it.start));
             let counted: Vec<_> = counted.map(|task| task..task + 1).collect();
-            let (sampled, all) = (tasks.len() as u64, noticed_count.max(tasks.len() as u64));
+            let sampled = tasks.len() as u64;
+            let all = noticed_count.max(tasks.len() as u64);
             self.add_notices(
                 whole,
                 &counted,
@@ -97,7 +99,9 @@ impl Client {
         task_count: u64,
         tally: &mut Tally,
     ) -> Result<(), ClientError> {
-        let (mut sections, mut byte_count, mut read_count) = (self.sections_in(whole, tasks), 0, 0);
+        let mut sections = self.sections_in(whole, tasks);
+        let mut byte_count = 0;
+        let mut read_count = 0;
         let mut found = BTreeMap::<String, BTreeSet<u64>>::new();
         while byte_count < READ_BYTES
             && let Some(section) = sections.next_section()?

@@ -60,7 +60,8 @@ impl Client {
         &self,
         whole: &Lineage,
     ) -> Result<Option<(JobId, Doubt)>, ClientError> {
-        let (mut open, mut seen) = (self.sources(whole)?, BTreeSet::new());
+        let mut open = self.sources(whole)?;
+        let mut seen = BTreeSet::new();
         while let Some(job) = open.pop().filter(|_| seen.len() < SOURCES) {
             let source = match seen.insert(job).then(|| self.whole(job)).transpose() {
                 Ok(Some(source)) => source,

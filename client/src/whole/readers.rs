@@ -134,7 +134,8 @@ impl Client {
         }
         let share = u64::from(sample_count).div_ceil(groups.len().max(1) as u64).max(1);
         let groups = groups.into_iter().map(|((exit_code, cause), (task_count, runs))| {
-            let (tasks, count) = (Numbering::of(runs), share.min(task_count));
+            let tasks = Numbering::of(runs);
+            let count = share.min(task_count);
             let samples = (0..count).filter_map(|at| tasks.number(at * task_count / count));
             (
                 FailureCount { cause, exit_code, task_count, sample_count: count as u32 },

@@ -64,7 +64,8 @@ impl Client {
     }
 
     fn versions_of_first(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
-        let (mut read, mut numbers) = (Vec::new(), vec![1]);
+        let mut read = Vec::new();
+        let mut numbers = vec![1];
         for (at, part) in whole.parts().iter().enumerate().skip(1) {
             let mut number = self.labels(part.id())?.version;
             if number == 0 {
@@ -82,7 +83,8 @@ impl Client {
 
     fn version(&self, job: JobId) -> Result<Version, ClientError> {
         let (full, script) = self.describe_fully(job)?;
-        let (options, all) = (full.options(), self.whole_description(full.description)?);
+        let options = full.options();
+        let all = self.whole_description(full.description)?;
         let program_in_place = self.labels(job)?.program_in_place;
         Ok(Version { program_in_place, ..Version::of(all, options, &script)? })
     }

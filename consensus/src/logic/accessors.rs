@@ -66,7 +66,8 @@ impl<S: StateMachine> Member<S> {
     /// be committed. Until then, its state may be of any age.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        let (raft, log) = (&self.node.raft, &self.node.raft.raft_log);
+        let raft = &self.node.raft;
+        let log = &self.node.raft.raft_log;
         self.leader().is_some()
             && raft.promotable()
             && self.applied == log.committed

@@ -69,7 +69,8 @@ impl<S: StateMachine> Member<S> {
         match stamped.kind {
             Kind::Command => {
                 let origin = stamped.origin.member;
-                let (index, log_time) = (LogIndex(index), self.log_time);
+                let index = LogIndex(index);
+                let log_time = self.log_time;
                 let output = self.machine.apply(&Applied { index, log_time, origin }, stamped.body);
                 self.digests.command_applied();
                 if let Some(ticket) = self.take_local_ticket(stamped) {
@@ -196,7 +197,9 @@ mod tests {
     #[test]
     fn a_proposal_of_a_deposed_leader_has_no_effect_in_another_term() {
         let origin = Origin { member: MemberId(1), incarnation: 1, ticket: Ticket(1) };
-        let (kind, log_time, body) = (Kind::Command, LogTime(1), &b"command"[..]);
+        let kind = Kind::Command;
+        let log_time = LogTime(1);
+        let body = &b"command"[..];
         let stamped = Stamped { kind, origin, proposer_term: 4, log_time, body };
         let bytes = stamped.encode();
         assert_eq!(fenced(&bytes, 4), Some(stamped));

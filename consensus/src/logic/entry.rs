@@ -113,7 +113,8 @@ mod tests {
     fn an_entry_round_trips_and_a_truncated_one_is_refused() {
         let origin = Origin { member: MemberId(1), incarnation: 2, ticket: Ticket(3) };
         let kind = Kind::Command;
-        let (log_time, body) = (LogTime(5), &b"body"[..]);
+        let log_time = LogTime(5);
+        let body = &b"body"[..];
         let entry = Stamped { kind, origin, proposer_term: 4, log_time, body };
         let bytes = entry.encode();
         assert_eq!(Stamped::decode(&bytes), Some(entry));

@@ -112,7 +112,8 @@ pub struct SnapshotHead {
 
 impl SnapshotHead {
     pub(crate) fn metadata(&self) -> SnapshotMetadata {
-        let (index, term) = (self.index.0, self.term.0);
+        let index = self.index.0;
+        let term = self.term.0;
         let mut metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
         metadata.set_conf_state(self.configuration.to_raft());
         metadata

@@ -134,11 +134,15 @@ impl<S: StateMachine> Member<S> {
         if let Some((head, content, state)) = snapshot {
             machine = restore(&content, state)?;
             metadata = head.metadata();
-            let (index, term, length) = (head.index, head.term, content.len() as u64);
+            let index = head.index;
+            let term = head.term;
+            let length = content.len() as u64;
             latest = Some(SnapshotInfo { index, term, length });
             SnapshotHead { members, configuration, log_time, .. } = head;
         }
-        let (term, vote, commit) = (hard.term, hard.vote, hard.commit);
+        let term = hard.term;
+        let vote = hard.vote;
+        let commit = hard.commit;
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
         // Raft adds to these numbers without a check.
         let stored = [term, metadata.term, metadata.index].into_iter();
@@ -150,7 +154,8 @@ impl<S: StateMachine> Member<S> {
         let raft_config = raft_config(&config, me, metadata.index)?;
         let ticks = config.election_ticks;
         let election_timeout = rng.usize(ticks..2 * ticks);
-        let (applied, applied_term) = (metadata.index, metadata.term);
+        let applied = metadata.index;
+        let applied_term = metadata.term;
         let storage = Storage::new(hard_state, metadata, entries);
         // Discard Raft's log output; the effects carry the same information.
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -405,7 +410,8 @@ impl<S: StateMachine> Member<S> {
     fn step(&mut self, message: RaftMessage) {
         let is_empty =
             message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
-        let (from, committed) = (message.from, self.node.raft.raft_log.committed);
+        let from = message.from;
+        let committed = self.node.raft.raft_log.committed;
         if let Err(error) = self.node.step(message) {
             tracing::debug!(from, %error, "Raft refused a message");
         } else if is_empty && self.node.raft.raft_log.committed > committed {

@@ -222,7 +222,8 @@ impl<'a> Message<'a> {
                     2 => ReceiverState::Stopped,
                     _ => return None,
                 };
-                let (transfer, received) = (TransferId(head.transfer), head.received);
+                let transfer = TransferId(head.transfer);
+                let received = head.received;
                 Message::Credit { transfer, received, reception }
             }
             DIGEST => {

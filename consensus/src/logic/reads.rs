@@ -50,7 +50,8 @@ impl Reads {
         let mut identity = [0; 16];
         identity[..8].copy_from_slice(&member.0.to_le_bytes());
         identity[8..].copy_from_slice(&incarnation.to_le_bytes());
-        let (waiting, confirmed) = (Vec::new(), BTreeMap::new());
+        let waiting = Vec::new();
+        let confirmed = BTreeMap::new();
         Reads {
             identity,
             round_count: 0,

@@ -123,7 +123,8 @@ impl<S: StateMachine> Member<S> {
         messages: Vec<RaftMessage>,
         changes: Vec<(Ticket, LogIndex)>,
     ) {
-        let (since, term) = (self.now, self.node.store().hard().term);
+        let since = self.now;
+        let term = self.node.store().hard().term;
         self.outstanding.push_back(Outstanding { number, batch, term, since, messages, changes });
     }
 
@@ -323,7 +324,8 @@ impl<S: StateMachine> Member<S> {
         reception: ReceiverState,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        let (transfer, received) = (receiving.transfer, receiving.received());
+        let transfer = receiving.transfer;
+        let received = receiving.received();
         let bytes = Message::Credit { transfer, received, reception }.encode();
         effects.push(Effect::Send { to, bytes });
     }
@@ -340,7 +342,8 @@ impl<S: StateMachine> Member<S> {
             |one: &mut (MemberId, IncomingSnapshot)| one.0 == from && one.1.transfer == transfer;
         let Some((_, mut receiving)) = self.snapshots.receiving.take_if(current) else {
             // This member has abandoned the transfer. Reply so that the sender stops waiting.
-            let (received, reception) = (0, ReceiverState::Stopped);
+            let received = 0;
+            let reception = ReceiverState::Stopped;
             let bytes = Message::Credit { transfer, received, reception }.encode();
             effects.push(Effect::Send { to: from, bytes });
             return;
@@ -356,7 +359,8 @@ impl<S: StateMachine> Member<S> {
                 self.credit(from, &receiving, ReceiverState::Stopped, effects);
                 return;
             };
-            let (index, term) = (head.index, head.term);
+            let index = head.index;
+            let term = head.term;
             effects.push(Effect::Disk(Job::StoreSnapshot { index, term, content }));
         }
         self.snapshots.receiving = Some((from, receiving));
@@ -478,7 +482,8 @@ fn portions(mut message: RaftMessage) -> impl Iterator<Item = RaftMessage> {
     let mut next = Some(message);
     std::iter::from_fn(move || {
         let mut portion = next.take()?;
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while let Some(entry) =
             entries.next_if(|it| bytes == 0 || bytes + size(it) <= APPEND_BYTES as usize)
         {
@@ -505,8 +510,10 @@ mod tests {
 
     #[test]
     fn the_newest_messages_waiting_for_a_batch_are_kept() {
-        let (batch, since) = (BatchId(1), Instant(0));
-        let (messages, changes) = (Vec::new(), Vec::new());
+        let batch = BatchId(1);
+        let since = Instant(0);
+        let messages = Vec::new();
+        let changes = Vec::new();
         let mut waiting = Outstanding { number: 0, batch, term: 1, since, messages, changes };
         let count = 2 * MESSAGES_MAX as u64;
         for index in 1..=count {

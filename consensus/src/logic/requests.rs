@@ -134,7 +134,8 @@ impl<S: StateMachine> Member<S> {
         effects: &mut Vec<EffectOf<S>>,
     ) {
         if let Some(answer) = answer {
-            let (incarnation, ticket) = (head.incarnation, Ticket(head.ticket));
+            let incarnation = head.incarnation;
+            let ticket = Ticket(head.ticket);
             let bytes = Message::Answer { incarnation, ticket, answer }.encode();
             effects.push(Effect::Send { to, bytes });
         }

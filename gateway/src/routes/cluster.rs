@@ -72,8 +72,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn names(call: &Call, query: NameQuery) -> Result<Vec<Name>> {
-    let (prefix, after) =
-        (query.prefix.as_deref().unwrap_or(""), query.after.as_deref().unwrap_or(""));
+    let prefix = query.prefix.as_deref().unwrap_or("");
+    let after = query.after.as_deref().unwrap_or("");
     let (names, next) = call.cluster().names_after(prefix, after, page_size(query.limit)?)?;
     call.continue_with(next.map(move |it| NameQuery { after: Some(it), ..query }));
     Ok(names)

@@ -71,7 +71,8 @@ impl EventQuery {
 }
 
 fn list(call: &Call, query: EventQuery) -> Result<Vec<Event>> {
-    let (filter, limit) = (query.filter()?, page_size(query.limit)?);
+    let filter = query.filter()?;
+    let limit = page_size(query.limit)?;
     let found = match query.after {
         Some(after) => call.cluster().events_after(after, &filter, limit)?,
         None => call.cluster().events_before(query.before, &filter, limit)?,
@@ -91,20 +92,23 @@ async fn stream(call: Call, mut query: EventQuery, request: Request) -> Result<R
         );
     }
     let (Call { shared, holder, .. }, limit) = (call, page_size(query.limit)?);
-    let (permit, cluster) = (shared.stream_permit()?, shared.cluster.clone());
+    let permit = shared.stream_permit()?;
+    let cluster = shared.cluster.clone();
     let begin = move || Ok((query.after.map_or_else(|| cluster.last_event_id(), Ok)?, query));
     let (mut cursor, query) = shared.view_threads.run(begin).await?;
-    let (filter, reader) = (EventQuery { after: Some(cursor), ..query }.filter()?, shared.clone());
+    let filter = EventQuery { after: Some(cursor), ..query }.filter()?;
+    let reader = shared.clone();
     let read = move |cursor| {
-        let (cluster, filter, threads) =
-            (reader.cluster.clone(), filter.clone(), reader.view_threads.clone());
+        let cluster = reader.cluster.clone();
+        let filter = filter.clone();
+        let threads = reader.view_threads.clone();
         async move { threads.run(move || Ok(cluster.events_after(cursor, &filter, limit)?)).await }
     };
     let (mut found, (sender, received)) = (read(cursor).await?, pipe::channel());
     let follow = async move {
         // An ID without data moves the client's cursor, so that a resumed stream misses nothing.
-        let (mut text, mut comment_due) =
-            (format!("id: {cursor}\n\n"), Instant::now() + COMMENT_INTERVAL);
+        let mut text = format!("id: {cursor}\n\n");
+        let mut comment_due = Instant::now() + COMMENT_INTERVAL;
         let problem = loop {
             for event in &found.events {
                 text += &format!(

@@ -114,8 +114,8 @@ async fn upload(call: Call, query: UploadQuery, request: Request) -> Result<Resp
     refuse_wrapped(request.headers())?;
     let name: Option<String> =
         call.pattern.contains("{name}").then(|| call.part("name")).transpose()?;
-    let (threads, mut body) =
-        (call.shared.upload_threads.clone(), Reader::new(request.into_body()));
+    let threads = call.shared.upload_threads.clone();
+    let mut body = Reader::new(request.into_body());
     let store = move |call: &Call| {
         let stored =
             call.cluster().put_from(&mut body, name.as_deref(), query.executable == Some(true));
@@ -153,7 +153,8 @@ fn refuse_wrapped(headers: &HeaderMap) -> Result<()> {
 }
 
 async fn download(call: Call, _: DownloadQuery, request: Request) -> Result<Response> {
-    let (shared, asked) = (call.shared.clone(), request.headers().clone());
+    let shared = call.shared.clone();
+    let asked = request.headers().clone();
     let open = move || {
         let source = source(&call)?;
         let content = call.cluster().open(&source)?;

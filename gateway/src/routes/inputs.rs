@@ -90,7 +90,8 @@ impl<T: JsonSchema, O: Declared> JsonSchema for WithOptions<T, O> {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let (mut schema, options) = (T::json_schema(generator), O::json_schema(generator));
+        let mut schema = T::json_schema(generator);
+        let options = O::json_schema(generator);
         let declared = options.get("properties").and_then(Value::as_object).cloned();
         if let Some(Value::Object(own)) = schema.get_mut("properties") {
             own.extend(declared.unwrap_or_default());

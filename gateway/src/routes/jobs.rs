@@ -243,7 +243,8 @@ fn tasks(call: &Call, TaskQuery { state, first, limit }: TaskQuery) -> Result<Ve
 }
 
 fn rows(call: &Call, query: RowQuery) -> Result<Vec<FoundTask>> {
-    let (text, limit) = (query.search.as_deref().unwrap_or_default(), page_size(query.limit)?);
+    let text = query.search.as_deref().unwrap_or_default();
+    let limit = page_size(query.limit)?;
     let (found, next) = call.job()?.find_tasks(text, query.first.unwrap_or(0), limit as usize)?;
     call.continue_with(next.map(|it| RowQuery { first: Some(it), ..query }));
     Ok(found)

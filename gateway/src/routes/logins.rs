@@ -72,7 +72,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn log_in(call: &Call, Link { secret }: Link) -> Result<Login> {
-    let (shared, secret) = (&call.shared, secret.trim());
+    let shared = &call.shared;
+    let secret = secret.trim();
     let of_token = || Handle::current().block_on(shared.holder(secret, &Grant::Link));
     let mut holder = shared.secrets.take(secret, &Grant::Link).map_or_else(of_token, Ok)?;
     holder.may_write &= !shared.has_read_only_logins;

@@ -187,7 +187,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn submit(call: &Call, body: &Body, id: Option<Uuid>) -> Result<Accepted> {
-    let (mut command, cluster) = (command(call, body)?, call.cluster());
+    let mut command = command(call, body)?;
+    let cluster = call.cluster();
     match id {
         Some(_) if body.0.reused_unit().is_some() => {
             return Err(Code::Invalid.because("`reuse` chooses the UUID: use POST"));
@@ -260,7 +261,8 @@ fn umask(text: &str) -> Result<u32> {
 
 fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
     let read = |source: &str| {
-        let (content, mut bytes) = (call.cluster().open(&stored(source)?)?, Vec::new());
+        let content = call.cluster().open(&stored(source)?)?;
+        let mut bytes = Vec::new();
         if content.length()? > LINES_BYTES || content.is_cut() {
             let hint = "use `array`, and let each task find its line in an input";
             return Err(Code::TooLarge
@@ -291,7 +293,8 @@ fn set_tasks(call: &Call, new: &NewJob, command: &mut Command) -> Result<()> {
 
 async fn wait(call: Call, WaitQuery { timeout }: WaitQuery, _: Request) -> Result<Response> {
     let timeout = inputs::timeout(timeout.as_deref())?;
-    let (shared, holder) = (call.shared.clone(), call.holder.clone());
+    let shared = call.shared.clone();
+    let holder = call.holder.clone();
     let _permit = shared.stream_permit()?;
     let mut status = shared.view_threads.run(move || Ok(call.job()?.status()?)).await?;
     if !status.state.is_final() {
@@ -312,7 +315,8 @@ async fn wait(call: Call, WaitQuery { timeout }: WaitQuery, _: Request) -> Resul
 async fn accounting(call: Call, Nothing {}: Nothing, _: Request) -> Result<Response> {
     let threads = call.shared.download_threads.clone();
     let write = move |to: &mut pipe::Writer| {
-        let (job, mut to) = (call.job()?, BufWriter::with_capacity(64 << 10, to));
+        let job = call.job()?;
+        let mut to = BufWriter::with_capacity(64 << 10, to);
         let mut write = |before: &str, value: &[u8]| {
             let written =
                 to.write_all(before.as_bytes()).and_then(|()| to.write_all(value.trim_ascii_end()));
@@ -331,7 +335,8 @@ async fn accounting(call: Call, Nothing {}: Nothing, _: Request) -> Result<Respo
 }
 
 async fn results(call: Call, TableQuery { format }: TableQuery, _: Request) -> Result<Response> {
-    let (threads, format) = (call.shared.download_threads.clone(), format.unwrap_or_default());
+    let threads = call.shared.download_threads.clone();
+    let format = format.unwrap_or_default();
     let write = move |to: &mut pipe::Writer| Ok(call.job()?.write_table(format, to).map(drop)?);
     let kind =
         if format == TableFormat::Csv { "text/csv; charset=utf-8" } else { "application/jsonl" };

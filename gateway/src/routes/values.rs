@@ -62,7 +62,8 @@ pub(super) fn routes() -> Vec<Route> {
 fn replica(call: &Call, Replica { node }: Replica) -> Result<Register> {
     let address = call.part("addr")?;
     let local = || -> Result<Uuid> {
-        let (nodes, machine) = (call.cluster().nodes()?, Some(node::machine::id("").to_uuid()));
+        let nodes = call.cluster().nodes()?;
+        let machine = Some(node::machine::id("").to_uuid());
         let found = nodes.iter().find(|it| it.tier == Tier::Storage && it.machine == machine);
         let problem =
             Code::Invalid.because("this machine has no storage node").hint("add ?node=UUID");

@@ -59,7 +59,8 @@ pub(super) fn invitation(
     plan: &Plan,
     tier: Role,
 ) -> Result<Option<String>, Failure> {
-    let (key, masters) = (invitation_key(folder, tier)?, masters(folder, plan));
+    let key = invitation_key(folder, tier)?;
+    let masters = masters(folder, plan);
     Ok((!masters.is_empty()).then(|| Credentials { key, masters, file: None }.invitation()))
 }
 

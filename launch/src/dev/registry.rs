@@ -112,7 +112,8 @@ mod tests {
             std::fs::create_dir(&path).unwrap();
             path
         };
-        let (runs, ended) = (folder("runs"), folder("ended"));
+        let runs = folder("runs");
+        let ended = folder("ended");
         let _lock = Lock::take(&runs).unwrap().unwrap();
         let first = Entry::add(&registry, ClusterId(1), &runs).unwrap();
         // Simulate a killed supervisor that left its link behind.

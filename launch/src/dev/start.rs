@@ -81,7 +81,9 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
     let restart = if flags.no_restart { Restart::Never } else { Restart::AfterASecond };
     let programs = programs(&made)?;
     let report = report(&made, &programs, restart);
-    let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
+    let waiting = made.clone();
+    let given_up = Arc::clone(&failure);
+    let asked = stop.clone();
     let reported = match (flags.detached, is_for_program) {
         (true, _) => ReadyNotice::DetachingParent,
         (false, true) => ReadyNotice::Program,
@@ -391,7 +393,8 @@ fn report(made: &PreparedCluster, programs: &[Program], restart: Restart) -> Rep
                 Restart::AfterASecond => "it is started again in a second",
                 Restart::Never => "it stays dead",
             };
-            let (name, log) = (&names[position], &logs[position]);
+            let name = &names[position];
+            let log = &logs[position];
             eprintln!("{name} ended ({how}): {then}; its log is {}", log.display());
             if let Some(line) = last_line(log) {
                 eprintln!("  {line}");
@@ -477,7 +480,8 @@ fn wait_until_it_answers(
                 }
                 if lacks.is_empty() {
                     for it in failing {
-                        let (name, log) = (it.name(), log_of(&made.folder, &it));
+                        let name = it.name();
+                        let log = log_of(&made.folder, &it);
                         eprintln!(
                             "warning: the cluster runs without {name}: see {}",
                             log.display()

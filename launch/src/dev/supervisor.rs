@@ -125,7 +125,8 @@ impl Supervisor {
     ) -> Supervisor {
         let (sender, happened) = channel();
         let states = programs.iter().map(|_| State::default()).collect();
-        let (clock, starts) = (Clock::start(), 0);
+        let clock = Clock::start();
+        let starts = 0;
         Supervisor { programs, states, restart, timeout, report, clock, starts, sender, happened }
     }
 

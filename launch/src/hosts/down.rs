@@ -56,8 +56,8 @@ pub fn run(flags: &Down) -> Result<(), Failure> {
         output::note(&format!("deleting the cluster {} with all its data, on {names}", files.name));
     }
     let errors = end(&ssh, &files, &mut record, &hosts, flags.purge)?;
-    let (count, what) =
-        (hosts.len() - errors.len(), if flags.purge { "purged" } else { "stopped" });
+    let count = hosts.len() - errors.len();
+    let what = if flags.purge { "purged" } else { "stopped" };
     output::print(&format!("{count} of {} hosts are {what}\n", hosts.len()))?;
     match errors.is_empty() {
         true => Ok(()),

@@ -44,7 +44,8 @@ pub fn run(flags: &Serve) -> Result<(), Failure> {
         let parent = format!("--parent={}", std::process::id());
         let words = ["serve", tier.name(), &parent, "--config"].map(Into::into);
         let arguments = [&words[..], &[config.into()]].concat();
-        let (name, executable) = (tier.to_string(), executable.clone());
+        let name = tier.to_string();
+        let executable = executable.clone();
         Some(Program { name, executable, arguments, log: None, stage })
     };
     let programs: Vec<Program> = STAGES.into_iter().enumerate().filter_map(program).collect();

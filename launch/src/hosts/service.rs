@@ -36,7 +36,8 @@ const NO_UNIT: &str = "no-unit";
 
 /// Starts the supervisor.
 pub(super) fn start(folder: &Path) -> Result<(), Failure> {
-    let (program, log) = (folder.join("remuda"), folder.join(LOG));
+    let program = folder.join("remuda");
+    let log = folder.join(LOG);
     let failed = || format!("start {}", program.display());
     let file = std::fs::File::create(&log).context(failed)?;
     let unit = Unit::of(folder).filter(Unit::outlives_logout);

@@ -95,7 +95,9 @@ impl Admin {
 
     /// Waits until all nodes of a host have joined and answer.
     pub(super) fn await_host(&self, ssh: &Ssh, host: &Host, state: &Reply) -> Result<(), Failure> {
-        let (mut missing, mut errors, mut clock) = (Vec::new(), Vec::new(), Clock::start());
+        let mut missing = Vec::new();
+        let mut errors = Vec::new();
+        let mut clock = Clock::start();
         let is_there = self.awaits(START_TIMEOUT, || {
             let mut own = self.nodes().unwrap_or_default();
             own.retain(|it| is_of(it, state));
@@ -164,7 +166,8 @@ impl Admin {
         }
         output::note(&format!("{}: its running tasks finish first", host.name));
         let reason = roster.profile(worker.node).drain.as_deref().unwrap_or(DRAIN_REASON);
-        let (client, workers) = (self.cluster.client(), std::slice::from_ref(worker));
+        let client = self.cluster.client();
+        let workers = std::slice::from_ref(worker);
         drain::set(client, &roster, workers, Some(reason))?;
         let doubt = drain::wait(client, &roster, workers, Until::Idle, &self.stop)?;
         doubt.map_or(Ok(()), |text| Err(Failure::failed(text)))
@@ -294,7 +297,8 @@ impl Admin {
 
     /// Forgets a node that does not answer, unless the roster has dropped it.
     fn forget(&self, node: NodeId) -> remuda::Result<()> {
-        let (client, texts) = (self.cluster.client(), [node.to_string()]);
+        let client = self.cluster.client();
+        let texts = [node.to_string()];
         let roster = client.roster()?;
         match nodes::gone(&roster, &self.cluster.health()?, &texts, false) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -163,7 +163,8 @@ impl Ssh {
     ) -> Result<String, String> {
         let Connections { words, options, logins, .. } = &*self.connections;
         let options = || options.lock().unwrap_or_else(PoisonError::into_inner);
-        let (known, mut _login) = (options().get(host).cloned(), None);
+        let known = options().get(host).cloned();
+        let mut _login = None;
         let sharing =
             known.unwrap_or_else(|| self.connections.sharing(host, &self.stop).unwrap_or_default());
         if options().insert(host.into(), sharing.clone()).is_none() {

@@ -117,7 +117,8 @@ impl<'a> Survey<'a> {
         names: &[String],
         lost_disks: &[String],
     ) -> (Vec<Surveyed>, Vec<String>) {
-        let (mut passed, mut errors) = (Vec::<Surveyed>::new(), Vec::new());
+        let mut passed = Vec::<Surveyed>::new();
+        let mut errors = Vec::new();
         let results = for_all(names, |name| self.probe_one(name, lost_disks));
         for (name, result) in names.iter().zip(results) {
             let result = result.and_then(|new| {
@@ -146,7 +147,8 @@ impl<'a> Survey<'a> {
     }
 
     fn probe_one(&self, name: &str, lost_disks: &[String]) -> Result<Surveyed, String> {
-        let (record, known) = (self.record, self.record.host(name).ok());
+        let record = self.record;
+        let known = self.record.host(name).ok();
         let variables = [
             ("folder", known.map_or("", |it| &it.folder)),
             ("data", record.data.as_deref().unwrap_or_default()),
@@ -194,7 +196,8 @@ impl<'a> Survey<'a> {
 
     fn judge(&self, facts: &BTreeMap<String, String>, is_new: bool) -> Result<(), String> {
         let fact = |key: &str| facts.get(key).map_or("", String::as_str);
-        let (own, folder) = (format!("Linux {}", std::env::consts::ARCH), fact("folder"));
+        let own = format!("Linux {}", std::env::consts::ARCH);
+        let folder = fact("folder");
         let elsewhere = "give --data a folder on a local disk that you may write to";
         let free_kib = fact("free_kib").parse().unwrap_or(u64::MAX);
         Err(match (fact("system"), fact("disk"), fact("cluster")) {
@@ -238,7 +241,8 @@ impl<'a> Survey<'a> {
         const SCRIPT: &str = r#"umask 022; mkdir -p "$folder" || exit
             grep -qs "$cluster" "$folder/cluster" || echo "$cluster" >"$folder/cluster" ||
               { echo "cannot write to $folder: is its disk full?" >&2; exit 1; }"#;
-        let (ssh, host) = (self.ssh, &it.host);
+        let ssh = self.ssh;
+        let host = &it.host;
         if !it.has_program {
             let variables = [("folder", &*host.folder), ("cluster", &self.record.cluster)];
             ssh.script(&host.name, &variables, SCRIPT)?;

@@ -36,7 +36,8 @@ struct Run {
 
 /// Runs `remuda up`.
 pub fn run(flags: &Up) -> Result<(), Failure> {
-    let (named, python) = (named(flags)?, Python::find());
+    let named = named(flags)?;
+    let python = Python::find();
     let mut run = Run::open(flags, &named)?;
     let names = run.names(named, flags.remove.as_deref())?;
     let is_founding = run.record.hosts.is_empty();
@@ -136,7 +137,8 @@ impl Run {
             .extend(self.hosts.iter().filter(|it| it.is_new).map(|it| it.host.clone()));
         self.files.write(&self.record)?;
         let survey = Survey::new(&self.ssh, &self.record, &self.files.name, python)?;
-        let (states, mut failed) = (for_all(&self.hosts, |it| survey.stage(it)), Vec::new());
+        let states = for_all(&self.hosts, |it| survey.stage(it));
+        let mut failed = Vec::new();
         for (it, state) in self.hosts.iter_mut().zip(states) {
             match state {
                 Ok(state) => it.state = state,
@@ -206,8 +208,8 @@ impl Run {
         let errors = down::end(&self.ssh.steady(), &self.files, &mut self.record, &hosts, true)?;
         // A purge of an existing cluster would delete the other hosts too.
         let is_all = self.record.hosts.len() == errors.len();
-        let (command, name) =
-            (if is_all { "down --purge" } else { "up --remove HOST" }, &self.files.name);
+        let command = if is_all { "down --purge" } else { "up --remove HOST" };
+        let name = &self.files.name;
         output::notes(
             errors.iter().map(|it| format!("{it}; to clean up: remuda {command} --cluster {name}")),
         );
@@ -462,7 +464,8 @@ impl Run {
         let lacking: Vec<String> =
             self.hosts.iter().filter(|it| !it.has_python).map(|it| it.host.name.clone()).collect();
         if !lacking.is_empty() && !python.version.is_empty() {
-            let (version, hosts) = (&python.version, node::text::first_few(lacking));
+            let version = &python.version;
+            let hosts = node::text::first_few(lacking);
             output::note(&format!(
                 "Python calls from here need python{version} on the PATH of {hosts}"
             ));
@@ -473,7 +476,8 @@ impl Run {
             ));
         }
         diagnosis?;
-        let (name, count) = (&self.files.name, self.hosts.len());
+        let name = &self.files.name;
+        let count = self.hosts.len();
         let hosts = if count == 1 { "host" } else { "hosts" };
         output::print(&format!(
             "\ncluster {name} runs on {count} {hosts}, and you are its admin; try: remuda submit \
@@ -487,7 +491,8 @@ fn prepare(
     host: &Host,
     tiers: std::collections::BTreeMap<Role, Entrance>,
 ) -> Request {
-    let (name, cluster) = (host.node_name().to_owned(), record.cluster.clone());
+    let name = host.node_name().to_owned();
+    let cluster = record.cluster.clone();
     Request::Prepare { name, place: host.place, cluster, tiers }
 }
 

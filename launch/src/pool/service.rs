@@ -97,7 +97,8 @@ impl Service {
             time: flags.time,
             resources: flags.resource.iter().cloned().collect(),
         };
-        let (name, cluster) = (name_of(flags, &script)?, cluster(&flags.cluster_args)?);
+        let name = name_of(flags, &script)?;
+        let cluster = cluster(&flags.cluster_args)?;
         let client = cluster.client().with_replicas(0);
         let found = client::credentials::resolve(find(&flags.cluster_args)?.addresses);
         let (masters, key) = found.context(|| "read your key".into())?;
@@ -110,7 +111,8 @@ impl Service {
         })?;
         let owner = match &key {
             Some(own) => {
-                let (keys, own) = (cluster.access_keys()?, own.key.public().to_string());
+                let keys = cluster.access_keys()?;
+                let own = own.key.public().to_string();
                 keys.into_iter().find(|it| it.key == own).and_then(|it| it.name)
             }
             // The host is left out, because the next login may be on another.
@@ -126,7 +128,8 @@ impl Service {
         let id = id.ok_or_else(|| Failure::unreachable("no master answers"))?;
         // A token has 15 characters, which is the longest name that every PBS takes.
         let prefix = format!("r{:06x}", node::machine::id(&format!("{id} {key}")).0 & 0xff_ffff);
-        let (arguments, timeout) = (flags.arguments.clone(), flags.call_timeout);
+        let arguments = flags.arguments.clone();
+        let timeout = flags.call_timeout;
         let provider =
             Provider { script, pool: name, prefix, size: size.clone(), arguments, timeout };
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
@@ -134,9 +137,12 @@ impl Service {
         provider.call("check", &[("TOKEN", &token)], &template.script(&token), &stop).map_err(
             |error| Failure::failed(error).hint("correct the size, or the arguments after --"),
         )?;
-        let (max, backlog, join_timeout) = (state.max, flags.backlog.into(), flags.join_timeout);
+        let max = state.max;
+        let backlog = flags.backlog.into();
+        let join_timeout = flags.join_timeout;
         let limits = Limits { size, max, backlog, join_timeout, idle_timeout: flags.idle_timeout };
-        let (reported_at, clock) = (Instant(0), Clock::start());
+        let reported_at = Instant(0);
+        let clock = Clock::start();
         Ok(Service {
             first_sizes: Vec::new(),
             cluster,
@@ -153,8 +159,10 @@ impl Service {
     }
 
     fn run(mut self, flags: &flags::Pool) -> Result<(), Failure> {
-        let (mut pool, mut lock) = (Pool::new(self.limits.clone()), None::<Lock>);
-        let (thread, mut last_note) = (std::thread::current(), String::new());
+        let mut pool = Pool::new(self.limits.clone());
+        let mut lock = None::<Lock>;
+        let thread = std::thread::current();
+        let mut last_note = String::new();
         self.stop.on_request(move || thread.unpark());
         if flags.parent.is_some() {
             output::print("ready\n")?;
@@ -218,7 +226,8 @@ impl Service {
     /// Observes the cluster, acts, and returns the state in words.
     fn round(&mut self, pool: &mut Pool, lock: &Lock) -> Result<String, ClientError> {
         // The roster comes second, so that it has every worker whose tasks the demand shows.
-        let (mut demand, roster) = (self.client.demand()?, self.client.roster()?);
+        let mut demand = self.client.demand()?;
+        let roster = self.client.roster()?;
         demand.retain(|it| self.state.shared || it.owner == self.state.owner);
         self.leave_first_sizes(&mut demand);
         let workers = roster.nodes.iter().filter(|it| it.role == Role::Worker);
@@ -284,7 +293,8 @@ impl Service {
 
     /// Writes the state into the keyspace if it has changed or is old.
     fn publish(&mut self, pool: &Pool) -> Result<(), ClientError> {
-        let (mut state, now) = (self.state.clone(), self.clock.now());
+        let mut state = self.state.clone();
+        let now = self.clock.now();
         (state.workers, state.starting) = pool.counts();
         state.first_sizes.clone_from(&self.first_sizes);
         (state.text, state.error) = (pool.sentence(), pool.error().cloned());

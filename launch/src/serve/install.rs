@@ -44,7 +44,8 @@ pub(super) fn install<C: Serialize>(
     node: &NodeConfig,
     tier: Role,
 ) -> Result<(), Failure> {
-    let (name, config) = (format!("remuda-{tier}"), config_path(tier));
+    let name = format!("remuda-{tier}");
+    let config = config_path(tier);
     let data = &make_folder(&node.data)?;
     if tier != Role::Worker && run("id", &[USER]).is_err() {
         let has_group = run("getent", &["group", USER]).is_ok();
@@ -140,7 +141,8 @@ fn chosen_settings<C: Serialize>(
 }
 
 fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
-    let (mut text, mut last) = (String::new(), String::new());
+    let mut text = String::new();
+    let mut last = String::new();
     for (key, value) in settings {
         let (table, key) = key.split_once('.').unwrap_or_default();
         if std::mem::replace(&mut last, table.to_owned()) != table {

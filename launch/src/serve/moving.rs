@@ -21,7 +21,8 @@ pub(super) fn watch(listen: &str, masters: Vec<String>, stop: Stop) -> Stop {
     if let Ok(own) = listen.trim_start_matches("tcp://").parse::<SocketAddr>()
         && !masters.is_empty()
     {
-        let (any_port, has_moved) = (SocketAddr::new(own.ip(), 0).to_string(), has_moved.clone());
+        let any_port = SocketAddr::new(own.ip(), 0).to_string();
+        let has_moved = has_moved.clone();
         std::thread::spawn(move || {
             let is_lost =
                 || listen_once(&any_port).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);

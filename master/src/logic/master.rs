@@ -215,8 +215,10 @@ impl Master {
     pub fn next_deadline(&self) -> Option<Instant> {
         let register = self.registration_due();
         let leases = self.leases.next_deadline();
-        let (member, members) = (self.member.next_deadline(), self.members.next_deadline());
-        let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
+        let member = self.member.next_deadline();
+        let members = self.members.next_deadline();
+        let storage = self.storage.next_deadline();
+        let retention = self.next_retention();
         let collection = self.collection_deadline();
         let questions = self.questions.next_deadline();
         let deadlines =
@@ -489,7 +491,8 @@ impl Master {
         // survive the loss of another master.
         let members = self.member.members();
         let votes = members.get(&self.setting.member).is_some_and(|info| info.voter);
-        let (own, introduction) = (self.setting.node, &self.setting.introduction);
+        let own = self.setting.node;
+        let introduction = &self.setting.introduction;
         // A registration from before format 3 lacks the name.
         self.is_registered &= !self.cluster().awaits_introduction(own, introduction);
         let is_due = self.registration_due().is_some_and(|due| now >= due);

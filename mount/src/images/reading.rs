@@ -60,7 +60,8 @@ pub(super) fn read(
     let parts = Parts { buffer, left: pieces.len(), refused: None, then: Some(then) };
     let parts = Arc::new(Mutex::new(parts));
     for piece in pieces {
-        let (parts, at) = (Arc::clone(&parts), within(&range, piece.at));
+        let parts = Arc::clone(&parts);
+        let at = within(&range, piece.at);
         files.read(piece.file, piece.length, piece.within, move |bytes| give(&parts, at, bytes));
     }
 }
@@ -96,7 +97,8 @@ fn give<F: FnOnce(Result<Bytes, Refusal>)>(
     if state.left > 0 {
         return;
     }
-    let (buffer, refused) = (std::mem::take(&mut state.buffer), state.refused);
+    let buffer = std::mem::take(&mut state.buffer);
+    let refused = state.refused;
     let then = state.then.take();
     drop(state);
     if let Some(then) = then {

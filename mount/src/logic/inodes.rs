@@ -307,7 +307,8 @@ mod tests {
         let job = inodes.enter(PartKey::Job(JobId(5)), part);
         let name = inodes.enter(PartKey::Name("data".to_owned(), LogIndex(3)), part);
         let mut inside = |part_of| inodes.enter(PartKey::Inside(Inode::of(part_of, 7)), part);
-        let (first, other) = (inside(job), inside(name));
+        let first = inside(job);
+        let other = inside(name);
         let second = inside(first);
         assert_eq!([job, first, second].map(|it| inodes.job_of(it)), [Some(JobId(5)); 3]);
         assert_eq!([name, other].map(|it| inodes.job_of(it)), [None; 2]);

@@ -65,7 +65,8 @@ impl View {
         let Some(children) = tree.children(folder) else {
             return;
         };
-        let (first, count) = (children.start, children.end - children.start);
+        let first = children.start;
+        let count = children.end - children.start;
         let at = number.saturating_sub(first);
         let ahead = lock(&self.siblings).read(&Inode::of(part, folder), at, count);
         let small = ahead.filter_map(|sibling| match tree.item(first + sibling)?.what {

@@ -199,7 +199,8 @@ impl<'a> Reader<'a> {
     }
 
     fn error_context(&self) -> impl Fn(SettingError) -> SettingError + use<'a> {
-        let (path, origin) = (self.path.clone(), &self.entry.origin);
+        let path = self.path.clone();
+        let origin = &self.entry.origin;
         move |wrong| wrong.at(&path, origin)
     }
 

@@ -77,7 +77,8 @@ pub(super) fn start(
         Err(error) => return Err(failed(error)),
     };
     if identity.tier != tier {
-        let (found, wanted) = (identity.tier, tier);
+        let found = identity.tier;
+        let wanted = tier;
         return Err(DataFolderError::OtherTier { path: folder.to_owned(), found, wanted });
     }
     if let Some(cluster) = cluster {

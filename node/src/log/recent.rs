@@ -14,7 +14,8 @@ pub(super) struct Recent;
 
 impl Write for Recent {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (mut lines, line) = (lines(), bytes.trim_ascii_end());
+        let mut lines = lines();
+        let line = bytes.trim_ascii_end();
         if lines.len() == KEPT_LINES {
             lines.pop_front();
         }

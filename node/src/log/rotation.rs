@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn a_link_and_a_file_without_a_limit_do_not_rotate() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, link) = (folder.path().join("a"), folder.path().join("link"));
+        let path = folder.path().join("a");
+        let link = folder.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         for (path, limit) in [(&path, 0), (&link, 1)] {
             let mut file = RotatingFile::open(path, limit).unwrap();

@@ -143,8 +143,10 @@ mod tests {
     #[test]
     fn a_copy_equals_the_list_whichever_masters_update_it() {
         let mut random = fastrand::Rng::with_seed(3);
-        let (mut masters, mut copy) = (vec![AccessList::default(); 3], AccessList::default());
-        let (mut list, mut states) = (BTreeMap::new(), vec![BTreeMap::new()]);
+        let mut masters = vec![AccessList::default(); 3];
+        let mut copy = AccessList::default();
+        let mut list = BTreeMap::new();
+        let mut states = vec![BTreeMap::new()];
         for index in (1..3_000).map(LogIndex) {
             let key = PublicKey([random.u8(..12); 32]);
             let role = [KeyRole::Person, KeyRole::Admin, KeyRole::Revoked][random.usize(..3)];

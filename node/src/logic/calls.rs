@@ -172,7 +172,8 @@ impl Call {
     }
 
     fn gave_up(&self, now: Instant) -> CallError {
-        let (attempts, waited) = (self.attempts, now.since(self.began));
+        let attempts = self.attempts;
+        let waited = now.since(self.began);
         CallError::GaveUp { attempts, waited, last: self.last.clone() }
     }
 }
@@ -410,7 +411,8 @@ impl Calls {
         call.refusals = call.refusals.saturating_add(1);
         let refusals = call.refusals;
         let elsewhere = matches!(refusal.code, ErrorCode::NotLeader | ErrorCode::NoLeader);
-        let (retry_after, instead) = (refusal.retry_after, refusal.instead.clone());
+        let retry_after = refusal.retry_after;
+        let instead = refusal.instead.clone();
         call.last = Some(refusal);
         if call.attempts >= call.policy.attempts {
             let error = call.gave_up(now);
@@ -445,7 +447,8 @@ impl Calls {
             && due <= now
         {
             let Some(call) = self.calls.get(&request) else { break };
-            let (link, state) = (call.link, call.state);
+            let link = call.link;
+            let state = call.state;
             let is_last = call.attempts >= call.policy.attempts;
             let is_over = now >= call.began + call.policy.total_timeout;
             if is_over || (is_last && !matches!(state, CallState::Waiting { .. })) {

@@ -35,7 +35,9 @@ impl TaskReason {
     /// Creates an explanation without details for `task_count` tasks starting at `first_task`.
     #[must_use]
     pub fn new(reason: Reason, first_task: u64, task_count: u64) -> TaskReason {
-        let (subject, number, text) = (NodeId(0), 0, String::new());
+        let subject = NodeId(0);
+        let number = 0;
+        let text = String::new();
         TaskReason { reason, first_task, task_count, subject, number, text }
     }
 }

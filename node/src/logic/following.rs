@@ -198,7 +198,8 @@ mod tests {
     const LINK: Link = Link(3);
 
     fn sender(link: Link, node: u128) -> Sender {
-        let (role, incarnation) = (Role::Worker, Incarnation(1));
+        let role = Role::Worker;
+        let incarnation = Incarnation(1);
         Sender { peer: Peer::Link(link), node: NodeId(node), role, incarnation, permit: None }
     }
 

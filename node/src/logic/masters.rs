@@ -334,7 +334,8 @@ mod tests {
     #[test]
     fn it_moves_on_with_growing_waits() {
         let mut masters = masters(&["a", "b"]);
-        let (mut now, mut effects) = (Instant(1), Vec::new());
+        let mut now = Instant(1);
+        let mut effects = Vec::new();
         let mut waits = Vec::new();
         for _ in 0..12 {
             masters.tick(now, &mut effects);
@@ -350,7 +351,8 @@ mod tests {
 
     #[test]
     fn many_workers_slow_down_while_masters_accept_them_and_serve_nothing() {
-        let (mut masters, now) = (masters(&["a", "b"]), Instant(1));
+        let mut masters = masters(&["a", "b"]);
+        let now = Instant(1);
         masters.set_worker_count(1_000);
         let mut wait = |is_served: bool| {
             masters.connected(now, "a,b");
@@ -410,7 +412,9 @@ mod tests {
 
     #[test]
     fn two_masters_that_name_each_other_are_not_followed_in_a_loop() {
-        let (mut masters, mut effects, now) = (masters(&["a", "b"]), Vec::new(), Instant(1));
+        let mut masters = masters(&["a", "b"]);
+        let mut effects = Vec::new();
+        let now = Instant(1);
         masters.tick(now, &mut effects);
         for other in ["b", "a"] {
             masters.connected(now, "a,b");
@@ -422,8 +426,10 @@ mod tests {
 
     #[test]
     fn a_busy_master_is_kept_and_one_without_a_leader_is_left_after_a_while() {
-        let (mut masters, mut effects) = (masters(&["a", "b"]), Vec::<NetworkEffect>::new());
-        let (early, late) = (Instant(1), Instant(1) + REFUSAL_TIMEOUT);
+        let mut masters = masters(&["a", "b"]);
+        let mut effects = Vec::<NetworkEffect>::new();
+        let early = Instant(1);
+        let late = Instant(1) + REFUSAL_TIMEOUT;
         masters.tick(early, &mut effects);
         masters.connected(early, "a,b");
         for (now, code, advice) in [

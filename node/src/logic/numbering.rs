@@ -57,7 +57,8 @@ fn translate(
 ) -> impl Iterator<Item = Range<u64>> {
     let first = from.partition_point(|run| run.end <= wanted.start);
     from[first..].iter().zip(&to[first..]).map_while(move |(from, to)| {
-        let (start, end) = (from.start.max(wanted.start), from.end.min(wanted.end));
+        let start = from.start.max(wanted.start);
+        let end = from.end.min(wanted.end);
         (start < end).then(|| to.start + (start - from.start)..to.start + (end - from.start))
     })
 }
@@ -76,7 +77,8 @@ mod tests {
             (start, count) in (0u64..45, 0u64..20),
         ) {
             let numbering = Numbering::of(joined(numbers.iter().map(|it| *it..it + 1)));
-            let (pairs, wanted) = (|| (0u64..).zip(numbers.iter().copied()), start..start + count);
+            let pairs = || (0u64..).zip(numbers.iter().copied());
+            let wanted = start..start + count;
             let found = numbering.numbers(wanted.clone()).flatten();
             prop_assert!(found.eq(pairs().filter(|it| wanted.contains(&it.0)).map(|it| it.1)));
             let found = numbering.positions(wanted.clone()).flatten();

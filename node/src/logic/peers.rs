@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn an_address_has_one_link_until_it_is_closed() {
-        let (mut peers, mut effects) = (Peers::default(), Vec::<NetworkEffect>::new());
+        let mut peers = Peers::default();
+        let mut effects = Vec::<NetworkEffect>::new();
         let first = peers.link(Instant(1), "a", &mut effects);
         assert_eq!(peers.link(Instant(2), "a", &mut effects), first);
         assert_eq!(effects.len(), 1);
@@ -121,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_full_table_closes_the_link_unused_for_longest() {
-        let (mut peers, mut effects) = (Peers::default(), Vec::<NetworkEffect>::new());
+        let mut peers = Peers::default();
+        let mut effects = Vec::<NetworkEffect>::new();
         let links: Vec<Link> = (0..CONNECTIONS as u64)
             .map(|number| peers.link(Instant(number), &number.to_string(), &mut effects))
             .collect();
@@ -134,7 +136,8 @@ mod tests {
     #[test]
     fn a_link_without_replies_is_replaced() {
         for is_answered in [false, true] {
-            let (mut peers, mut effects) = (Peers::default(), Vec::<NetworkEffect>::new());
+            let mut peers = Peers::default();
+            let mut effects = Vec::<NetworkEffect>::new();
             let first = peers.link(Instant(0), "a", &mut effects);
             peers.send(Instant(0), "a", vec![1], &mut effects);
             if is_answered {

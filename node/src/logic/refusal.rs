@@ -26,7 +26,8 @@ impl Refusal {
     /// Creates a refusal without a retry delay or redirect address.
     #[must_use]
     pub fn new(code: ErrorCode, refused_type: u8, text: impl Into<String>) -> Refusal {
-        let (retry_after, instead) = (Duration::ZERO, String::new());
+        let retry_after = Duration::ZERO;
+        let instead = String::new();
         Refusal { code, refused_type, retry_after, text: text.into(), instead }
     }
 

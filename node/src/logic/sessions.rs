@@ -493,7 +493,8 @@ fn mismatch(
     cluster: ClusterId,
 ) -> Option<(ErrorCode, String)> {
     if version != PROTOCOL_VERSION {
-        let (own, older) = (identity.role, version < PROTOCOL_VERSION);
+        let own = identity.role;
+        let older = version < PROTOCOL_VERSION;
         let change = if older { role } else { own };
         let text = format!(
             "this {own} speaks protocol version {PROTOCOL_VERSION}, the {role} version {version}: \

@@ -268,7 +268,8 @@ impl Updates {
         effects: &mut Vec<UpdateEffect>,
     ) -> Result<(), RecordError> {
         let update = read(record)?;
-        let (node, sequence) = (update.publisher, update.sequence);
+        let node = update.publisher;
+        let sequence = update.sequence;
         if !self.follow(node) || !self.is_current(node, update.incarnation) {
             return Ok(());
         }

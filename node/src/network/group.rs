@@ -45,7 +45,8 @@ impl NetworkGroup {
 
     /// Waits for activity, and returns the numbers of the networks to poll.
     pub fn wait(&self, longest: Duration) -> io::Result<Vec<usize>> {
-        let (mut events, timeout) = (Vec::with_capacity(256), Timespec::try_from(longest.to_std()));
+        let mut events = Vec::with_capacity(256);
+        let timeout = Timespec::try_from(longest.to_std());
         match epoll::wait(&*self.epoll, spare_capacity(&mut events), timeout.ok().as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -66,7 +67,8 @@ impl Network {
     /// Makes the group, if there is one, watch a new socket. Closing the socket ends that.
     pub(super) fn seated(&self, socket: Watched) -> zmq::Result<Watched> {
         if let Some(Seat { epoll, number }) = &self.seat {
-            let (data, flags) = (epoll::EventData::new_u64(*number), epoll::EventFlags::IN);
+            let data = epoll::EventData::new_u64(*number);
+            let flags = epoll::EventFlags::IN;
             epoll::add(&**epoll, socket.socket.poll_item(), data, flags)
                 .map_err(|_| zmq::Error::EMFILE)?;
         }

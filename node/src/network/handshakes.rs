@@ -40,7 +40,8 @@ impl Gate {
 
     /// Answers the waiting requests.
     pub(super) fn answer(&mut self, now: Instant, sessions: &mut Sessions) {
-        let (socket, held_count) = (self.socket.get(), self.held.len());
+        let socket = self.socket.get();
+        let held_count = self.held.len();
         let new = std::iter::from_fn(|| socket.recv_multipart(zmq::DONTWAIT).ok()).take(REQUESTS);
         for (at, request) in std::mem::take(&mut self.held).into_iter().chain(new).enumerate() {
             let [route, _, version, id, _, address, _, _, key] = request.as_slice() else {
@@ -64,7 +65,8 @@ impl Gate {
                 }
                 Some(_) => 200,
             };
-            let (status, user) = (status.to_string(), key.to_string());
+            let status = status.to_string();
+            let user = key.to_string();
             let reply: [&[u8]; 8] =
                 [route, b"", version, id, status.as_bytes(), b"", user.as_bytes(), b""];
             // This fails only if the peer has left.

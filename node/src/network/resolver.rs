@@ -48,7 +48,9 @@ impl Resolver {
         let mut names = lock(&self.names);
         let known = names.entry(name.to_owned()).or_default();
         if !known.is_pending && now >= known.due {
-            let (names, waker, name) = (self.names.clone(), self.waker.clone(), name.to_owned());
+            let names = self.names.clone();
+            let waker = self.waker.clone();
+            let name = name.to_owned();
             let look_up = move || {
                 let answer = look_up(&name).ok();
                 let mut names = lock(&names);

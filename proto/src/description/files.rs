@@ -77,7 +77,8 @@ mod tests {
         ];
         description.lines = Some(Lines { text: FileId(4), text_length: 9, offsets: FileId(5) });
         let found = description.files().into_iter().map(|it| (it.file.0, it.kind, it.length));
-        let (file, tree) = (RootKind::File, RootKind::Tree);
+        let file = RootKind::File;
+        let tree = RootKind::Tree;
         let wanted = [(1, file, 0), (2, file, 7), (3, tree, 8), (4, file, 9), (5, file, 0)];
         assert!(found.eq(wanted));
         let stored = JobDescription::new(Runtime::Stored { file: FileId(6), length: 5 });

@@ -60,7 +60,8 @@ pub fn input_placeholder(name: &str) -> String {
 /// `None` if the result is longer than `space`.
 #[must_use]
 pub fn substitute(argument: &[u8], places: &[(&str, &[u8])], space: usize) -> Option<Vec<u8>> {
-    let (mut result, mut rest) = (Vec::with_capacity(argument.len()), argument);
+    let mut result = Vec::with_capacity(argument.len());
+    let mut rest = argument;
     while result.len() <= space
         && let Some((&first, behind)) = rest.split_first()
     {

@@ -241,7 +241,8 @@ impl JobDescription {
 
     /// Checks that storage can keep the number of replicas that a new job asks for.
     pub fn check_replicas(&self) -> Result<(), Invalid> {
-        let (count, most) = (self.replica_count, limits::REPLICAS);
+        let count = self.replica_count;
+        let most = limits::REPLICAS;
         demand!(usize::from(count) <= most, "{count} replicas are more than {most}");
         Ok(())
     }
@@ -264,7 +265,8 @@ impl JobDescription {
         for (number, argument) in (1..).zip(arguments) {
             let count =
                 |place: &[u8]| argument.windows(place.len()).filter(|it| *it == place).count();
-            let (indexes, lines) = (count(b"{index}"), count(b"{line}"));
+            let indexes = count(b"{index}");
+            let lines = count(b"{line}");
             let mut bytes = argument.len() - indexes * "{index}".len() + indexes * index_bytes;
             let mut with = String::new();
             if let Some((line, line_bytes)) = longest_line.filter(|_| lines > 0) {

@@ -87,7 +87,9 @@ impl CheckpointQuery {
     /// Returns a query for the tasks with these origins.
     #[must_use]
     pub fn of(job: JobId, origins: Range<u64>) -> CheckpointQuery {
-        let (job_uuid, first_origin, end_origin) = (job.to_wire(), origins.start, origins.end);
+        let job_uuid = job.to_wire();
+        let first_origin = origins.start;
+        let end_origin = origins.end;
         CheckpointQuery { job_uuid, first_origin, end_origin, ..CheckpointQuery::default() }
     }
 }

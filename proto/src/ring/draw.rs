@@ -57,7 +57,8 @@ fn negative_log2(u: u64) -> u64 {
     let mantissa = (u << zeros) << 1;
     let point = (mantissa >> (64 - TABLE_BITS)) as usize;
     let between = (mantissa << TABLE_BITS) >> 35;
-    let (low, high) = (LOG2[point], LOG2[point + 1]);
+    let low = LOG2[point];
+    let high = LOG2[point + 1];
     let log = low + (((high - low) * between) >> 29);
     ((u64::from(zeros) + 1) << FRACTION_BITS) - log
 }
@@ -71,7 +72,8 @@ const fn mix(mut x: u64) -> u64 {
 
 /// Returns a member's contribution to the hash of its draws.
 pub(super) fn seed(node: NodeId) -> u64 {
-    let (upper, lower) = ((node.0 >> 64) as u64, node.0 as u64);
+    let upper = (node.0 >> 64) as u64;
+    let lower = node.0 as u64;
     mix(mix(upper.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ lower)
 }
 

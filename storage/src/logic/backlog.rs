@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn the_bytes_in_transit_are_bounded_and_one_reader_cannot_take_all() {
-        let (mut backlog, now) = (Backlog::default(), Instant(0));
+        let mut backlog = Backlog::default();
+        let now = Instant(0);
         assert_eq!((0..99).filter(|it| backlog.admit(now, of(0, *it), BLOCK, FIRST)).count(), 12);
         assert_eq!((1..99).filter(|it| backlog.admit(now, of(*it, 0), BLOCK, FIRST)).count(), 12);
         assert!(backlog.admit(now, of(99, 0), (BlockId(2), 1_000), FIRST), "small blocks pass");
@@ -129,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_congested_node_sends_no_spare_copy() {
-        let (mut backlog, spare) = (Backlog::default(), ReadTerms { is_spare: true, ..FIRST });
+        let mut backlog = Backlog::default();
+        let spare = ReadTerms { is_spare: true, ..FIRST };
         backlog.admit(Instant(0), of(1, 0), BLOCK, FIRST);
         assert!(backlog.admit(Instant(0) + SLOW, of(2, 0), BLOCK, spare), "one frozen reader");
         assert!(!backlog.admit(Instant(0) + SLOW + SLOW, of(3, 0), BLOCK, spare));

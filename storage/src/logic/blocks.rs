@@ -239,7 +239,8 @@ impl Storage {
                 self.get_count += 1;
                 self.get_bytes += found.answer_length;
                 holder.inspect(|it| self.hot.served(now, block, found.answer_length, *it));
-                let (to, request_id) = (requester.peer, requester.request_id);
+                let to = requester.peer;
+                let request_id = requester.request_id;
                 effects.push(Effect::Answer { to, request_id, ticket });
             }
             Ok(_) => effects.push(Effect::Discard { ticket }),

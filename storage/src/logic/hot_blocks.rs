@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn ten_thousand_readers_cost_two_copies_and_no_holder_more_than_four() {
-        let (mut hot, mut counts) = (HotBlocks::default(), BTreeMap::<_, u32>::new());
+        let mut hot = HotBlocks::default();
+        let mut counts = BTreeMap::<_, u32>::new();
         for reader in 1..=10_000 {
             let holder = read(&mut hot, Instant(1), SHARED_BYTES, reader);
             assert!(holder < Some(reader), "a reader waits only for an earlier one");

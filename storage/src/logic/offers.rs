@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn a_block_is_requested_from_one_node_until_that_node_times_out() {
         let mut expectations = Expectations::default();
-        let (now, block) = (Instant(1), BlockId(7));
+        let now = Instant(1);
+        let block = BlockId(7);
         let later = now + EXPECTATION;
         assert_eq!(expectations.answer(now, NodeId(1), block), OfferState::Wanted);
         assert_eq!(expectations.answer(now, NodeId(2), block), OfferState::Expected);

@@ -77,7 +77,8 @@ impl Storage {
     pub fn new(registration: Registration, limits: StorageLimits, mut rng: Rng) -> Storage {
         let mut reads = limits.reads;
         (reads.peer_bytes, reads.bytes) = (usize::MAX, usize::MAX);
-        let (node, store) = (registration.node, registration.store);
+        let node = registration.node;
+        let store = registration.store;
         Storage {
             membership: Membership::new(registration, rng.fork()),
             puts: Admission::new(limits.puts),

@@ -139,7 +139,8 @@ pub(super) fn scan(
     each: &mut dyn FnMut(Entry<'_>),
 ) -> io::Result<Scan> {
     let mut window = Window { file, length: file.len()?, offset: 0, bytes: Vec::new() };
-    let (mut last_write, mut end) = (0, 0);
+    let mut last_write = 0;
+    let mut end = 0;
     while let Some(length) = announced(window.at(end, HEAD_BYTES)?, number, end) {
         let Some((entry, write_offset)) =
             record_at(window.at(end, HEAD_BYTES + length)?, number, end)
@@ -182,7 +183,8 @@ fn has_later(window: &mut Window<'_>, number: u32, from: u64) -> io::Result<bool
 /// Returns the number of bytes from `from` to the last nonzero byte, which excludes preallocated
 /// space.
 fn written_behind(window: &mut Window<'_>, from: u64) -> io::Result<u64> {
-    let (mut at, mut end) = (from, from);
+    let mut at = from;
+    let mut end = from;
     while at < window.length {
         let bytes = window.rest(at)?;
         if let Some(last) = bytes.iter().rposition(|&byte| byte != 0) {

@@ -119,7 +119,9 @@ fn checksum_of(head: &Head, content: &[u8]) -> u32 {
 /// log and offset.
 pub(super) fn announced(bytes: &[u8], log: u32, offset: u64) -> Option<usize> {
     let head: Head = bytemuck::try_pod_read_unaligned(bytes.get(..HEAD_BYTES)?).ok()?;
-    let (own_log, own_offset, length) = (head.log, head.offset, head.length as usize);
+    let own_log = head.log;
+    let own_offset = head.offset;
+    let length = head.length as usize;
     let is_here = head.magic == MAGIC && own_log == log && own_offset == offset;
     (is_here && length <= limits::REGISTER_VALUE_BYTES).then_some(length)
 }
@@ -130,13 +132,15 @@ pub(super) fn record_at(bytes: &[u8], log: u32, offset: u64) -> Option<(Entry<'_
     let length = announced(bytes, log, offset)?;
     let head: Head = bytemuck::try_pod_read_unaligned(bytes.get(..HEAD_BYTES)?).ok()?;
     let value = bytes.get(HEAD_BYTES..)?.get(..length)?;
-    let (checksum, write_offset) = (head.checksum, head.write_offset);
+    let checksum = head.checksum;
+    let write_offset = head.write_offset;
     if checksum != checksum_of(&head, value) || write_offset > offset {
         return None;
     }
     let entry = match head.kind {
         KEEP => {
-            let (sequence, operation) = (head.sequence, head.operation);
+            let sequence = head.sequence;
+            let operation = head.operation;
             let tag = Tag { sequence, writer: head.writer.value(), operation };
             Entry::Keep { address: head.address, tag, value }
         }
@@ -167,7 +171,8 @@ mod tests {
         entries.iter().for_each(|entry| batch.push(entry));
         let mut at = 0;
         for entry in entries {
-            let (bytes, offset) = (&batch.bytes[at..], 4096 + at as u64);
+            let bytes = &batch.bytes[at..];
+            let offset = 4096 + at as u64;
             assert_eq!(record_at(bytes, 3, offset), Some((entry, 4096)));
             assert_eq!(record_at(bytes, 4, offset), None, "another log");
             assert_eq!(record_at(bytes, 3, offset + 8), None, "another place");

@@ -26,7 +26,10 @@ enum SeedChoice {
 /// Parses the arguments into the clusters and seeds to run. Selects both clusters by default.
 fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, SeedChoice)> {
     let mut clusters = Vec::new();
-    let (mut seeds, mut first, mut seed, mut minutes) = (None, 1, None, None);
+    let mut seeds = None;
+    let mut first = 1;
+    let mut seed = None;
+    let mut minutes = None;
     let mut print = Print::Nothing;
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next()?.parse::<u64>().ok();

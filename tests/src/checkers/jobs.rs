@@ -362,7 +362,8 @@ mod tests {
     use super::*;
 
     fn plan() -> JobPlan {
-        let (job, noop) = (JobId(1), Noop::default());
+        let job = JobId(1);
+        let noop = Noop::default();
         let after = Duration::ZERO;
         JobPlan { is_forgotten: true, ..JobPlan::new(job, after, noop, 10) }
     }

@@ -24,7 +24,8 @@ pub(crate) struct Revocation {
 impl Revocation {
     /// Checks that the revoked worker neither reports nor registers. Returns true if it is revoked.
     pub(crate) fn state(&mut self, cluster: &Cluster) -> Result<bool, Violation> {
-        let (node, permits) = (revoked_worker(), cluster.access.permits());
+        let node = revoked_worker();
+        let permits = cluster.access.permits();
         let is_revoked =
             permits.iter().any(|it| it.key == key_of(node) && it.role == KeyRole::Revoked);
         if let Some(known) = cluster.nodes.nodes.get(&node).filter(|_| is_revoked) {

@@ -21,7 +21,8 @@ const FOLDER: &str = "/storage";
 const BLOCKS: u8 = 12;
 
 fn put(number: u8) -> Put {
-    let (content, kind) = (vec![number; usize::from(number) * 40 + 1], BlockKind::Content);
+    let content = vec![number; usize::from(number) * 40 + 1];
+    let kind = BlockKind::Content;
     let block = Digest::of(kind, &content).block_id();
     Put { ticket: Ticket(0), block, kind, stamp: 1, replica_count: 0, content }
 }
@@ -77,7 +78,8 @@ fn register(address: u64) -> Register {
 static REGISTERS: LazyLock<Image> = LazyLock::new(|| {
     let files = FakeDisk::default();
     let (mut store, _) = open_registers(&files).expect("an empty disk opens");
-    let (part, version) = (Part(1), RingVersion(2));
+    let part = Part(1);
+    let version = RingVersion(2);
     let writes = (0..4).map(|first| Change::Keep(vec![register(first), register(first + 4)]));
     let moves =
         [Change::Seal { part, version }, Change::Forget { part, version, addresses: vec![1] }];

@@ -41,7 +41,8 @@ impl BalancerProcess {
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> BalancerProcess {
-        let (node, incarnation) = (node_id(b'b', place, 0), start.incarnation());
+        let node = node_id(b'b', place, 0);
+        let incarnation = start.incarnation();
         let setting = BalancerParams {
             worker_timeout: proto::time::Duration::from_secs(3),
             node,
@@ -99,7 +100,8 @@ impl Tier for BalancerProcess {
         self.now = now;
         let mut effects = Vec::new();
         let mut joined = None;
-        let (logic, mistakes) = (&mut self.logic, &self.mistakes);
+        let logic = &mut self.logic;
+        let mistakes = &self.mistakes;
         let deliver = |event: NetworkEvent<'_>| {
             if let NetworkEvent::Connected { link: MASTER_LINK, cluster, .. } = &event
                 && !cluster.is_nil()

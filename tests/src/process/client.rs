@@ -212,7 +212,8 @@ impl ClientProcess {
     }
 
     pub(crate) fn queues(&self, each: &mut dyn FnMut(Queue)) {
-        let (length, bound) = (self.open.len(), self.plan.window as usize);
+        let length = self.open.len();
+        let bound = self.plan.window as usize;
         each(Queue { name: "requests of one client", length, bound });
         self.edge.queues(each);
     }

@@ -79,7 +79,8 @@ fn change(steps: &mut Steps<'_>, version: u64, requests: &mut Vec<Request>) -> R
     let names = Vec::from_iter((0..LASTING_FILES).chain([version]).map(|it| format!("file {it}")));
     let (file, length) = store_folder(steps, &names, |_| false, requests)?;
     let pointer = Pointer { is_tree: true, file, length };
-    let (key, value) = (proto::name::key("folder").expect("a name"), pointer.encode());
+    let key = proto::name::key("folder").expect("a name");
+    let value = pointer.encode();
     let write =
         KeyWrite { key_length: key.len() as u64, value_length: value.len() as u64, is_delete: 0 };
     let transaction = KeyTransaction { stored_round, ..KeyTransaction::default() };
@@ -97,7 +98,8 @@ impl Tier for FolderClient {
     }
 
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
-        let (logic, effects) = (&mut self.logic, &mut Vec::new());
+        let logic = &mut self.logic;
+        let effects = &mut Vec::new();
         deliver_to_client(&mut self.edge, logic, now, &event, effects);
         self.due.take_if(|_| matches!(event, Event::Finish));
         loop {

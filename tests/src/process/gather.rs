@@ -46,7 +46,8 @@ pub(super) struct Gather {
 impl Gather {
     pub(super) fn new(plan: JobPlan, is_whole: bool) -> Gather {
         let seen = vec![false; plan.task_count as usize];
-        let (wanted, readings) = (BTreeMap::new(), BTreeMap::new());
+        let wanted = BTreeMap::new();
+        let readings = BTreeMap::new();
         Gather { plan, is_whole, page: Some(0), wanted, readings, seen, rest_until: Instant(0) }
     }
 

@@ -75,8 +75,10 @@ fn submit(
     (round, file): (u64, FileId),
     requests: &mut Vec<Request>,
 ) -> Result<(), Stop> {
-    let (attempt, length) = (REUSED_ATTEMPT, CONTENT.len() as u64);
-    let (kind, content) = (OutputKind::Stdout, OutputContent::File { file, length });
+    let attempt = REUSED_ATTEMPT;
+    let length = CONTENT.len() as u64;
+    let kind = OutputKind::Stdout;
+    let content = OutputContent::File { file, length };
     let outputs = vec![Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }];
     let section = NewSection {
         job,

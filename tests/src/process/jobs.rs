@@ -118,7 +118,8 @@ pub(super) fn edge_of(node: NodeId, nodes: u64, limits: NetworkLimits) -> Edge {
 
 /// Returns the extra requests: the kinds of request that running a job does not need.
 fn questions(job: JobId) -> Vec<Question> {
-    let (prefix, key) = (b"simulated/".to_vec(), b"simulated/key".to_vec());
+    let prefix = b"simulated/".to_vec();
+    let key = b"simulated/key".to_vec();
     let writes = vec![Write { key, value: Some(b"value".to_vec()) }];
     vec![
         Question::Cancel(job),
@@ -212,7 +213,8 @@ impl JobClient {
                 && reusing
                     .as_mut()
                     .is_none_or(|it| it.advance((now, TIMEOUT), plan, &mut self.logic, effects));
-            let (cancel_at, next_change) = (*cancel_at, changes.front().copied());
+            let cancel_at = *cancel_at;
+            let next_change = changes.front().copied();
             let TrackedJob { plan, stage, .. } = &self.jobs[index];
             let selector = JobSelector::Id(plan.job);
             let mut wanted = Vec::new();
@@ -388,7 +390,8 @@ impl JobClient {
             let is_whole = summary.state != JobState::Cancelled;
             self.gathers.insert(place, Gather::new(plan.clone(), is_whole));
         }
-        let (client, summary) = (self.node, Box::new(summary));
+        let client = self.node;
+        let summary = Box::new(summary);
         requests.push(Request::Note(Observation::Reported { client, summary }));
     }
 }
@@ -434,7 +437,8 @@ impl Tier for JobClient {
                 Done::Call(ended) => self.answered(ended.call, ended.result, requests),
                 Done::Transfer(output) => {
                     if let Output::Piece { get, content, .. } = &output {
-                        let (get, count) = (*get, content.len() as u64);
+                        let get = *get;
+                        let count = content.len() as u64;
                         self.logic.transfer_mut().consumed(now, get, count, &mut effects);
                     }
                     for reusing in self.jobs.iter_mut().filter_map(|it| it.reusing.as_mut()) {

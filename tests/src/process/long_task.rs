@@ -74,7 +74,8 @@ impl LongTask {
         let (tree, tree_length) = store_folder(steps, &names, is_skipped, requests)?;
         // Some attempts are behind another one.
         let work_us = (found + u64::from(choice % 7)).saturating_sub(1);
-        let (job_uuid, tree_uuid) = (job.to_wire(), tree.to_wire());
+        let job_uuid = job.to_wire();
+        let tree_uuid = tree.to_wire();
         let save = CheckpointSave {
             job_uuid,
             task_index,

@@ -102,7 +102,8 @@ impl MasterProcess {
         let mut rng = Rng::with_seed(start.seed);
         let member = Member::new(config, recovered, Cluster::default(), rng.fork(), start.now)
             .map_err(|error| explain(&error))?;
-        let (node, address) = (node_id(b'm', place, 0), start.address.to_owned());
+        let node = node_id(b'm', place, 0);
+        let address = start.address.to_owned();
         let join = masters(start.member_count).into_iter().filter(|it| *it != address).collect();
         let setting = MasterParams {
             fewer_replicas_after: start.fewer_after,
@@ -116,7 +117,8 @@ impl MasterProcess {
             join,
             repair_grace: start.grace,
         };
-        let (applied, snapshot) = (member.applied_index(), member.snapshot_index());
+        let applied = member.applied_index();
+        let snapshot = member.snapshot_index();
         let mut logic = Master::new(setting, CLUSTER, member, rng);
         // The masters disagree on the time of day by minutes.
         logic.set_time_of_day(
@@ -179,7 +181,8 @@ impl MasterProcess {
         }
         self.tell_segments(requests);
         let member = self.logic.member();
-        let (applied, snapshot) = (member.applied_index(), member.snapshot_index());
+        let applied = member.applied_index();
+        let snapshot = member.snapshot_index();
         // Count only installed snapshots. A master's own snapshots are of states that it already
         // had.
         if snapshot > self.snapshot && snapshot > self.applied {
@@ -228,7 +231,8 @@ impl Tier for MasterProcess {
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
         let mut effects = Vec::new();
         let logic = &mut self.logic;
-        let (mistakes, mut early) = (&mut self.mistakes, Vec::new());
+        let mistakes = &mut self.mistakes;
+        let mut early = Vec::new();
         self.edge.hear(now, &event, |event| {
             let NetworkEvent::Record { mut sender, record } = event else {
                 return logic.handle(now, LogicEvent::Network(event), &mut effects);
@@ -305,7 +309,8 @@ impl Tier for MasterProcess {
     }
 
     fn queues(&self, each: &mut dyn FnMut(Queue)) {
-        let (length, bound) = (self.logic.member().pending_count(), Config::default().pending_max);
+        let length = self.logic.member().pending_count();
+        let bound = Config::default().pending_max;
         each(Queue { name: "requests that wait for the log", length, bound });
         self.edge.queues(each);
     }

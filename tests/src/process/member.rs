@@ -245,7 +245,8 @@ impl MemberProcess {
 
     fn connect(&mut self, now: Instant, place: usize, requests: &mut Vec<Request>) {
         self.heard_at.insert(place, now);
-        let (link, address) = (Link(place as u32), address_of(place));
+        let link = Link(place as u32);
+        let address = address_of(place);
         self.edge.perform(now, NetworkEffect::Open { link, address }, requests);
     }
 
@@ -472,7 +473,8 @@ impl MemberProcess {
     }
 
     pub(crate) fn queues(&self, each: &mut dyn FnMut(Queue)) {
-        let (length, bound) = (self.member.pending_count(), Config::default().pending_max);
+        let length = self.member.pending_count();
+        let bound = Config::default().pending_max;
         each(Queue { name: "requests that wait for the log", length, bound });
         self.edge.queues(each);
     }
@@ -536,12 +538,14 @@ fn read_record(peer: Peer, record: &Record<'_>) -> Option<IncomingEvent> {
     match record.message_type() {
         RaftMessage::TYPE => {
             let (head, [bytes]) = record.open::<RaftMessage, 1>().ok()?;
-            let (from, to) = (MemberId(head.from_member), MemberId(head.to_member));
+            let from = MemberId(head.from_member);
+            let to = MemberId(head.to_member);
             Some(IncomingEvent::Raft { from, to, bytes: bytes.to_vec() })
         }
         KeyTransaction::TYPE => {
             let (_, [_, _, bytes]) = record.open::<KeyTransaction, 3>().ok()?;
-            let (request, command) = (record.request_id(), bytes.to_vec());
+            let request = record.request_id();
+            let command = bytes.to_vec();
             Some(IncomingEvent::Command { peer, request, command })
         }
         KeyRange::TYPE => Some(IncomingEvent::Audit { peer, request: record.request_id() }),

@@ -340,7 +340,8 @@ impl Merge {
             (Transferred::Stored { put, result }, Step::Store(storing, _, plan))
                 if *storing == Some(*put) =>
             {
-                let (file, count) = (plan.file, self.listed.len() as u64);
+                let file = plan.file;
+                let count = self.listed.len() as u64;
                 match result {
                     Ok(_) => self.step = Step::Tell(None, file, count, 0),
                     Err(_) => self.fail(),
@@ -397,7 +398,8 @@ impl Merge {
         if self.is_waiting() {
             return;
         }
-        let (job, merge) = (self.job, self.number);
+        let job = self.job;
+        let merge = self.number;
         let is_asked = match &mut self.step {
             Step::List(asked) => {
                 let question = Question::Segments { job, after: self.after, fold: merge };
@@ -405,7 +407,8 @@ impl Merge {
                 asked.is_some()
             }
             Step::Tell(asked, segment, segment_count, _) => {
-                let (segment, segment_count) = (*segment, *segment_count);
+                let segment = *segment;
+                let segment_count = *segment_count;
                 let (worker, incarnation) = self.worker;
                 let question = Question::Fold {
                     job,

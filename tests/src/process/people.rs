@@ -53,7 +53,8 @@ fn write() -> Question {
 
 impl PersonClient {
     pub(crate) fn start(place: usize, start: &Start<'_>, requests: &mut Vec<Request>) -> Self {
-        let (mut rng, is_admin) = (Rng::with_seed(start.seed), place == 0);
+        let mut rng = Rng::with_seed(start.seed);
+        let is_admin = place == 0;
         let [wait, second_wait] = [(); 2].map(|()| span(&mut rng, PAUSE, Duration::from_secs(20)));
         let wait = if is_admin { wait } else { PAUSE };
         let mut process = PersonClient {

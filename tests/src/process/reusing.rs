@@ -39,12 +39,16 @@ pub(super) struct Reusing {
 
 impl Reusing {
     pub(super) fn of(plan: &JobPlan, planted: Option<InjectedBug>) -> Option<Reusing> {
-        let (mut entries, mut outputs, mut runs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut outputs = Vec::new();
+        let mut runs = Vec::new();
         for task_index in (0..plan.task_count).filter(|it| plan.is_reused(*it)) {
-            let (attempt, printed) = (REUSED_ATTEMPT, plan.noop.printed(TaskIndex(task_index)));
+            let attempt = REUSED_ATTEMPT;
+            let printed = plan.noop.printed(TaskIndex(task_index));
             entries.push(AccountingEntry { task_index, attempt, ..AccountingEntry::default() });
             if !printed.is_empty() {
-                let (kind, content) = (OutputKind::Stdout, OutputContent::Packed(printed));
+                let kind = OutputKind::Stdout;
+                let content = OutputContent::Packed(printed);
                 let stdout =
                     segment::Output { kind, name: Vec::new(), mode: 0, is_cut: false, content };
                 outputs.push(TaskOutputs { task_index, attempt, outputs: vec![stdout] });

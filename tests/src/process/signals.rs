@@ -62,7 +62,9 @@ impl Signals {
         let Some(done) = status.filter(|it| it.state == TaskState::Done.to_wire()) else {
             return Ok(());
         };
-        let (job, first, attempt) = (done.job_uuid.into(), done.first_task, done.attempt);
+        let job = done.job_uuid.into();
+        let first = done.first_task;
+        let attempt = done.attempt;
         let mut tasks = self.interrupted.range((job, first, 0)..(job, first + done.task_count, 0));
         let wrong = tasks.find(|it| it.2 == attempt);
         check(wrong.is_none(), "an interrupted attempt is never done", || format!("{wrong:x?}"))

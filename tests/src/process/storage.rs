@@ -83,7 +83,8 @@ impl StorageProcess {
         let limits = StoreLimits { slack_bytes: 16 << 10, ..StoreLimits::default() };
         let registers = Store::open(files, folder, limits).map_err(|error| explain(&error))?;
         let (registers, recovered) = registers;
-        let (node, incarnation) = (node_id(b's', place, start.disk), start.incarnation());
+        let node = node_id(b's', place, start.disk);
+        let incarnation = start.incarnation();
         let registration = Registration {
             node,
             incarnation,
@@ -169,7 +170,8 @@ impl StorageProcess {
         if blocks.is_empty() {
             return blocks;
         }
-        let (unsure, reader) = (self.files.unsure(), self.disk.reader());
+        let unsure = self.files.unsure();
+        let reader = self.disk.reader();
         let is_durable =
             |block: &BlockId| reader.read(*block).is_ok_and(|read| !unsure.has(&read.content));
         blocks.into_iter().filter(is_durable).collect()
@@ -281,7 +283,8 @@ impl Tier for StorageProcess {
             deleted: Vec::new(),
             collected: Vec::new(),
         };
-        let (mut puts, mut changes) = (Vec::new(), Vec::new());
+        let mut puts = Vec::new();
+        let mut changes = Vec::new();
         for job in jobs {
             match job {
                 Job::Storage(StorageJob::Disk(DiskJob::Put(put), version)) => {

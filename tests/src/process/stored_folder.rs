@@ -14,7 +14,8 @@ pub(super) fn store_folder(
     is_skipped: impl Fn(&str) -> bool,
     requests: &mut Vec<Request>,
 ) -> Result<(FileId, u64), Stop> {
-    let (mut entries, mut blocks) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut blocks = Vec::new();
     for name in names {
         let file = match is_skipped(name) {
             true => FilePlanner::plan(name.as_bytes()).expect("the file is short").file,

@@ -38,7 +38,8 @@ pub(super) fn walk(
     steps.ask(checkup.report(&keepers))?;
     let Some(sweep_round) = checkup.proven_round else { return Ok(()) };
     let page = steps.put(&page.finish())?.to_wire();
-    let (worker_uuid, worker_incarnation) = (worker.to_wire(), incarnation.0);
+    let worker_uuid = worker.to_wire();
+    let worker_incarnation = incarnation.0;
     let mark = SweepMark {
         sweep_round,
         worker_uuid,

@@ -108,7 +108,9 @@ impl Witness {
         if !is_meant || Epoch(request.epoch) >= self.epoch {
             return None;
         }
-        let (job, first, count) = (request.job_uuid.into(), request.first_task, request.task_count);
+        let job = request.job_uuid.into();
+        let first = request.first_task;
+        let count = request.task_count;
         // Repeating a dispatch that the worker accepted in time changes nothing.
         if !holds(job, &(first..first.saturating_add(count)), request.attempt) {
             self.over.insert((job, first, count, request.attempt));
@@ -154,7 +156,9 @@ impl Witness {
         };
         let answer = encode(&stored, &[]);
         let Some(Ok(record)) = Records::of(&answer).next() else { return };
-        let (node, role, incarnation) = (record.node(), Role::Storage, Incarnation(0));
+        let node = record.node();
+        let role = Role::Storage;
+        let incarnation = Incarnation(0);
         tell(NetworkEvent::Record {
             sender: Sender { peer: to, node, role, incarnation, permit: None },
             record,

@@ -97,7 +97,8 @@ impl Piece {
         if printed.is_empty() {
             return Vec::new();
         }
-        let (kind, content) = (OutputKind::Stdout, OutputContent::Packed(printed));
+        let kind = OutputKind::Stdout;
+        let content = OutputContent::Packed(printed);
         vec![Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }]
     }
 }
@@ -127,7 +128,8 @@ impl WorkerProcess {
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> WorkerProcess {
-        let (node, incarnation) = (node_id(b'w', place, 0), start.incarnation());
+        let node = node_id(b'w', place, 0);
+        let incarnation = start.incarnation();
         let setting = WorkerParams {
             tenure: if place == ALLOCATED_PLACE { Tenure::Allocation } else { Tenure::Own },
             is_for_upkeep: false,
@@ -170,7 +172,8 @@ impl WorkerProcess {
 
     /// Collects the tasks that have ended by `now`.
     fn ended(&mut self, now: Instant) -> Option<LogicEvent<'static>> {
-        let (mut ends, mut given_up) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut given_up = Vec::new();
         self.slots.retain(|&slot, piece| {
             while piece.tasks.start < piece.tasks.end {
                 let (exit_code, end) = piece.running();
@@ -192,8 +195,10 @@ impl WorkerProcess {
                     };
                 let task = TaskIndex(piece.tasks.start);
                 let outputs = if is_over { piece.outputs() } else { Vec::new() };
-                let (start_unix_us, wall) = (piece.began.0, end.since(piece.began));
-                let (cpu, peak_memory_bytes) = (Duration::ZERO, 0);
+                let start_unix_us = piece.began.0;
+                let wall = end.since(piece.began);
+                let cpu = Duration::ZERO;
+                let peak_memory_bytes = 0;
                 let upload = (!outputs.is_empty() && task.0 % 8 == 3)
                     .then(|| self.uploads.begin(now, piece.mark()));
                 ends.push(TaskEnd {
@@ -247,7 +252,8 @@ impl WorkerProcess {
                             .err()
                             .map(Observation::Broken);
                         requests.extend(broken.map(Request::Note));
-                        let (logic, early) = (&mut self.logic, &mut early);
+                        let logic = &mut self.logic;
+                        let early = &mut early;
                         self.witness.hears_early(*to, record, |event| {
                             logic.handle(now, LogicEvent::Network(event), early);
                         });
@@ -417,7 +423,8 @@ impl Tier for WorkerProcess {
     fn queues(&self, each: &mut dyn FnMut(Queue)) {
         let length = self.logic.held().run_count();
         each(Queue { name: "runs that a worker holds", length, bound: HELD_RUNS });
-        let (length, bound) = (self.logic.result_bytes(), RESULT_BYTES + OUTPUT_BYTES);
+        let length = self.logic.result_bytes();
+        let bound = RESULT_BYTES + OUTPUT_BYTES;
         each(Queue { name: "bytes of a worker's results", length, bound });
         self.edge.queues(each);
         self.folder.queues(each);

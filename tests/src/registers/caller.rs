@@ -54,7 +54,8 @@ impl ClientProcess {
     pub(super) fn new(writer: u128, ring: &RingAnswer) -> ClientProcess {
         let mut view = RingView::new();
         view.answered(Some(ring.clone()));
-        let (registers, silent) = (Registers::default(), BTreeMap::new());
+        let registers = Registers::default();
+        let silent = BTreeMap::new();
         ClientProcess { writer, life: 0, registers, view, wish: None, silent }
     }
 
@@ -94,8 +95,8 @@ impl ClientProcess {
             let is_read = matches!(self.wish?.action, Action::Read(_));
             match mistake {
                 Some(RegisterBug::NoWriteBack) if is_read => {
-                    let (register_address, ring_version) =
-                        (write.register_address, write.ring_version);
+                    let register_address = write.register_address;
+                    let ring_version = write.ring_version;
                     let written =
                         RegisterWritten { register_address, ring_version, ..Default::default() };
                     self.registers.take_written(now, &mut self.view, (ask.to, ask.key), &written);

@@ -57,7 +57,8 @@ impl Replica {
             return (encode(&answer, &[&value]), None);
         }
         let (write, [value]) = record.open::<RegisterWrite, 1>().expect("a write");
-        let (register, value) = (write.register_address, value.to_vec());
+        let register = write.register_address;
+        let value = value.to_vec();
         let writer = write.writer_uuid.value();
         let tag = Tag { sequence: write.sequence, writer, operation: write.operation };
         let answer = RegisterWritten {

@@ -83,7 +83,8 @@ pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> Scenari
 #[must_use]
 pub fn a_client_reads_from_a_master_that_lags_behind() -> ScenarioResult {
     let world = stage(cast(&[2], vec![job(300, ms(50))]));
-    let (mut lagging, mut is_alone) = (None::<String>, false);
+    let mut lagging = None::<String>;
+    let mut is_alone = false;
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -121,7 +122,8 @@ pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> ScenarioResult {
         let process = world.named(name).expect("it is cast");
         world.set_clock(process, origin);
     }
-    let (process, death) = (world.named("m1").expect("it is cast"), Death::Killed);
+    let process = world.named("m1").expect("it is cast");
+    let death = Death::Killed;
     let down = Duration::from_secs(20);
     world.enter(Instant(10_000_000), Fault::Crash { process, death, down });
     tell(
@@ -145,7 +147,8 @@ pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> ScenarioResult {
 /// the deduplication window, and only then does the delayed write arrive.
 #[must_use]
 pub fn a_request_is_repeated_after_its_reply_left_the_window() -> ScenarioResult {
-    let (mut specs, pause) = (cast(&[1], Vec::new()), Duration::ZERO);
+    let mut specs = cast(&[1], Vec::new());
+    let pause = Duration::ZERO;
     specs.push(ProcessSpec::KeyClient {
         place: 0,
         after: SUBMITTED,
@@ -154,7 +157,8 @@ pub fn a_request_is_repeated_after_its_reply_left_the_window() -> ScenarioResult
         merge_at: 0,
     });
     let world = stage(specs);
-    let (mut held, mut written) = (None::<String>, 0);
+    let mut held = None::<String>;
+    let mut written = 0;
     tell(
         world,
         Box::new(move |scene, turn| {

@@ -49,7 +49,8 @@ impl LastDispatches {
 #[must_use]
 pub fn a_worker_is_moved_to_a_group_whose_epoch_is_lower() -> ScenarioResult {
     let world = stage(cast_with(3, &[2, 2], vec![job(12, Duration::from_secs(8))]));
-    let (mut dispatchers, mut is_dead) = (LastDispatches::default(), false);
+    let mut dispatchers = LastDispatches::default();
+    let mut is_dead = false;
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -60,7 +61,8 @@ pub fn a_worker_is_moved_to_a_group_whose_epoch_is_lower() -> ScenarioResult {
             {
                 is_dead = true;
                 turn.fact("the only balancer of a group died");
-                let (process, death) = (scene.named(&balancer), Death::ForGood);
+                let process = scene.named(&balancer);
+                let death = Death::ForGood;
                 turn.begin_after(ms(300), Fault::Crash { process, death, down: Duration::ZERO });
             }
         }),
@@ -74,7 +76,8 @@ pub fn a_worker_is_moved_to_a_group_whose_epoch_is_lower() -> ScenarioResult {
 pub fn a_job_is_cancelled_while_its_group_has_nobody() -> ScenarioResult {
     let plan = JobPlan { cancel_after: Some(ms(3_000)), ..job(12, Duration::from_secs(60)) };
     let world = stage(cast_with(3, &[2, 2], vec![plan]));
-    let (mut dispatchers, mut left) = (LastDispatches::default(), Vec::new());
+    let mut dispatchers = LastDispatches::default();
+    let mut left = Vec::new();
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -85,7 +88,8 @@ pub fn a_job_is_cancelled_while_its_group_has_nobody() -> ScenarioResult {
             {
                 left = dispatchers.workers_of(2);
                 turn.fact("the only balancer of a group died");
-                let (process, death) = (scene.named(&balancer), Death::ForGood);
+                let process = scene.named(&balancer);
+                let death = Death::ForGood;
                 turn.begin_after(ms(300), Fault::Crash { process, death, down: Duration::ZERO });
             }
             if let Some((_, reply)) = arrives::<WorkerHeartbeatReply>(scene)
@@ -121,7 +125,8 @@ fn later(task_count: u64, after: Duration) -> JobPlan {
 pub fn a_group_is_lost_while_its_balancers_stand_still() -> ScenarioResult {
     let plans = vec![job(20, Duration::from_secs(4)), later(20, Duration::from_secs(28))];
     let world = stage(cast_with(4, &[2, 2], plans));
-    let (mut dispatchers, mut frozen) = (LastDispatches::default(), Vec::new());
+    let mut dispatchers = LastDispatches::default();
+    let mut frozen = Vec::new();
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -136,7 +141,8 @@ pub fn a_group_is_lost_while_its_balancers_stand_still() -> ScenarioResult {
                 turn.fact("a group was frozen");
                 frozen = seats(scene, 2);
                 for name in &frozen {
-                    let (process, lasts) = (scene.named(name), Duration::from_secs(10));
+                    let process = scene.named(name);
+                    let lasts = Duration::from_secs(10);
                     turn.begin_after(ms(300), Fault::Pause { process, lasts });
                 }
             }
@@ -150,7 +156,8 @@ pub fn a_group_is_lost_while_its_balancers_stand_still() -> ScenarioResult {
 pub fn a_third_balancer_comes_while_tasks_run() -> ScenarioResult {
     let plans = vec![job(60, Duration::from_secs(2)), later(40, Duration::from_secs(14))];
     let mut world = stage(cast_with(3, &[2, 2, 2, 2], plans));
-    let (process, death) = (world.named("b3").expect("it is cast"), Death::Killed);
+    let process = world.named("b3").expect("it is cast");
+    let death = Death::Killed;
     // Kill it before it sends anything.
     world.enter(Instant(1), Fault::Crash { process, death, down: Duration::from_secs(9) });
     let mut dispatchers = LastDispatches::default();

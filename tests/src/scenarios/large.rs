@@ -23,7 +23,9 @@ pub fn a_thousand_workers_lose_the_leader_and_the_primary(
     let plan = JobPlan { after: ms(12_000), ..job(2_000, ms(9_000)) };
     let mut world = stage_of_seed(seed, Swarm::calm(), cast(&[1; 1_000], vec![plan]));
     world.charge(Costs { frame: ms(1), kib: Duration(20), has_backlog });
-    let (mut has_begun, mut begun_count, mut leaders) = (false, 0, Vec::new());
+    let mut has_begun = false;
+    let mut begun_count = 0;
+    let mut leaders = Vec::new();
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -44,7 +46,8 @@ pub fn a_thousand_workers_lose_the_leader_and_the_primary(
                 for (after, name) in
                     [(ms(3_000), leader.as_deref().unwrap_or("m1")), (ms(6_000), primary)]
                 {
-                    let (process, death) = (scene.named(name), Death::Killed);
+                    let process = scene.named(name);
+                    let death = Death::Killed;
                     turn.begin_after(after, Fault::Crash { process, death, down: ms(20_000) });
                 }
             }

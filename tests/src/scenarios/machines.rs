@@ -132,11 +132,13 @@ pub fn a_node_is_rolled_back(name: &'static str, mistake: Option<InjectedBug>) -
 /// is killed, or else nobody can connect to it.
 #[must_use]
 pub fn one_of_two_storage_nodes_is_away(is_killed: bool) -> ScenarioResult {
-    let (grace, fewer_after) = (Duration::from_secs(300), Some(Duration::from_secs(10)));
+    let grace = Duration::from_secs(300);
+    let fewer_after = Some(Duration::from_secs(10));
     let mut swarm = Swarm::calm();
     (swarm.grace, swarm.fewer_after) = (grace, fewer_after);
     while_a_job_prints(swarm, None, move |scene, turn| {
-        let (process, lasts) = (scene.named("s2"), ms(30_000));
+        let process = scene.named("s2");
+        let lasts = ms(30_000);
         let against = scene.names("").iter().map(|it| scene.named(it)).collect();
         match is_killed {
             true => turn.kill(scene, "s2", lasts),

@@ -39,7 +39,8 @@ fn runs_of<M: Message>(record: &Record<'_>) -> Vec<TaskRun> {
 /// If `dies` is true, the worker then dies and the outcome is lost.
 #[must_use]
 pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> ScenarioResult {
-    let (mut lost, mut is_free) = (0, false);
+    let mut lost = 0;
+    let mut is_free = false;
     let world = stage(cast(&[1, 1], vec![job(1, ms(200))]));
     tell(
         world,
@@ -71,7 +72,8 @@ pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> Scen
 pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> ScenarioResult {
     let plan = JobPlan { retries: 1, ..failing(&job(1, ms(200))) };
     let world = stage(cast(&[1], vec![plan]));
-    let (mut attempt, mut dead) = (0, None::<String>);
+    let mut attempt = 0;
+    let mut dead = None::<String>;
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -108,7 +110,8 @@ pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> 
         }
     }
     let mut world = stage(specs);
-    let (process, death) = (world.named("w2").expect("it is cast"), Death::Killed);
+    let process = world.named("w2").expect("it is cast");
+    let death = Death::Killed;
     // Keep the healthy worker down, so that the faulty one gets the task.
     let late = Fault::Crash { process, death, down: Duration::from_secs(7) };
     world.enter(Instant(1_000_000), late);
@@ -143,7 +146,8 @@ pub fn a_worker_is_restarted_while_its_tasks_run() -> ScenarioResult {
         world,
         Box::new(move |scene, turn| {
             if begins(scene) && scene.at == "w1" && !std::mem::replace(&mut is_killed, true) {
-                let (process, death) = (scene.named("w1"), Death::Killed);
+                let process = scene.named("w1");
+                let death = Death::Killed;
                 turn.begin_after(ms(500), Fault::Crash { process, death, down: ms(50) });
             }
             if status(scene, TaskState::Crashed).is_some() {
@@ -249,11 +253,13 @@ pub fn a_follower_passes_failed_tasks(mistake: Option<InjectedBug>) -> ScenarioR
         follows: true,
         ..job(40, ms(10))
     };
-    let (id, after) = (JobId(SECOND_JOB.0 + 1), Duration::from_secs(30));
+    let id = JobId(SECOND_JOB.0 + 1);
+    let after = Duration::from_secs(30);
     let retry = JobPlan { job: id, after, retry_of: Some((JOB, 0..40)), ..job(40, ms(10)) };
     let mut world = stage(cast(&[2, 2], vec![first, follower, retry]));
     mistake.into_iter().for_each(|it| world.plant(it));
-    let (mut is_first, mut is_retried) = (true, false);
+    let mut is_first = true;
+    let mut is_retried = false;
     tell(
         world,
         Box::new(move |scene, turn| {

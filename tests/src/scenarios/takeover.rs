@@ -54,7 +54,8 @@ pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> ScenarioResult {
         world,
         Box::new(move |scene, turn| {
             if group.sees(scene, turn) {
-                let (process, death) = (scene.named(&group.primary()), Death::Killed);
+                let process = scene.named(&group.primary());
+                let death = Death::Killed;
                 turn.begin_after(ms(700), Fault::Crash { process, death, down: ms(100) });
             }
         }),
@@ -65,12 +66,14 @@ pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> ScenarioResult {
 #[must_use]
 pub fn a_primary_dies_while_tasks_run() -> ScenarioResult {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
-    let (mut group, mut died_at) = (Group::default(), None);
+    let mut group = Group::default();
+    let mut died_at = None;
     tell(
         world,
         Box::new(move |scene, turn| {
             if group.sees(scene, turn) {
-                let (process, death) = (scene.named(&group.primary()), Death::Killed);
+                let process = scene.named(&group.primary());
+                let death = Death::Killed;
                 let down = Duration::from_secs(25);
                 turn.begin_after(ms(700), Fault::Crash { process, death, down });
                 died_at = Some(scene.now + ms(700));
@@ -89,13 +92,15 @@ pub fn a_primary_dies_while_tasks_run() -> ScenarioResult {
 #[must_use]
 pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> ScenarioResult {
     let world = stage(cast(&[2, 2], vec![job(40, ms(400))]));
-    let (mut group, mut is_parted) = (Group::default(), false);
+    let mut group = Group::default();
+    let mut is_parted = false;
     tell(
         world,
         Box::new(move |scene, turn| {
             group.sees(scene, turn);
             if begins(scene) && !std::mem::replace(&mut is_parted, true) {
-                let (primary, lasts) = ([group.primary()], Duration::from_secs(30));
+                let primary = [group.primary()];
+                let lasts = Duration::from_secs(30);
                 turn.part(scene, &primary, &scene.names("w"), lasts);
             }
         }),
@@ -130,7 +135,8 @@ impl Watch {
 
 /// Keeps a worker down until all tasks are dispatched.
 fn comes_late(world: &mut World, name: &str) {
-    let (process, death) = (world.named(name).expect("it is cast"), Death::Killed);
+    let process = world.named(name).expect("it is cast");
+    let death = Death::Killed;
     let late = Fault::Crash { process, death, down: ms(5_400) };
     world.enter(Instant(1_000_000), late);
 }
@@ -149,7 +155,8 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<InjectedBug>) -> Sc
     if let Some(mistake) = mistake {
         world.plant(mistake);
     }
-    let (mut group, mut watch) = (Group::default(), Watch::new());
+    let mut group = Group::default();
+    let mut watch = Watch::new();
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -158,7 +165,8 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<InjectedBug>) -> Sc
                 let auxiliary = [group.auxiliary(scene)];
                 turn.part(scene, &early_workers(), &auxiliary, Duration::from_secs(8));
                 let process = scene.named(&group.primary());
-                let (death, down) = (Death::Killed, Duration::from_secs(25));
+                let death = Death::Killed;
+                let down = Duration::from_secs(25);
                 turn.begin_after(ms(500), Fault::Crash { process, death, down });
                 watch.died_at = Some(scene.now + ms(500));
             }
@@ -172,7 +180,8 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<InjectedBug>) -> Sc
 pub fn an_auxiliary_restarts_just_before_the_primary_dies() -> ScenarioResult {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
     comes_late(&mut world, "w3");
-    let (mut group, mut watch) = (Group::default(), Watch::new());
+    let mut group = Group::default();
+    let mut watch = Watch::new();
     tell(
         world,
         Box::new(move |scene, turn| {
@@ -181,7 +190,8 @@ pub fn an_auxiliary_restarts_just_before_the_primary_dies() -> ScenarioResult {
                 let auxiliary = [group.auxiliary(scene)];
                 turn.part(scene, &early_workers(), &auxiliary, Duration::from_secs(12));
                 turn.kill(scene, &auxiliary[0], ms(60));
-                let (process, death) = (scene.named(&group.primary()), Death::Killed);
+                let process = scene.named(&group.primary());
+                let death = Death::Killed;
                 let down = Duration::from_secs(25);
                 turn.begin_after(ms(150), Fault::Crash { process, death, down });
                 watch.died_at = Some(scene.now + ms(150));

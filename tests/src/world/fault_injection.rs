@@ -470,7 +470,8 @@ impl World {
     }
 
     fn start_later(&mut self, process: ProcessId) {
-        let (low, high) = (Duration::from_millis(100), Duration::from_secs(2));
+        let low = Duration::from_millis(100);
+        let high = Duration::from_secs(2);
         let pause = span(&mut self.faults_rng, low, high);
         self.agenda.after(pause, Delivery::Repair(FaultEnd::Start(process)));
     }

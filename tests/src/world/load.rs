@@ -23,7 +23,8 @@ impl World {
     /// Passes a frame from the network to its process, or to the inbox of a server.
     pub(super) fn receive(&mut self, arrival: Arrival) -> Result<(), Violation> {
         use ProcessSpec::{Balancer, Master, Storage};
-        let (to, machine) = (arrival.to, &mut self.machines[arrival.to.0]);
+        let to = arrival.to;
+        let machine = &mut self.machines[arrival.to.0];
         let is_server = matches!(machine.spec, Master { .. } | Balancer { .. } | Storage { .. });
         let (Some(load), Some(process), true) = (&mut self.load, &mut machine.process, is_server)
         else {

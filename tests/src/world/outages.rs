@@ -11,7 +11,8 @@ use crate::world::World;
 
 impl World {
     pub(crate) fn folders_of_seed(seed: u64, print: Print) -> World {
-        let (mut rng, second) = (stream(seed, Stream::Workload), Duration::from_secs(1));
+        let mut rng = stream(seed, Stream::Workload);
+        let second = Duration::from_secs(1);
         let mut specs: Vec<ProcessSpec> =
             (0..3).map(|place| ProcessSpec::Master { place }).collect();
         specs.extend(
@@ -26,9 +27,11 @@ impl World {
         let mut swarm = Swarm::calm();
         (swarm.grace, swarm.fewer_after) = (second.times(rng.u64(4..12)), Some(second));
         let mut world = World::of(seed, swarm, print, specs);
-        let (mut at, end) = (Instant(0) + second.times(6), Instant(0) + second.times(55));
+        let mut at = Instant(0) + second.times(6);
+        let end = Instant(0) + second.times(55);
         for process in world.storage().into_iter().cycle() {
-            let (death, down) = (Death::Killed, span(&mut rng, second.times(2), second.times(25)));
+            let death = Death::Killed;
+            let down = span(&mut rng, second.times(2), second.times(25));
             world.enter(at, Fault::Crash { process, death, down });
             // The next outage may begin before this one has ended.
             at += span(&mut rng, Duration(down.0 * 3 / 4), down + second);
@@ -37,7 +40,8 @@ impl World {
             }
         }
         let others = [world.members(), world.balancers.clone(), world.workers.clone()].concat();
-        let (process, death) = (others[rng.usize(..others.len())], Death::Killed);
+        let process = others[rng.usize(..others.len())];
+        let death = Death::Killed;
         world.enter(
             Instant(rng.u64(5 * second.0..end.0)),
             Fault::Crash { process, death, down: second },

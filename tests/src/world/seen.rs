@@ -32,7 +32,8 @@ impl World {
         if let ScenarioEvent::Begins(job, tasks, attempt) = &what {
             self.notes.begins(*job, tasks, *attempt);
         }
-        let (now, machines) = (self.agenda.now(), &self.machines[..]);
+        let now = self.agenda.now();
+        let machines = &self.machines[..];
         let mut turn = Reaction::default();
         plot(&Scene { now, at: &machines[at.0].name, what, machines }, &mut turn);
         for (after, fault) in turn.faults {
@@ -49,7 +50,8 @@ impl World {
         }
         let from = self.network.sender(to, source).map(|from| self.machines[from.0].name.clone());
         let from = from.unwrap_or_default();
-        let (mut left, mut at) = (Vec::new(), 0);
+        let mut left = Vec::new();
+        let mut at = 0;
         for record in Records::of(&frame) {
             let Ok(record) = record else { break };
             let end = at + record.length();

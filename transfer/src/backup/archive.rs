@@ -148,7 +148,8 @@ impl<'a> Archive<'a> {
         let list = postcard::to_stdvec(&entries)?;
         bytes.extend_from_slice(&list);
         bytes.extend_from_slice(&(list.len() as u32).to_le_bytes());
-        let (name, length) = (format!("{:032x}.pack", node::random::bits()?), bytes.len() as u64);
+        let name = format!("{:032x}.pack", node::random::bits()?);
+        let length = bytes.len() as u64;
         self.packs.push(Pack { name: name.clone(), length, entries, index: None, is_needed: true });
         Ok(Some((name, bytes)))
     }
@@ -164,7 +165,8 @@ impl<'a> Archive<'a> {
         let mut rest =
             self.packs.iter_mut().filter(|it| it.is_needed && it.index.is_none()).peekable();
         while rest.peek().is_some() {
-            let (mut packs, mut count) = (Vec::new(), 0);
+            let mut packs = Vec::new();
+            let mut count = 0;
             while let Some(pack) = rest.next_if(|_| count < INDEX_ENTRIES) {
                 count += pack.entries.len();
                 packs.push(pack);

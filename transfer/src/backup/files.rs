@@ -54,7 +54,8 @@ impl<'a> Archive<'a> {
             progress(tally).then_some(()).ok_or_else(|| Error::Failed("interrupted".into()))
         };
         std::thread::scope(|scope| {
-            let (mut tally, mut writers) = (Tally::default(), Writers::new());
+            let mut tally = Tally::default();
+            let mut writers = Writers::new();
             let checkup = client.check_keepers(keepers, Depth::Count, &mut |blocks| {
                 go_on(tally)?;
                 let new = blocks
@@ -101,9 +102,11 @@ impl<'a> Archive<'a> {
         keepers: &Keepers,
         progress: &mut dyn FnMut(Tally),
     ) -> Result<Copied> {
-        let (mut tally, mut tried) = (Tally::default(), BTreeSet::new());
+        let mut tally = Tally::default();
+        let mut tried = BTreeSet::new();
         loop {
-            let (mut missing, before) = (BTreeSet::new(), tally.block_count);
+            let mut missing = BTreeSet::new();
+            let before = tally.block_count;
             let checkup = client.check_keepers::<Error>(keepers, Depth::Count, &mut |blocks| {
                 let absent = blocks.iter().filter(|(_, it)| it.found == 0).map(|(it, _)| it.block);
                 missing.extend(absent.filter(|block| tried.insert(*block)));
@@ -132,7 +135,8 @@ impl<'a> Archive<'a> {
         if !has_any(missing) {
             return Ok(());
         }
-        let (bytes, mut puts) = (self.place.get(&pack.name)?.unwrap_or_default(), VecDeque::new());
+        let bytes = self.place.get(&pack.name)?.unwrap_or_default();
+        let mut puts = VecDeque::new();
         for (entry, content) in pack.sound(&bytes).filter(|(it, _)| missing.remove(&it.block)) {
             puts.push_back(client.with_replicas(entry.replica_count).begin_put_block(
                 entry.block,
@@ -155,7 +159,9 @@ fn fetch(
     blocks: &[(SourceBlock, Replicas)],
     each: &mut dyn FnMut(Entry, &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let (mut rest, mut window, mut window_bytes) = (blocks.iter(), VecDeque::new(), 0);
+    let mut rest = blocks.iter();
+    let mut window = VecDeque::new();
+    let mut window_bytes = 0;
     loop {
         while window.len() < WINDOW_BLOCKS
             && window_bytes < WINDOW_BYTES
@@ -171,7 +177,8 @@ fn fetch(
         let Some((it, replicas, pending)) = window.pop_front() else { return Ok(()) };
         let content = pending.wait()??;
         window_bytes -= it.length;
-        let (length, replica_count) = (content.len() as u32, replicas.wanted);
+        let length = content.len() as u32;
+        let replica_count = replicas.wanted;
         each(Entry { block: it.block, kind: it.kind, length, replica_count }, &content)?;
     }
 }

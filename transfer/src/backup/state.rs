@@ -120,7 +120,8 @@ impl<'a> SavedState<'a> {
         backup: &Backup,
         note: &mut dyn FnMut(&str),
     ) -> Result<Written> {
-        let (folder, bytes) = (self.folder(), backup.encode());
+        let folder = self.folder();
+        let bytes = backup.encode();
         let failed = |it| Error::cannot(format!("write the backup to {}", folder.display()), &it);
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
         keys::write_private(&folder.join(STATE_FILE), &bytes).map_err(failed)?;

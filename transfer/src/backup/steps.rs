@@ -21,7 +21,8 @@ pub type Progress = Box<dyn FnMut(Tally) -> bool>;
 fn fetch(client: &Client) -> Result<Backup> {
     let taken_s = time_of_day().as_millis() / 1_000;
     let (piece, state) = fetch_state(client)?;
-    let (cluster, index) = (piece.cluster_uuid.into(), LogIndex(piece.index));
+    let cluster = piece.cluster_uuid.into();
+    let index = LogIndex(piece.index);
     Ok(Backup { cluster, index, log_time_us: piece.log_time_us, taken_s, state })
 }
 

@@ -50,7 +50,8 @@ pub(super) struct Vault {
 impl Vault {
     pub(super) fn open(url: &str, key_file: &Path) -> Result<Vault> {
         let place = S3Location::parse(url)?;
-        let (location, blocks) = (place.join("state.sealed"), place.join(BLOCKS).join(""));
+        let location = place.join("state.sealed");
+        let blocks = place.join(BLOCKS).join("");
         let wrong = |why: String| Error::Invalid(why).at(key_file.display());
         let hint = "make one with `openssl rand -base64 32`";
         let key = node::text::read(key_file).map_err(|it| wrong(format!("{it}; {hint}")))?;
@@ -95,7 +96,8 @@ impl Vault {
     }
 
     fn download(&self, object: &Object) -> Result<Vec<u8>> {
-        let (mut bytes, file) = (Vec::new(), tempfile::NamedTempFile::new()?);
+        let mut bytes = Vec::new();
+        let file = tempfile::NamedTempFile::new()?;
         for piece in cut(object, true) {
             if !self.bucket.download(&piece, file.path())? {
                 fail!("{CHANGED}");
@@ -106,7 +108,8 @@ impl Vault {
     }
 
     pub(super) fn write(&self, files: &Files) -> Result<()> {
-        let (salt, mut bytes) = (node::random::bits()?.to_le_bytes(), postcard::to_stdvec(files)?);
+        let salt = node::random::bits()?.to_le_bytes();
+        let mut bytes = postcard::to_stdvec(files)?;
         let (key, nonce) = self.cipher(&salt);
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).expect("it is below 256 GiB");
         let part = Part { key: self.location.key.clone(), of: None };
@@ -136,7 +139,8 @@ impl Vault {
         Ok(sealed.map_err(|it| it.at(&location))?.and_then(|sealed| {
             let (salt, rest) = sealed.strip_prefix(PACK_MAGIC)?.split_first_chunk()?;
             let (nonce, rest) = rest.split_first_chunk()?;
-            let (nonce, mut bytes) = (Nonce::assume_unique_for_key(*nonce), rest.to_vec());
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let mut bytes = rest.to_vec();
             let length =
                 self.pack_key(*salt).open_in_place(nonce, Aad::from(name), &mut bytes).ok()?.len();
             bytes.truncate(length);

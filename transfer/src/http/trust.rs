@@ -28,8 +28,8 @@ pub(super) static SETTINGS: LazyLock<ClientConfig> = LazyLock::new(|| {
 });
 
 static TRUSTED: LazyLock<(Vec<CertificateDer<'static>>, RootCertStore)> = LazyLock::new(|| {
-    let (mut all, mut roots) =
-        (rustls_native_certs::load_native_certs().certs, RootCertStore::empty());
+    let mut all = rustls_native_certs::load_native_certs().certs;
+    let mut roots = RootCertStore::empty();
     for file in BUNDLES.iter().filter_map(std::env::var_os) {
         all.extend(rustls_native_certs::load_certs_from_paths(Some(file.as_ref()), None).certs);
     }
@@ -49,7 +49,8 @@ impl ServerCertVerifier for Trust {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (parsed, is_trusted) = (ParsedCertificate::try_from(own)?, TRUSTED.0.contains(own));
+        let parsed = ParsedCertificate::try_from(own)?;
+        let is_trusted = TRUSTED.0.contains(own);
         match verify_server_cert_signed_by_trust_anchor(&parsed, &TRUSTED.1, chain, now, self.0.all)
         {
             // `openssl req -x509` marks its certificate as an authority. The dates are checked before.

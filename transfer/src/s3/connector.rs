@@ -79,8 +79,8 @@ impl HttpService for Connector {
 
 impl Findings {
     fn exchange(&self, mut request: Request<Bytes>) -> Result<HttpResponse, Setback> {
-        let (is_put, has_checksum) =
-            (request.method() == "PUT", self.needs_checksums.load(Ordering::Relaxed));
+        let is_put = request.method() == "PUT";
+        let has_checksum = self.needs_checksums.load(Ordering::Relaxed);
         if is_put && has_checksum {
             let sum = base64::prelude::BASE64_STANDARD.encode(Md5::digest(request.body()));
             request.headers_mut().insert("content-md5", sum.parse().expect("Base64 is ASCII"));

@@ -116,7 +116,8 @@ impl PidsParent {
         };
         match opened() {
             Ok(events) => {
-                let (known, is_closed) = (AtomicU64::new(0), AtomicBool::new(false));
+                let known = AtomicU64::new(0);
+                let is_closed = AtomicBool::new(false);
                 Ok(PidsCgroup { path, limit, events, known, is_closed, helper })
             }
             Err(error) => {

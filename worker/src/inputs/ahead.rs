@@ -58,7 +58,8 @@ impl Shared {
 
 impl Prefetcher {
     pub(crate) fn start(inputs: &Inputs) -> io::Result<Prefetcher> {
-        let (shared, cancel) = (Arc::<Shared>::default(), Cancel::new(std::thread::current()));
+        let shared = Arc::<Shared>::default();
+        let cancel = Cancel::new(std::thread::current());
         let ahead = Ahead {
             // The mounts must end with the worker, also while this thread waits for storage.
             inputs: inputs.owner.0.clone(),
@@ -138,7 +139,8 @@ impl Ahead {
     /// Returns false if a limit has left some tasks out.
     fn fetch(&mut self, runs: &[(Arc<JobSpec>, Range<u64>)], cache: &CacheAccess) -> bool {
         let mut left = BYTES.min(cache.limit() / 4).saturating_sub(self.fetched.values().sum());
-        let (mut small, mut has_all) = (Vec::new(), true);
+        let mut small = Vec::new();
+        let mut has_all = true;
         'runs: for (spec, tasks) in runs {
             let Ok(prepared) = self.inputs.prepare(spec, &self.cancel) else { continue };
             let Some(view) = prepared.view() else { continue };
@@ -151,7 +153,8 @@ impl Ahead {
                 }
                 // The task itself reports what is wrong with its inputs.
                 let files = self.files_of(view, TaskIndex(task), cache);
-                let (left_before, is_readable) = (left, files.is_ok());
+                let left_before = left;
+                let is_readable = files.is_ok();
                 for file in files.unwrap_or_default() {
                     let bytes = file.1.min(left);
                     left -= bytes;
@@ -187,7 +190,8 @@ impl Ahead {
         }
         let origin = origin(description, task)?;
         let line = self.lines.as_ref().map(|it| it.1.line(origin, &self.cancel)).transpose()?;
-        let (places, mut files) = (values(description, options, origin, line)?, Vec::new());
+        let places = values(description, options, origin, line)?;
+        let mut files = Vec::new();
         for input in view.spec.per_task_inputs() {
             if let InputSource::Tree { tree, length } = input.source {
                 files.extend(cache.files_at((tree, length), &entry_path(input, &places)));

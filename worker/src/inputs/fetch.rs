@@ -115,7 +115,9 @@ impl Fetch<'_> {
             let whose = format!("the input {:?}", input.name);
             let seen = match &input.source {
                 InputSource::File { file, length, is_executable } => {
-                    let (file, wanted, is_executable) = (*file, *length, *is_executable);
+                    let file = *file;
+                    let wanted = *length;
+                    let is_executable = *is_executable;
                     let found = self.length(file, &whose)?;
                     if wanted != found {
                         return Err(other_length(&whose, wanted, found));
@@ -251,7 +253,9 @@ impl Fetch<'_> {
     ) -> Result<(), InputError> {
         let target = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let target = target.map_err(|error| self.trouble(&error))?;
-        let (mut pieces, mut reserved, mut found) = (self.client.stream(file, 0..u64::MAX), 0, 0);
+        let mut pieces = self.client.stream(file, 0..u64::MAX);
+        let mut reserved = 0;
+        let mut found = 0;
         loop {
             self.advance()?;
             let piece = pieces.next_piece().map_err(|error| missing(whose, &error))?;

@@ -211,7 +211,8 @@ fn range_of(task: TaskIndex, offsets: &[u8], text_length: u64) -> Result<Range<u
     let Some((end, _)) = rest.split_first_chunk::<8>() else {
         return Err(bad(task, "does not exist"));
     };
-    let (begin, end) = (u64::from_le_bytes(*begin), u64::from_le_bytes(*end));
+    let begin = u64::from_le_bytes(*begin);
+    let end = u64::from_le_bytes(*end);
     if begin > end || end > text_length {
         return Err(bad(task, "has offsets that make no sense"));
     }

@@ -92,7 +92,9 @@ impl Locator {
     }
 
     fn begin(&self, question: PendingQuery) {
-        let (client, waker, done) = (self.client.clone(), self.waker.clone(), self.done.clone());
+        let client = self.client.clone();
+        let waker = self.waker.clone();
+        let done = self.done.clone();
         self.under_way.fetch_add(1, Ordering::Relaxed);
         let end = End(self.under_way.clone());
         let thread = std::thread::Builder::new().name("locality".to_owned());
@@ -137,10 +139,12 @@ type BytesByMachine = BTreeMap<MachineId, u64>;
 fn answer(client: &Arc<Client>, question: &PendingQuery) -> Result<Vec<u8>, ClientError> {
     let PendingQuery { query, description, .. } = question;
     let full = FullDescription::decode(description).map_err(|_| ClientError::OtherAnswer)?;
-    let (options, description) = (full.options(), client.whole_description(full.description)?);
+    let options = full.options();
+    let description = client.whole_description(full.description)?;
     let ring = client.ring()?;
     let mut trees = Listings { client, read: BTreeMap::new() };
-    let (mut common, mut has_own) = (Vec::new(), false);
+    let mut common = Vec::new();
+    let mut has_own = false;
     for input in &description.inputs {
         match &input.source {
             _ if !input.entry.is_empty() => has_own = true,

@@ -182,8 +182,11 @@ impl Mounted {
     }
 
     fn mount(&self) -> Result<Mount, MountError> {
-        let (at, cache) = (self.data.join(MOUNT), self.data.join("cache"));
-        let (at, cache, cache_bytes) = (&*at, &*cache, self.cache_bytes);
+        let at = self.data.join(MOUNT);
+        let cache = self.data.join("cache");
+        let at = &*at;
+        let cache = &*cache;
+        let cache_bytes = self.cache_bytes;
         let config = MountConfig { at, cache, cache_bytes, threads: THREADS };
         let mount = Mount::with_results(config, self.client.clone(), self.results.clone())?;
         *self.sharing.lock().unwrap_or_else(PoisonError::into_inner) = mount.sharing();
@@ -191,7 +194,8 @@ impl Mounted {
     }
 
     fn images(&self, mount: &Mount) -> Result<Arc<Images>, mount::ImagesError> {
-        let (hidden, folder) = (self.data.join(IMAGES), self.data.join(TREES));
+        let hidden = self.data.join(IMAGES);
+        let folder = self.data.join(TREES);
         mount.start_images(&hidden, &folder, self.readers).map(Arc::new)
     }
 

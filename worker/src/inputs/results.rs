@@ -51,7 +51,8 @@ impl JobOutputsInput {
         let client = fetch.client;
         let mut all = Vec::new();
         let folder = fetch.folder.join(read_only::RESULTS);
-        let (parts, trouble) = (folder.join("parts"), |error| fetch.trouble(&error));
+        let parts = folder.join("parts");
+        let trouble = |error| fetch.trouble(&error);
         for input in &spec.options.results {
             let failed = |error| refused(input, &error);
             let chosen = match &spec.description.retry {
@@ -61,7 +62,8 @@ impl JobOutputsInput {
                 retry => retry.clone().filter(|it| it.job.is_nil()),
             };
             let whole = client.lineage(input.job).map_err(failed)?;
-            let (done, count) = (whole.summary().done_count, whole.task_count());
+            let done = whole.summary().done_count;
+            let count = whole.task_count();
             let gap = (input.path.is_empty() && done < count).then(|| {
                 format!(
                     "the input {:?} has the results of only {done} of {count} tasks",
@@ -117,7 +119,8 @@ impl JobOutputsInput {
     /// Builds the tree of a shared input, for the folder `name` of the job's mount. If it is the whole job,
     /// returns the tasks in it.
     fn list(&mut self, name: &str, modified: ModificationTime) -> Result<Vec<u64>, ClientError> {
-        let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
+        let path = self.input.path.as_bytes();
+        let mut cut = CutStreams::default();
         let ((tree, tasks), at) = if path.is_empty() {
             (ResultTree::of_all(&self.client, &self.reader, modified, &mut cut)?, name.into())
         } else {
@@ -139,7 +142,8 @@ impl JobOutputsInput {
         to: &Path,
         fetch: &Fetch<'_>,
     ) -> Result<Vec<u64>, InputError> {
-        let (path, mut cut) = (self.input.path.as_bytes(), CutStreams::default());
+        let path = self.input.path.as_bytes();
+        let mut cut = CutStreams::default();
         let fetched = self.client.get_results_with(whole, path, to, &mut cut);
         let (at, size) = fetched.map_err(|error| refused(&self.input, &error))?;
         (fetch.reserve)(size.bytes)?;

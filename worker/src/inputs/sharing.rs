@@ -38,9 +38,11 @@ impl Sharer {
         let (Peer::Inbound(_), Ok(get)) = (sender.peer, record.read::<BlockGet>()) else {
             return record.message_type() == BlockReceipt::TYPE;
         };
-        let (to, request, block) =
-            (sender.peer, record.request_id(), BlockId::from(get.block_uuid));
-        let (done, waker) = (self.done.clone(), self.waker.clone());
+        let to = sender.peer;
+        let request = record.request_id();
+        let block = BlockId::from(get.block_uuid);
+        let done = self.done.clone();
+        let waker = self.waker.clone();
         let answer = move |content: Option<&[u8]>| {
             let missing =
                 || Refusal::new(ErrorCode::NotFound, BlockGet::TYPE, "ask a storage node");

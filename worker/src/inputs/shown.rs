@@ -48,7 +48,8 @@ impl Inputs {
         selection: &Selection,
         modified: ModificationTime,
     ) -> Result<Option<Shown>, InputError> {
-        let (shared, job) = (self.owner.0.clone(), JobId(fastrand::u128(..)));
+        let shared = self.owner.0.clone();
+        let job = JobId(fastrand::u128(..));
         let Some(mounted) = &shared.mounted else { return Ok(None) };
         let tree =
             ResultTree::of_selection(selection, modified).map_err(|it| missing("an input", &it))?;

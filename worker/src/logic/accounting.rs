@@ -101,7 +101,8 @@ impl Accounting {
     fn make_segment(&mut self, now: Instant) -> (StoredSegment, NewSegment) {
         let mut sections: Vec<(JobId, Vec<AccountingEntry>)> = Vec::new();
         let mut runs: Vec<TaskRun> = Vec::new();
-        let (mut space, mut replica_count) = (MOST, 0);
+        let mut space = MOST;
+        let mut replica_count = 0;
         while space > 0
             && runs.len() < MOST_RUNS
             && let Some(mut job) = self.waiting.first_entry()

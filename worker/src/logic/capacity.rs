@@ -342,8 +342,8 @@ mod tests {
 
     #[test]
     fn a_task_that_needs_all_cpus_runs_alone() {
-        let (mut capacity, whole) =
-            (capacity(4), JobDescription { cpu_milli: ALL_CPUS, ..job(&[]) });
+        let mut capacity = capacity(4);
+        let whole = JobDescription { cpu_milli: ALL_CPUS, ..job(&[]) };
         assert!(start(&mut capacity, &whole).is_some());
         assert_eq!(start(&mut capacity, &JobDescription { cpu_milli: 1, ..job(&[]) }), None);
         capacity.release(0);
@@ -353,8 +353,8 @@ mod tests {
 
     #[test]
     fn a_loan_opens_one_more_slot_until_it_ends() {
-        let (mut capacity, job) =
-            (capacity(1), JobDescription { memory_bytes: 1 << 30, ..job(&[]) });
+        let mut capacity = capacity(1);
+        let job = JobDescription { memory_bytes: 1 << 30, ..job(&[]) };
         capacity.book(0, &job);
         assert_eq!(capacity.slot_for(&job), None);
         assert!(capacity.set_lent(0, true));

@@ -47,7 +47,8 @@ impl Worker {
             && request.assignment == self.membership.assignment
             && request.group == self.membership.group;
         if (is_meant || request.epoch == 0) && Epoch(request.epoch) < self.membership.epoch {
-            let (found, epoch) = ({ request.epoch }, self.membership.epoch);
+            let found = { request.epoch };
+            let epoch = self.membership.epoch;
             let text = format!("epoch {found} is over: this worker has seen epoch {epoch}");
             refuse(link, record, ErrorCode::OldEpoch, text, network);
             self.send_returned(link, &[run], network);
@@ -70,7 +71,8 @@ impl Worker {
             self.send_returned(link, &[run], network);
             return Ok(());
         }
-        let (attempt, assignment) = (request.attempt, request.assignment);
+        let attempt = request.attempt;
+        let assignment = request.assignment;
         match spec {
             Ok(spec) if is_walk || self.takes_as_question(&spec, &tasks) => {
                 self.start_without_slot(
@@ -171,7 +173,8 @@ impl Worker {
             self.drop_outputs(Cause::Cancelled, is_killed);
         }
         for run in kills {
-            let (job, tasks) = (run.job_uuid.into(), tasks_of(run));
+            let job = run.job_uuid.into();
+            let tasks = tasks_of(run);
             self.held.recall(job, &tasks, run.attempt);
             let slots = self.held.kill(job, &tasks, run.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));

@@ -54,7 +54,9 @@ impl Worker {
         } else if cannot_start {
             end.state = TaskState::Failed;
         }
-        let (job, attempt, task) = (started.spec.job, started.attempt, started.tasks.start);
+        let job = started.spec.job;
+        let attempt = started.attempt;
+        let task = started.tasks.start;
         let job_task_count = started.spec.task_count;
         let description = &started.spec.description;
         debug_assert_eq!(task, end.task.0, "a slot's tasks end in order");
@@ -222,7 +224,8 @@ impl Worker {
             return;
         }
         for tasks in wanted.into_iter().rev() {
-            let (spec, attempt) = (started.spec.clone(), started.attempt);
+            let spec = started.spec.clone();
+            let attempt = started.attempt;
             let assignment = started.assignment;
             self.held.wait_first(WaitingRun { spec, tasks, attempt, assignment });
         }

@@ -57,7 +57,8 @@ impl Worker {
         let mut before = 0u64;
         for run in self.held().inventory() {
             let tasks = tasks_of(&run);
-            let (count, attempt) = (tasks.end - tasks.start, run.attempt);
+            let count = tasks.end - tasks.start;
+            let attempt = run.attempt;
             let is_it = JobId::from(run.job_uuid) == job;
             let state = TaskState::from_wire(run.state);
             match state {

@@ -99,7 +99,9 @@ impl Interruptions {
         if outcome.state != TaskState::Failed || self.is_signalled {
             return None;
         }
-        let (job, attempt, task) = (outcome.job, outcome.attempt, outcome.tasks.start);
+        let job = outcome.job;
+        let attempt = outcome.attempt;
+        let task = outcome.tasks.start;
         let orders = self.orders.range((job, attempt, 0, 0)..=(job, attempt, task, u64::MAX));
         orders.filter(|(key, until)| task < key.3 && now < **until).map(|it| *it.1).max()
     }

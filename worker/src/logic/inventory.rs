@@ -139,7 +139,9 @@ impl TaskInventory {
         let end = run.tasks.end.min(run.tasks.start.saturating_add(limit.max(1)));
         let tasks = run.tasks.start..end;
         run.tasks.start = end;
-        let (spec, attempt, assignment) = (run.spec.clone(), run.attempt, run.assignment);
+        let spec = run.spec.clone();
+        let attempt = run.attempt;
+        let assignment = run.assignment;
         if run.tasks.is_empty() {
             self.waiting.pop_front();
         }
@@ -165,7 +167,9 @@ impl TaskInventory {
         let Some(started) = self.started.get_mut(&slot) else { return false };
         let task = started.tasks.start;
         started.tasks.start += 1;
-        let (job, attempt, assignment) = (started.spec.job, started.attempt, started.assignment);
+        let job = started.spec.job;
+        let attempt = started.attempt;
+        let assignment = started.assignment;
         let is_free = started.tasks.is_empty();
         if is_free {
             self.started.remove(&slot);
@@ -236,7 +240,8 @@ impl TaskInventory {
 
     /// Removes those of `tasks` that are still waiting, and returns their ranges.
     pub fn recall(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) -> Vec<Range<u64>> {
-        let (mut taken, mut left) = (Vec::new(), tasks.end - tasks.start);
+        let mut taken = Vec::new();
+        let mut left = tasks.end - tasks.start;
         // Thousands of cancellations come in ascending order, so the next one is near the back.
         for at in (0..self.waiting.len()).rev() {
             let run = &self.waiting[at];

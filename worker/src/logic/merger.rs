@@ -312,7 +312,8 @@ mod tests {
                 if length % 5 == 1 {
                     outputs.push(stored("a/b"));
                 }
-                let (task_index, attempt) = (task as u64 * 3, 1 + length as u64);
+                let task_index = task as u64 * 3;
+                let attempt = 1 + length as u64;
                 let (entries, written): &mut (Vec<_>, Vec<_>) = &mut segments[segment];
                 entries.push(entry(task_index, attempt));
                 if !outputs.is_empty() {

@@ -279,7 +279,8 @@ impl OutputPacker {
         self.call_interval = self.call_interval.filter(|_| !self.waiting.is_empty());
         let mut sections = Vec::new();
         for (job, tasks) in jobs.into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
-            let (mut entries, mut outputs) = (Vec::new(), Vec::new());
+            let mut entries = Vec::new();
+            let mut outputs = Vec::new();
             for (task_index, written) in tasks {
                 let Written { mut outcome, outputs: of_task, .. } = written;
                 let attempt = outcome.attempt;
@@ -358,7 +359,8 @@ mod tests {
 
     fn written(job: u128, task: u64, attempt: u64, length: usize) -> Written {
         let content = OutputContent::Packed(vec![task as u8; length]);
-        let (kind, name) = (OutputKind::Stdout, Vec::new());
+        let kind = OutputKind::Stdout;
+        let name = Vec::new();
         let output = Output { kind, name, mode: 0, is_cut: false, content };
         let entry = AccountingEntry { task_index: task, attempt, ..AccountingEntry::default() };
         let outcome = Outcome {
@@ -429,7 +431,8 @@ mod tests {
     fn tasks_of_a_large_job_share_a_segment_even_if_they_end_one_by_one() {
         let of_many = |task| Written { job_task_count: FEW + 1, ..written(1, task, 1, 20) };
         let mut packing = packing([of_many(0)]);
-        let (now, soon) = (Instant(5), Instant(5) + Duration::from_millis(7));
+        let now = Instant(5);
+        let soon = Instant(5) + Duration::from_millis(7);
         assert!(packing.next_segment(now, Some(now)).is_some(), "the first one waits for nothing");
         packing.stored(1);
         packing.add(of_many(1));

@@ -69,7 +69,8 @@ impl Worker {
             self.return_waiting(network);
         }
         let is_moved = registered.index > self.membership.assignment;
-        let (group, assignment) = (registered.group, registered.index);
+        let group = registered.group;
+        let assignment = registered.index;
         let epoch = Epoch(registered.epoch);
         if is_moved {
             let before = self.membership;

@@ -333,10 +333,12 @@ mod tests {
         }
         for file in 1..40 {
             let run = TaskRun { task_count: 1, ..TaskRun::default() };
-            let (file, runs) = (FileId(file), vec![run; 700]);
+            let file = FileId(file);
+            let runs = vec![run; 700];
             results.add_segment(StoredSegment { file, runs, stored_round: 1 });
         }
-        let (mut outcomes, mut segments) = (0, 0);
+        let mut outcomes = 0;
+        let mut segments = 0;
         while let Some(frame) = results.next_frame().cloned() {
             let records = frame.records(Incarnation(1), RequestId(1));
             assert!(records.iter().map(Vec::len).sum::<usize>() <= FRAME_BYTES);

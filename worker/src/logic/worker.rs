@@ -517,7 +517,8 @@ impl Worker {
             return "the disk of its data folder is full or read-only: it begins no tasks".into();
         }
         if self.is_refusing() {
-            let (bytes, tasks) = (self.result_bytes(), self.packing.task_count());
+            let bytes = self.result_bytes();
+            let tasks = self.packing.task_count();
             let trouble = self.storing.trouble().map(|text| format!(": {text}"));
             let trouble = trouble.unwrap_or_default();
             return format!(

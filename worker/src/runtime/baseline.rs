@@ -452,7 +452,8 @@ mod tests {
     #[test]
     fn what_a_task_added_is_removed_but_not_what_it_moved_away() {
         let (folder, mut untouched) = made();
-        let (path, elsewhere) = (folder.path(), tempfile::tempdir().unwrap());
+        let path = folder.path();
+        let elsewhere = tempfile::tempdir().unwrap();
         let restore = |it: &mut FolderBaseline| it.restore(path, &path.join("reports")).unwrap();
         for added in ["a/b", "scratch/a/b", "scratch/outputs/a", "links/a", "reports/a"] {
             fs::create_dir_all(path.join(added)).unwrap();
@@ -504,7 +505,8 @@ mod tests {
     #[test]
     fn a_folder_that_was_moved_and_replaced_is_not_reused() {
         let (folder, _untouched) = made();
-        let (path, other) = (folder.path().join("scratch/a"), folder.path().join("scratch/b"));
+        let path = folder.path().join("scratch/a");
+        let other = folder.path().join("scratch/b");
         let made = || {
             for name in
                 ["", "inputs", "scratch", "scratch/outputs", "reports"].iter().chain(&FOR_INPUTS)

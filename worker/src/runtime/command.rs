@@ -63,7 +63,8 @@ struct Observed<'a> {
 
 impl CommandRuntime {
     pub(super) fn new(context: RuntimeContext) -> CommandRuntime {
-        let (spare, wake) = (None, Wake::default());
+        let spare = None;
+        let wake = Wake::default();
         CommandRuntime {
             clock: context.clock,
             context,
@@ -99,15 +100,17 @@ impl CommandRuntime {
         let wake = self.wake.register_with(cancel)?;
         let failed_before = prepared.failed_reads();
         let cache = self.context.inputs.cache().map(FoundCache::new);
-        let (view, context) = (prepared.view(), &self.context);
+        let view = prepared.view();
+        let context = &self.context;
         let mut setup =
             Setup::make((context, task), folder, prepared, stage, &mut self.startup, cancel)?;
         listed.is_at(RunningStage::Executed);
-        let (mut notes, old) =
-            (std::mem::take(&mut setup.notes), || stage.sources.old.clone().unwrap_or_default());
+        let mut notes = std::mem::take(&mut setup.notes);
+        let old = || stage.sources.old.clone().unwrap_or_default();
         let saver =
             setup.resumed.take().map(|it| Saver::start((context, task), folder, it, old(), &wake));
-        let (mut saver, software) = (saver.transpose()?, setup.software.as_ref());
+        let mut saver = saver.transpose()?;
+        let software = setup.software.as_ref();
         let invocation = setup.invocation((context, task), folder, view);
         let mut command = invocation.command()?;
         // A checkpoint needs the pipes, to know what the task has printed before it.

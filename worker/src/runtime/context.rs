@@ -99,7 +99,8 @@ impl RuntimeContext {
         inputs: Inputs,
         masters: &[String],
     ) -> RuntimeContext {
-        let (running, cluster) = (Running::default(), Arc::new(Mutex::new(masters.join(","))));
+        let running = Running::default();
+        let cluster = Arc::new(Mutex::new(masters.join(",")));
         let worker = (NodeId(0), Incarnation(0));
         let program = std::env::current_exe().ok();
         let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
@@ -233,8 +234,8 @@ impl RuntimeContext {
 
     /// Tells the masters why an attempt is lost, for the job's user. It does not wait for them.
     pub(crate) fn tell_trouble(&self, job: JobId, reason: &str) {
-        let (mut told, now) =
-            (self.told.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.clock.now();
         told.retain(|_, at| now < *at + TROUBLE_INTERVAL);
         told.entry(job).or_insert_with(|| {
             let trouble = JobTrouble { job_uuid: job.to_wire(), ..JobTrouble::default() };

@@ -260,7 +260,8 @@ impl TaskFolder {
     /// Cuts a long standard error after the task has ended, and hides its secrets in both streams.
     /// Returns for each stream whether bytes were dropped.
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
-        let (stdout, stderr) = (self.stdout(), self.stderr());
+        let stdout = self.stdout();
+        let stderr = self.stderr();
         let are_cut =
             [self.streams[0].is_cut(), !self.keeps_whole_stderr && self.streams[1].join(&stderr)?];
         self.streams[1].mask(&stderr, &self.secrets)?;
@@ -355,7 +356,8 @@ mod tests {
 
     #[test]
     fn a_folder_name_identifies_its_task() {
-        let (job, task) = (JobId(u128::MAX / 3), TaskIndex(70));
+        let job = JobId(u128::MAX / 3);
+        let task = TaskIndex(70);
         let name = format!("{job}-{task}-4294967297");
         let wanted = AttemptId { job, task, attempt: 4_294_967_297 };
         assert_eq!(task_of(OsStr::new(&name)), Some(wanted));
@@ -368,7 +370,8 @@ mod tests {
     #[test]
     fn deep_and_unreadable_folders_are_removed_without_following_links() {
         let place = tempfile::tempdir().unwrap();
-        let (outside, path) = (place.path().join("outside"), place.path().join("task"));
+        let outside = place.path().join("outside");
+        let path = place.path().join("task");
         fs::create_dir_all(outside.join("kept")).unwrap();
         fs::set_permissions(outside.join("kept"), Permissions::from_mode(0o500)).unwrap();
         fs::create_dir_all(path.join("closed/inside")).unwrap();

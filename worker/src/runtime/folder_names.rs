@@ -14,7 +14,9 @@ pub(crate) fn name_of(task: &AttemptId) -> String {
 /// Parses the name of a task's folder.
 pub(crate) fn task_of(name: &OsStr) -> Option<AttemptId> {
     let mut parts = name.to_str()?.rsplitn(3, '-');
-    let (attempt, task, job) = (parts.next()?, parts.next()?, parts.next()?);
+    let attempt = parts.next()?;
+    let task = parts.next()?;
+    let job = parts.next()?;
     Some(AttemptId {
         job: job.parse().ok()?,
         task: TaskIndex(task.parse().ok()?),

@@ -108,7 +108,8 @@ impl Invocation<'_> {
                 RunError::Task(Cause::NotStarted, text.to_owned())
             })?;
             if argument.len() > ARGUMENT_BYTES {
-                let (number, bytes) = (filled.len() + 1, argument.len());
+                let number = filled.len() + 1;
+                let bytes = argument.len();
                 let text = format!(
                     "argument {number} has {bytes} bytes, and Linux takes {ARGUMENT_BYTES}"
                 );
@@ -119,7 +120,8 @@ impl Invocation<'_> {
         }
         let stdin =
             self.task.spec.options.has_stdin.then(|| into_bytes(self.inputs.join(STDIN_INPUT)));
-        let (folder, umask) = (into_bytes(self.start.to_owned()), umask.unwrap_or(DEFAULT_UMASK));
+        let folder = into_bytes(self.start.to_owned());
+        let umask = umask.unwrap_or(DEFAULT_UMASK);
         Ok(Command {
             name,
             arguments: filled,

@@ -260,7 +260,8 @@ impl<'a> Listing<'a> {
             if matches!(part, b"." | b"..") {
                 continue;
             }
-            let (path, name) = (below(&visit.path, part), below(&visit.name, part));
+            let path = below(&visit.path, part);
+            let name = below(&visit.name, part);
             let kept_above = match visit.kept_above {
                 Some(count) => Some(count + 1),
                 None => match self.choose(&name) {
@@ -393,7 +394,8 @@ impl<'a> Listing<'a> {
         let root = self.root(base, is_input)?;
         let path = target.strip_prefix(base).unwrap_or(&target).as_os_str().as_bytes().to_vec();
         let cut = path.iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1);
-        let (above, part) = (&path[..cut], if cut < path.len() { &path[cut..] } else { b"." });
+        let above = &path[..cut];
+        let part = if cut < path.len() { &path[cut..] } else { b"." };
         let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
         let visit =
             Visit { root, path: path.clone(), name: link.name.clone(), kept_above: Some(0), links };

@@ -84,7 +84,8 @@ impl LiveSetRuntime {
             }
             go_on()
         })?;
-        let (harmed, silent_nodes) = (checkup.harmed.len(), checkup.silent_nodes.len());
+        let harmed = checkup.harmed.len();
+        let silent_nodes = checkup.silent_nodes.len();
         tracing::info!(harmed, silent_nodes, "checked the stored data");
         if may_report {
             self.client.report_checkup(&keepers, &checkup)?;
@@ -195,7 +196,8 @@ impl PrefixSorter {
             }
         }
         let mut writer = LiveSetWriter::default();
-        let (mut last, mut count) = (None, 0);
+        let mut last = None;
+        let mut count = 0;
         while let Some(Reverse((prefix, number))) = heads.pop() {
             if last != Some(prefix) {
                 if let Some(page) = writer.add(prefix) {

@@ -198,7 +198,8 @@ mod tests {
             (Ok(()), false, 0),
         ];
         for (result, expected, exit_code) in results {
-            let (text, mut is_reported) = (format!("{result:?}"), false);
+            let text = format!("{result:?}");
+            let mut is_reported = false;
             let ending = ending(result, |_| is_reported = true);
             assert_eq!((is_reported, ending.exit_code), (expected, exit_code), "{text}");
         }

@@ -192,7 +192,8 @@ impl<'a> Gathering<'a> {
         if is_done {
             listing.add_leftovers(folder, sources)?;
         }
-        let (listed, scratch) = (std::mem::take(&mut listing.listed), folder.scratch());
+        let listed = std::mem::take(&mut listing.listed);
+        let scratch = folder.scratch();
         let names: usize = listed.iter().map(packed_bytes).sum();
         let is_tree = sources.is_tree || listed.len() > OUTPUTS_PER_TASK || names > self.space;
         self.space -= if is_tree { 0 } else { names };
@@ -274,7 +275,8 @@ impl<'a> Gathering<'a> {
     fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()).map(Arc::new) else { return Ok(false) };
-        let (mut has_all, is_private) = (true, self.private == Private::All);
+        let mut has_all = true;
+        let is_private = self.private == Private::All;
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         for ((kind, name), is_cut) in kinds.into_iter().zip(STREAMS).zip(was_cut) {
             let place = OutputFile {

@@ -74,7 +74,8 @@ impl PerTaskInputs {
         held: &mut HeldInputs,
     ) -> Result<PerTaskInputs, InputError> {
         let HeldInputs { mounted, shared } = held;
-        let (mut found, modified) = (Vec::new(), dates.now());
+        let mut found = Vec::new();
+        let modified = dates.now();
         for (number, input) in view.spec.per_task_inputs().enumerate() {
             let at = folder.path().join(format!("input-{number}"));
             let path = entry_path(input, places);

@@ -61,7 +61,8 @@ impl Rebuilding {
         data: &Path,
         visit: impl FnOnce(&RebuiltTask<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
-        let (clock, client) = (Clock::start(), Arc::new(client));
+        let clock = Clock::start();
+        let client = Arc::new(client);
         let spawner = Spawner::open(data, HelperProgram::this_one(None))?;
         let settings = WorkerConfig {
             user: rustix::process::geteuid().as_raw().to_string(),
@@ -100,8 +101,8 @@ impl Rebuilding {
             looks_up: false,
             ..setup.invocation((&context, &task), &folder, prepared.view())
         };
-        let (mut command, mut notes) =
-            (invocation.command().map_err(described)?, setup.notes.clone());
+        let mut command = invocation.command().map_err(described)?;
+        let mut notes = setup.notes.clone();
         command.environment.push((crate::checkpoint::VARIABLE.into(), Vec::new()));
         if setup.resumed.as_ref().is_some_and(|it| it.unchanged.is_some()) {
             notes.push(
@@ -146,7 +147,8 @@ impl RebuiltTask<'_> {
 
     /// Runs a shell in place of the command.
     pub fn open_shell(&self) -> io::Result<ExitStatus> {
-        let (program, arguments) = (b"/bin/sh".to_vec(), vec![b"-c".into(), SHELL.into()]);
+        let program = b"/bin/sh".to_vec();
+        let arguments = vec![b"-c".into(), SHELL.into()];
         let mut shell = Command {
             name: program.clone(),
             program,

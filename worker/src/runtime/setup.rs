@@ -47,7 +47,8 @@ impl Setup {
         startup: &mut Arc<Startup>,
         cancel: &Cancel,
     ) -> Result<Setup, RunError> {
-        let (description, options) = (&task.spec.description, &task.spec.options);
+        let description = &task.spec.description;
+        let options = &task.spec.options;
         folder.keeps_whole_stderr = options.mirrored.is_some() || description.is_of_local_run();
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
@@ -57,7 +58,8 @@ impl Setup {
             stage.sources.patterns =
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
-        let (view, mut notes) = (prepared.view(), Vec::new());
+        let view = prepared.view();
+        let mut notes = Vec::new();
         let fresh = options.checkpoint.map(|_| Resumed::fresh(task, surroundings(folder, view)));
         let mut fresh = fresh.transpose()?;
         let mut dates = Dates { latest: None };
@@ -140,7 +142,8 @@ impl Setup {
     ) -> Invocation<'a> {
         let Setup { places, inputs, start, mount, software, .. } = self;
         // Only a process in an image sees the folders of its PATH.
-        let (software, looks_up) = (software.as_ref(), software.is_none());
+        let looks_up = software.is_none();
+        let software = software.as_ref();
         Invocation { task, places, folder, view, inputs, start, mount, context, software, looks_up }
     }
 }

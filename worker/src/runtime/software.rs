@@ -61,7 +61,8 @@ impl Wish {
                 ),
             )),
         };
-        let (image, conda) = (tree(IMAGE_INPUT)?, tree(CONDA_INPUT)?);
+        let image = tree(IMAGE_INPUT)?;
+        let conda = tree(CONDA_INPUT)?;
         let start = &spec.options.start;
         let place = || match start {
             Start::InPlace(path) => {
@@ -85,7 +86,8 @@ impl Wish {
         last: &mut Arc<Startup>,
         cancel: &Cancel,
     ) -> Result<Software, RunError> {
-        let (mut trees, mut root) = (Vec::new(), Root::default());
+        let mut trees = Vec::new();
+        let mut root = Root::default();
         for (tree, path) in [(self.image, &mut root.image), (self.conda, &mut root.conda)] {
             if let Some((prepared, at)) = tree.map(|it| inputs.show(it, cancel)).transpose()? {
                 trees.push(prepared);

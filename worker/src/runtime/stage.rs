@@ -165,7 +165,8 @@ impl Stage {
                 if self.layer.is_some() {
                     Some(folder.inputs().join(WORKDIR_INPUT))
                 } else {
-                    let (from, at) = (view.inputs.join(WORKDIR_INPUT), folder.work());
+                    let from = view.inputs.join(WORKDIR_INPUT);
+                    let at = folder.work();
                     fs::create_dir(&at)?;
                     let layer =
                         WritableInputs::at(&at, &from, &PerTaskInputs::default(), folder, cancel);

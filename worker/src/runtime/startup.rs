@@ -138,9 +138,10 @@ impl Startup {
             .filter(|it| it.0.starts_with(b"REMUDA_") || it.0 == b"TMPDIR")
             .cloned();
         let own = own.map(|(name, value)| (OsString::from_vec(name), OsString::from_vec(value)));
-        let (of_job, first_copy) =
-            (Variables::from_iter(own.chain(of_job.clone())), command.environment.len());
-        let (mut script, restore) = (PRELUDE.to_owned(), exports(command, &of_job));
+        let of_job = Variables::from_iter(own.chain(of_job.clone()));
+        let first_copy = command.environment.len();
+        let mut script = PRELUDE.to_owned();
+        let restore = exports(command, &of_job);
         if self.is_sif {
             script += &format!("_run /{SIF_SCRIPTS} </dev/null\n");
             script.extend(
@@ -178,8 +179,8 @@ fn exports(command: &mut Command, variables: &Variables) -> String {
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
     };
     let lines = variables.iter().filter_map(|(name, value)| {
-        let (name, copy) =
-            (name.to_str().filter(is_word)?, format!("_R{}", command.environment.len()));
+        let name = name.to_str().filter(is_word)?;
+        let copy = format!("_R{}", command.environment.len());
         command.environment.push((copy.clone().into(), value.as_bytes().into()));
         Some(format!("export {name}=\"${copy}\"\n"))
     });

@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn no_part_of_a_secret_stays_at_a_cut() {
-        let (file, mut stream) = (tempfile::NamedTempFile::new().unwrap(), Stream::default());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut stream = Stream::default();
         let end = ".".repeat(END_BYTES as usize - 5);
         fs::write(&file, format!("{end}HUNTER HUNTER{end}")).unwrap();
         assert!(stream.join(file.path()).unwrap());

@@ -89,7 +89,8 @@ impl<'a> Supervision<'a> {
         running: Running,
         cgroup: Option<&'a Cgroup>,
     ) -> Supervision<'a> {
-        let (now, description) = (context.clock.now(), &task.spec.description);
+        let now = context.clock.now();
+        let description = &task.spec.description;
         Supervision {
             context,
             task,
@@ -310,7 +311,8 @@ impl<'a> Supervision<'a> {
 }
 
 pub(super) fn timespec(duration: Duration) -> Timespec {
-    let (seconds, micros) = (duration.as_micros() / 1_000_000, duration.as_micros() % 1_000_000);
+    let seconds = duration.as_micros() / 1_000_000;
+    let micros = duration.as_micros() % 1_000_000;
     let tv_sec = seconds.try_into().unwrap_or(i64::MAX);
     Timespec { tv_sec, tv_nsec: (micros * 1_000).try_into().unwrap_or(0) }
 }

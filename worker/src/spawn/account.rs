@@ -39,7 +39,8 @@ impl Account {
     /// Returns all groups of the user.
     pub(crate) fn groups(&self) -> Vec<u32> {
         let name = CString::new(self.name.as_bytes()).unwrap_or_default();
-        let (mut groups, mut count) = (vec![self.gid; GROUPS as usize], GROUPS);
+        let mut groups = vec![self.gid; GROUPS as usize];
+        let mut count = GROUPS;
         // SAFETY: the call writes at most `count` groups, which is the length of the vector.
         unsafe { libc::getgrouplist(name.as_ptr(), self.gid, groups.as_mut_ptr(), &raw mut count) };
         groups.truncate(count.clamp(1, GROUPS) as usize);
@@ -66,7 +67,8 @@ fn look_up(
 ) -> Option<Account> {
     // SAFETY: all zeros is a valid value of this struct of integers and pointers.
     let mut entry: libc::passwd = unsafe { std::mem::zeroed() };
-    let (mut texts, mut found) = (vec![0; 16 << 10], std::ptr::null_mut());
+    let mut texts = vec![0; 16 << 10];
+    let mut found = std::ptr::null_mut();
     query(&raw mut entry, &mut texts, &raw mut found);
     let fields = [entry.pw_name, entry.pw_shell, entry.pw_dir];
     if found.is_null() || fields.iter().any(|it| it.is_null()) {

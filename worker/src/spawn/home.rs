@@ -19,10 +19,13 @@ pub(super) fn fill(
     original: Option<&Path>,
     mounts: &[&Path],
 ) -> io::Result<Vec<PathBuf>> {
-    let (mut open, mut folders, mut rest, mut count) =
-        (VecDeque::from([PathBuf::new()]), vec![copy.to_owned()], Vec::new(), 0);
+    let mut open = VecDeque::from([PathBuf::new()]);
+    let mut folders = vec![copy.to_owned()];
+    let mut rest = Vec::new();
+    let mut count = 0;
     while let Some((path, original)) = open.pop_front().zip(original) {
-        let (from, to) = (original.join(&path), copy.join(&path));
+        let from = original.join(&path);
+        let to = copy.join(&path);
         let found = from.symlink_metadata()?;
         if mounts.contains(&&*path) {
             continue;

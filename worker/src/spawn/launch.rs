@@ -91,7 +91,8 @@ fn pointers(texts: &[CString]) -> Vec<*const c_char> {
 impl Launch<'_> {
     fn run(&mut self) -> io::Result<Pid> {
         let mut stack = [const { MaybeUninit::<u128>::uninit() }; STACK_WORDS];
-        let (top, this) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(self));
+        let top = stack.as_mut_ptr_range().end;
+        let this = std::ptr::from_mut(self);
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
         // SAFETY: this thread sleeps until the new process has called `exec` or has ended. So long,
         // that process alone uses the stack and `self`.
@@ -119,7 +120,8 @@ extern "C" fn become_program(launch: *mut c_void) -> c_int {
             && launch.streams.iter().zip(0..).all(|(it, to)| libc::dup2(it.as_raw_fd(), to) >= 0)
             && libc::chdir(launch.folder.as_ptr()) == 0;
         if is_ready {
-            let (arguments, environment) = (launch.arguments.as_ptr(), launch.environment.as_ptr());
+            let arguments = launch.arguments.as_ptr();
+            let environment = launch.environment.as_ptr();
             libc::execve(launch.program.as_ptr(), arguments, environment);
         }
     }

@@ -36,7 +36,8 @@ pub(crate) fn named_pipe(stream: &Path) -> PathBuf {
 
 /// Waits until the bytes that are in the named pipe of a stream now have reached its file.
 pub(crate) fn await_copying(stream: &Path) -> io::Result<()> {
-    let (pipe, clock) = (open_reader(stream)?, Clock::start());
+    let pipe = open_reader(stream)?;
+    let clock = Clock::start();
     let enough = ioctl_fionread(&pipe)? + stream.metadata()?.len();
     while ioctl_fionread(&pipe)? > 0 && stream.metadata()?.len() < enough {
         if clock.now().0 > COPYING.0 {
@@ -56,7 +57,8 @@ fn open_reader(stream: &Path) -> io::Result<PipeReader> {
 /// false if one of them still has a stream open after [`LAST_WORDS`].
 pub(super) fn await_closing(pipes: &mut [StreamPipe; 2]) -> io::Result<bool> {
     pipes.iter_mut().for_each(|it| it.writer = None);
-    let (clock, mut open) = (Clock::start(), Vec::from_iter(pipes));
+    let clock = Clock::start();
+    let mut open = Vec::from_iter(pipes);
     while !open.is_empty() && clock.now().0 < LAST_WORDS.0 {
         let mut polled =
             Vec::from_iter(open.iter().map(|it| PollFd::new(&it.reader, PollFlags::IN)));
@@ -90,7 +92,8 @@ impl StreamPipe {
         let open = |path| {
             File::options().write(true).create(true).truncate(false).open(OsStr::from_bytes(path))
         };
-        let (file, mark) = (open(path)?, mark.map(open).transpose()?);
+        let file = open(path)?;
+        let mark = mark.map(open).transpose()?;
         mark.iter().try_for_each(|it| it.write_all_at(&[0], 0))?;
         let path = Path::new(OsStr::from_bytes(path));
         let (reader, writer) = match is_named {
@@ -143,7 +146,8 @@ impl StreamPipe {
     /// Moves up to `most` bytes. After a first error, it drops those that it cannot write.
     fn pass_on(&mut self, most: usize) -> io::Result<usize> {
         self.file.seek(SeekFrom::End(0))?;
-        let (from, to) = (self.reader.as_raw_fd(), self.file.as_raw_fd());
+        let from = self.reader.as_raw_fd();
+        let to = self.file.as_raw_fd();
         // SAFETY: both descriptors are open, and no offsets are passed.
         let moved = unsafe {
             libc::splice(from, null_mut(), to, null_mut(), most, libc::SPLICE_F_NONBLOCK)

@@ -119,7 +119,8 @@ pub(crate) fn pid_file_bytes() -> u64 {
 pub(super) fn ticks() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     let per_second = rustix::param::clock_ticks_per_second().max(1);
-    let (seconds, nanos) = (now.tv_sec.unsigned_abs(), now.tv_nsec.unsigned_abs());
+    let seconds = now.tv_sec.unsigned_abs();
+    let nanos = now.tv_nsec.unsigned_abs();
     seconds.saturating_mul(per_second) + nanos / (1_000_000_000 / per_second)
 }
 
@@ -199,7 +200,8 @@ fn listed_children(parent: Pid) -> Vec<Process> {
 pub(crate) fn task_memory(helper: Pid, known: u64) -> u64 {
     let has_lists = Path::new("/proc/thread-self/children").exists();
     let mut others = if has_lists { Vec::new() } else { Process::all().unwrap_or_default() };
-    let (mut parents, mut own) = (vec![helper], Vec::new());
+    let mut parents = vec![helper];
+    let mut own = Vec::new();
     while let Some(parent) = parents.pop().filter(|_| own.len() < MEASURED) {
         let children = match has_lists {
             true => listed_children(parent),

@@ -30,7 +30,8 @@ impl Room {
     ) -> io::Result<Room> {
         let (uid, gid) = user.as_ref().map(|it| (it.0.uid, it.0.gid)).unzip();
         let user_name = account::variables(uid).swap_remove(0).1;
-        let (site, temporary) = (folders.next().0, folders.next().0);
+        let site = folders.next().0;
+        let temporary = folders.next().0;
         let home = root.home.as_ref().map(|_| folders.next().0);
         let entrance = Entrance {
             root,

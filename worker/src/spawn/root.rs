@@ -165,7 +165,8 @@ impl Entrance {
         all.extend(host.iter().rev().map(|(file, to)| (to.clone(), opened(file))));
         let script = Content::Written { text: self.host.script.clone(), mode: 0o555 };
         all.push((Path::new(PROGRAMS_FOLDER).join("remuda"), script));
-        let (name, gid) = (self.user_name.display(), getegid().as_raw());
+        let name = self.user_name.display();
+        let gid = getegid().as_raw();
         let uid = self.user.as_ref().map_or(geteuid().as_raw(), |it| it.0.uid);
         for (path, id, rest) in [
             ("/etc/passwd", uid, format!("{gid}::/tmp:/bin/sh")),
@@ -195,7 +196,8 @@ impl Entrance {
     ) -> io::Result<()> {
         for entry in fs::read_dir(base.join(folder))? {
             let entry = entry?;
-            let (path, kind) = (folder.join(entry.file_name()), entry.file_type()?);
+            let path = folder.join(entry.file_name());
+            let kind = entry.file_type()?;
             let to = self.site.join(&path);
             match added.keys().find(|it| it.starts_with(&path)) {
                 Some(below) if *below != path && kind.is_dir() => {
@@ -218,7 +220,8 @@ fn unshare(flags: libc::c_int) -> io::Result<()> {
 
 /// Enters a user namespace in which this process keeps its IDs, and may mount.
 fn take_user_namespace() -> io::Result<()> {
-    let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
+    let uid = geteuid().as_raw();
+    let gid = getegid().as_raw();
     // After a change of user, the files below would belong to root.
     set_dumpable_behavior(DumpableBehavior::Dumpable)?;
     unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNS)?;
@@ -255,7 +258,8 @@ pub(crate) fn resolve(root: &Path, path: &Path) -> Option<PathBuf> {
         }
         Some(())
     }
-    let (mut found, mut links_left) = (PathBuf::new(), LINKS);
+    let mut found = PathBuf::new();
+    let mut links_left = LINKS;
     walk(root, &mut found, path, &mut links_left).map(|()| found)
 }
 

@@ -375,7 +375,8 @@ impl Helper {
         let left_no_processes = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
         child.drain_pipes()?;
-        let (id, stdout_error) = (child.id, child.stdout_error());
+        let id = child.id;
+        let stdout_error = child.stdout_error();
         self.answer(&Answer::Ended {
             id,
             exit_code,

@@ -245,8 +245,10 @@ mod tests {
             send_with(&here, &record, &[std::os::fd::AsFd::as_fd(&file)]).unwrap();
         }
         drop(here);
-        let (mut incoming, mut descriptors) = (Incoming::default(), VecDeque::new());
-        let (mut buffer, mut contents) = ([0; 3], Vec::new());
+        let mut incoming = Incoming::default();
+        let mut descriptors = VecDeque::new();
+        let mut buffer = [0; 3];
+        let mut contents = Vec::new();
         loop {
             let count = receive(&there, &mut buffer, &mut descriptors).unwrap();
             if count == 0 {
@@ -269,7 +271,8 @@ mod tests {
     fn records_are_reassembled_from_single_bytes() {
         let records = [Request::Kill { id: 7 }, Request::Kill { id: u64::MAX }];
         let bytes: Vec<u8> = records.iter().flat_map(|it| encode(it).unwrap()).collect();
-        let (mut incoming, mut found) = (Incoming::default(), Vec::new());
+        let mut incoming = Incoming::default();
+        let mut found = Vec::new();
         for byte in bytes {
             incoming.push(&[byte]);
             found.extend(incoming.next::<Request>().unwrap());

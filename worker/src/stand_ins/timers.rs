@@ -53,10 +53,14 @@ impl Timers {
     /// Returns the events that the threads of real slots would have caused by now. `epoch` is the time
     /// of day at which the clock read zero.
     pub(super) fn take_events(&mut self, now: Instant, epoch: Duration) -> Vec<Event<'static>> {
-        let (mut ends, mut given_up, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut given_up = Vec::new();
+        let mut taken_back = Vec::new();
         self.0.retain(|&slot, piece| {
             while !piece.tasks.is_empty() && (piece.is_cancelled || piece.end() <= now) {
-                let (task, began, end) = (TaskIndex(piece.tasks.start), piece.began, piece.end());
+                let task = TaskIndex(piece.tasks.start);
+                let began = piece.began;
+                let end = piece.end();
                 let ending = match piece.is_cancelled {
                     true => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
                     false => noop_ending(&piece.noop, task),

@@ -34,7 +34,9 @@ impl Content {
     pub(super) fn of_yaml(text: &str) -> Result<Content, ScanError> {
         let texts =
             texts_of(text).or_else(|it| texts_of(&with_indented_brackets(text)).or(Err(it)))?;
-        let (mut content, mut of_variables, mut section) = (Content::default(), Vec::new(), "");
+        let mut content = Content::default();
+        let mut of_variables = Vec::new();
+        let mut section = "";
         for (depth, text) in &texts {
             match depth {
                 0 | 1 => section = text,
@@ -51,7 +53,9 @@ impl Content {
 /// Returns each text of the first document with its depth. An alias repeats the texts of its anchor.
 fn texts_of(yaml: &str) -> Result<Vec<(usize, String)>, ScanError> {
     // An anchor has its depth and its texts. An open node has its anchor and its first text.
-    let (mut texts, mut anchors, mut open) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut anchors = BTreeMap::new();
+    let mut open = Vec::new();
     for event in Parser::new_from_str(yaml) {
         let (anchor, first) = match event?.0 {
             Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => {

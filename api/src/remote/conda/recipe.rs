@@ -26,7 +26,8 @@ pub(super) struct Recipe {
 
 impl Recipe {
     pub(super) fn read(file: &Path) -> Result<Recipe> {
-        let (text, file) = (text_of(file)?, std::path::absolute(file)?);
+        let text = text_of(file)?;
+        let file = std::path::absolute(file)?;
         // micromamba takes a file with another ending for a list of packages.
         let Content { variables, lines } = match file.extension().and_then(|it| it.to_str()) {
             Some("yml" | "yaml") => Content::of_yaml(&text)
@@ -127,7 +128,8 @@ impl Recipe {
 /// Python asks for the key at each call, so a large file is read again only after a change.
 fn digest_of_file(path: &Path) -> Result<FileId> {
     static KNOWN: Mutex<BTreeMap<(u64, u64, i64, i64), FileId>> = Mutex::new(BTreeMap::new());
-    let (file, known) = (path.metadata()?, || KNOWN.lock().unwrap_or_else(PoisonError::into_inner));
+    let file = path.metadata()?;
+    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     let version = (file.dev(), file.ino(), file.ctime(), file.ctime_nsec());
     if let Some(digest) = known().get(&version) {
         return Ok(*digest);

@@ -18,7 +18,8 @@ pub(super) fn relocate(path: &Path, built: &Path, is_from_conda: bool) -> io::Re
     if path.extension().is_some_and(|it| it == "pyc") {
         return Ok(());
     }
-    let (bytes, old) = (fs::read(path)?, built.as_os_str().as_bytes());
+    let bytes = fs::read(path)?;
+    let old = built.as_os_str().as_bytes();
     if memmem::find(&bytes, old).is_none() {
         return Ok(());
     }

@@ -22,7 +22,8 @@ pub(super) struct Profile {
 impl Profile {
     pub(super) fn read() -> Profile {
         let named = variable("AWS_PROFILE").or(variable("AWS_DEFAULT_PROFILE"));
-        let (is_named, name) = (named.is_some(), named.unwrap_or("default".into()));
+        let is_named = named.is_some();
+        let name = named.unwrap_or("default".into());
         let config = text_of("AWS_CONFIG_FILE", "config");
         let mut values = section(&config, &["profile", &name]);
         values.extend(section(&config, &[&name]));
@@ -62,7 +63,9 @@ fn text_of(name: &str, usual: &str) -> String {
 
 /// Returns the values of a section. Of those that are indented below a service, it takes only S3's.
 fn section(text: &str, title: &[&str]) -> BTreeMap<String, String> {
-    let (mut values, mut is_inside, mut service) = (BTreeMap::new(), false, "");
+    let mut values = BTreeMap::new();
+    let mut is_inside = false;
+    let mut service = "";
     for line in text.split(['\n', '\r']).filter(|it| !it.trim_start().starts_with(['#', ';'])) {
         if let Some((words, _)) = line.trim().strip_prefix('[').and_then(|it| it.split_once(']')) {
             (is_inside, service) = (words.replace('"', "").trim() == title.join(" "), "");

@@ -44,13 +44,15 @@ impl Archive {
             }
             file.rewind()?;
         }
-        let (mut files, mut links, length) =
-            (BTreeMap::new(), BTreeMap::new(), file.metadata()?.len());
+        let mut files = BTreeMap::new();
+        let mut links = BTreeMap::new();
+        let length = file.metadata()?.len();
         let text =
             |path: &[u8]| String::from_utf8_lossy(path).trim_start_matches(['.', '/']).to_owned();
         for entry in tar::Archive::new(&file).entries_with_seek()?.take(ENTRIES) {
             let Ok(entry) = entry else { fail!("{OTHER}") };
-            let (name, start) = (text(&entry.path_bytes()), entry.raw_file_position());
+            let name = text(&entry.path_bytes());
+            let start = entry.raw_file_position();
             match entry.link_name_bytes() {
                 Some(target) => drop(links.insert(name, text(&target))),
                 None if entry.size() > length.saturating_sub(start) => fail!("{OTHER}"),
@@ -75,7 +77,8 @@ impl Archive {
 
     /// Stores a layer as it is.
     pub(super) fn store(&self, layer: &Layer, client: &Client) -> Result<StoredFile> {
-        let (place, mut writer) = (self.find(&layer.blob)?, FileWriter::default());
+        let place = self.find(&layer.blob)?;
+        let mut writer = FileWriter::default();
         for start in place.clone().step_by(BLOCK_BYTES) {
             writer.write(client, &self.bytes(start..place.end, BLOCK_BYTES as u64)?)?;
         }

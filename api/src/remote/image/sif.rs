@@ -66,7 +66,8 @@ pub(super) fn unpack(path: &Path, processor: &str) -> Result<Option<TempDir>> {
 
 /// Finds the only partition, if it is a SquashFS.
 fn root_offset(file: &File) -> io::Result<Option<u64>> {
-    let (number, mut offsets) = (|at| field(file, at).map(u64::from_le_bytes), Vec::new());
+    let number = |at| field(file, at).map(u64::from_le_bytes);
+    let mut offsets = Vec::new();
     for position in 0..number(DESCRIPTOR_COUNT_AT)? {
         let at = number(DESCRIPTORS_AT)? + position * DESCRIPTOR_BYTES;
         if field(file, at)? == PARTITION {

@@ -44,7 +44,8 @@ impl Stack {
     }
 
     fn add(&mut self, member: &Member, file: Option<StoredFile>) -> Result<()> {
-        let (path, layer) = (parts(&member.path)?, self.root.layer);
+        let path = parts(&member.path)?;
+        let layer = self.root.layer;
         let Some((&name, above)) = path.split_last() else { return Ok(()) };
         if let Some(hidden) = name.strip_prefix(WHITEOUT) {
             // Some tools list the content of a folder that they have just replaced by a file or link.
@@ -102,7 +103,8 @@ impl Stack {
     /// Returns the path of a folder without links. A link must lead to an entry of the image.
     fn resolve(&self, path: &[&[u8]]) -> Result<Vec<Vec<u8>>> {
         let mut left: Vec<_> = path.iter().rev().map(|name| (*name, false)).collect();
-        let (mut found, mut link_count) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut link_count = 0;
         while let Some((name, is_of_link)) = left.pop() {
             match name {
                 b"" | b"." => continue,

@@ -29,9 +29,10 @@ const CLOCK_SKEW_S: f64 = 1.0;
 impl Cluster {
     /// Tries the whole way on every machine, as `remuda doctor` does.
     pub fn diagnose(&self) -> Result<Diagnosis> {
-        let (survey, cluster) =
-            (Survey::take_directly(self)?, self.with_timeout(REQUEST_TIMEOUT.to_std()));
-        let (client, roster) = (cluster.client(), &survey.roster);
+        let survey = Survey::take_directly(self)?;
+        let cluster = self.with_timeout(REQUEST_TIMEOUT.to_std());
+        let client = cluster.client();
+        let roster = &survey.roster;
         let mut entries = of_survey(&survey);
         // Without a leader nothing is stored, and that says nothing about the storage nodes.
         let has_leader = survey.ring.is_some();

@@ -29,7 +29,8 @@ pub(super) fn check(
         let (losses, remedies): (Vec<_>, Vec<_>) =
             losses(&alive, lost, master_count, &owners).into_iter().unzip();
         if !losses.is_empty() {
-            let (names, losses) = (roster.listed(lost.iter().copied()), losses.join(", "));
+            let names = roster.listed(lost.iter().copied());
+            let losses = losses.join(", ");
             let text = format!("if the machine of {names} fails, the cluster loses {losses}");
             findings.push(Finding::warning("survival", text, remedies.join("; ")));
         }

@@ -20,7 +20,9 @@ pub(super) struct Sentences<'a> {
 
 impl Sentences<'_> {
     pub(super) fn words(&self, it: &ReportedReason) -> String {
-        let (number, text, subject) = (it.number, &*it.text, self.name(it.subject));
+        let number = it.number;
+        let text = &*it.text;
+        let subject = self.name(it.subject);
         let detailed = |words: &str| {
             if text.is_empty() { words.to_owned() } else { format!("{words}: {text}") }
         };
@@ -116,7 +118,8 @@ impl Sentences<'_> {
     }
 
     pub(super) fn advice(&self, it: &ReportedReason) -> Option<String> {
-        let (job, other) = (self.explained.job.job, &it.text);
+        let job = self.explained.job.job;
+        let other = &it.text;
         let mut nodes = self.roster.nodes.iter().map(|it| it.node);
         Some(match it.reason {
             Reason::Held => format!("resume it: remuda release {job}"),

@@ -41,7 +41,8 @@ impl Overview {
             search.states.extend(JobState::ALL.iter().filter(|it| it.is_final() == is_final));
             cluster.search(&search, limit)
         };
-        let (mut unfinished, finished) = (list(false, UNFINISHED)?, list(true, FINISHED)?.jobs);
+        let mut unfinished = list(false, UNFINISHED)?;
+        let finished = list(true, FINISHED)?.jobs;
         unfinished.jobs.retain(|job| finished.iter().all(|it| it.job != job.job));
         Ok(Overview {
             health: cluster.health()?,

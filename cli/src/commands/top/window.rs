@@ -34,7 +34,8 @@ impl Terminal {
     pub(super) fn draw(&mut self, lines: impl FnOnce(Size) -> Vec<String>) -> io::Result<()> {
         let (columns, rows) = terminal::size()?;
         let size = Size { columns: columns.into(), rows: rows.into() };
-        let (lines, mut bytes) = (lines(size), Vec::new());
+        let lines = lines(size);
+        let mut bytes = Vec::new();
         for (row, line) in (0..).zip(&lines) {
             if size != self.shown.0 || self.shown.1.get(usize::from(row)) != Some(line) {
                 queue!(bytes, MoveTo(0, row), Clear(ClearType::CurrentLine), Print(line))?;

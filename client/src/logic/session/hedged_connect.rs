@@ -134,7 +134,8 @@ mod tests {
         fn new(addresses: &[&str]) -> Scene {
             let addresses = addresses.iter().map(|&it| it.to_owned()).collect();
             let session = Session::new(LINKS, addresses, fastrand::Rng::with_seed(1));
-            let (open, sent) = (BTreeMap::new(), Vec::new());
+            let open = BTreeMap::new();
+            let sent = Vec::new();
             let mut scene = Scene { session, now: START, open, sent };
             let mut effects = Vec::new();
             scene.session.call(START, Request::Nodes, TIMEOUT, &mut effects).unwrap();
@@ -185,7 +186,8 @@ mod tests {
         }
 
         fn connected(&mut self, link: Link, role: Role, masters: &str) {
-            let (peer, incarnation) = (Peer::Link(link), Incarnation(1));
+            let peer = Peer::Link(link);
+            let incarnation = Incarnation(1);
             self.hear(&NetworkEvent::Connected {
                 link,
                 sender: Sender { peer, node: NodeId(9), role, incarnation, permit: None },
@@ -243,7 +245,8 @@ mod tests {
     fn the_second_address_is_used_if_the_first_refuses() {
         let mut scene = Scene::new(&["stranger", "alive"]);
         scene.wait_for(2);
-        let (code, text) = (ErrorCode::OtherCluster, "another cluster".to_owned());
+        let code = ErrorCode::OtherCluster;
+        let text = "another cluster".to_owned();
         scene.hear(&NetworkEvent::Refused { link: LINKS[0], code, text });
         assert!(scene.session.next_ended().is_none());
         scene.connected(LINKS[1], Role::Master, "alive");

@@ -151,7 +151,8 @@ impl Session {
                 {
                     // The masters do reply, but their disk stayed full. Requests that are not
                     // repeatable are excluded, because an earlier master may have applied them.
-                    let (code, text) = (last.code, last.text);
+                    let code = last.code;
+                    let text = last.text;
                     self.end(now, call, |_| Err(CallFailure::Refused { code, text }));
                 }
                 CallError::GaveUp { last, .. } => {
@@ -162,7 +163,8 @@ impl Session {
                     self.forgotten(now, number, call);
                 }
                 CallError::Refused(refusal) => {
-                    let (code, text) = (refusal.code, refusal.text);
+                    let code = refusal.code;
+                    let text = refusal.text;
                     self.end(now, call, |_| Err(CallFailure::Refused { code, text }));
                 }
             }

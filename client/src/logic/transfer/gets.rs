@@ -210,7 +210,8 @@ impl Transfer {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return true;
         };
-        let (since, block) = (*fetch.failing_since.get_or_insert(now), fetch.block);
+        let since = *fetch.failing_since.get_or_insert(now);
+        let block = fetch.block;
         let (factor, why) = match self.nodes_of(key).any(|it| it.is_sending(now, key)) {
             true => (SENDING_FACTOR, "a storage node sends it slowly, or has stopped"),
             false => (1, why),
@@ -403,7 +404,8 @@ impl Transfer {
             return;
         };
         (place.1, fetch.failing_since) = (Tried::No, None);
-        let (since, block) = (*fetch.busy_since.get_or_insert(now), fetch.block);
+        let since = *fetch.busy_since.get_or_insert(now);
+        let block = fetch.block;
         let why = "its storage nodes are busy";
         if self.is_hopeless(now, since, self.give_up_after.times(BUSY_FACTOR), why) {
             self.fail_get(key.get, TransferError::Unavailable { block, why: why.to_owned() });
@@ -488,7 +490,8 @@ impl Transfer {
         let Some(fetch) = self.gets.fetches.get(&key) else {
             return;
         };
-        let (is_it, length) = (BlockId::from(place.block_uuid) == fetch.block, place.block_length);
+        let is_it = BlockId::from(place.block_uuid) == fetch.block;
+        let length = place.block_length;
         if !is_it || length > limits::WHOLE_FILE_BYTES as u64 {
             return self.get_failed(now, node, key, "it says where another block lies");
         }

@@ -295,7 +295,8 @@ impl Transfer {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return true;
         };
-        let (since, block) = (*block.failing_since.get_or_insert(now), block.source.block);
+        let since = *block.failing_since.get_or_insert(now);
+        let block = block.source.block;
         let is_over = self.is_hopeless(now, since, self.give_up_after, why);
         if is_over {
             self.fail_put(key.put, TransferError::Unavailable { block, why: why.to_owned() });
@@ -594,7 +595,8 @@ impl Transfer {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return;
         };
-        let (id, length) = (block.source.block, block.source.length);
+        let id = block.source.block;
+        let length = block.source.length;
         let Some(place) = block.place(node).filter(|it| it.state == ReplicaState::Sent(request))
         else {
             return;

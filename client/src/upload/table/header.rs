@@ -60,7 +60,8 @@ impl<'a> Header<'a> {
         }
 
         let has_exact = placeholders.wanted.iter().any(is_exact);
-        let (has_comment, first_width) = (first.is_comment(), first.row.width());
+        let has_comment = first.is_comment();
+        let first_width = first.row.width();
         // A field can equal a word of the program by chance, so a row must have more than that.
         let may_replace_first = |header: &Header<'_>| {
             let is_below_title = has_comment || header.row.width() > first_width;

@@ -72,7 +72,9 @@ impl<'a> Rows<'a> {
         if padding.before {
             self.skip_blanks();
         }
-        let (mut field, mut quoted_bytes, mut has_next) = (Vec::new(), 0, false);
+        let mut field = Vec::new();
+        let mut quoted_bytes = 0;
+        let mut has_next = false;
         *is_quoted = self.take_quote();
         while let Some(&byte) = self.rest.split_off_first() {
             self.line += usize::from(byte == b'\n');

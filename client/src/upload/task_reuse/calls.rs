@@ -118,7 +118,8 @@ impl Client {
             all.sort_unstable();
             all
         };
-        let (round, new) = (self.sweep_round()?, sorted(prints));
+        let round = self.sweep_round()?;
+        let new = sorted(prints);
         let mut origins =
             Origins { fates: vec![Fate::Runs(Why::New); new.len()], sources: Vec::new() };
         let mut tokens = vec![0; new.len()];
@@ -138,7 +139,8 @@ impl Client {
                 }
                 read => read?,
             };
-            let (outcomes, source) = (OldOutcomes::of(self, &whole)?, origins.sources.len() as u8);
+            let outcomes = OldOutcomes::of(self, &whole)?;
+            let source = origins.sources.len() as u8;
             let is_lost = whole.parts().iter().try_fold(false, |is_lost, it| {
                 Ok::<_, ClientError>(is_lost || self.has_lost_results(it.id())?)
             })?;

@@ -285,7 +285,8 @@ fn as_read(
         Err(error) if error.is_of_missing_job() => return Ok(Origins::default()),
         read => read?,
     };
-    let (first, submitted) = (&read.parts()[0].entry, reader.parts()[0].entry.index);
+    let first = &read.parts()[0].entry;
+    let submitted = reader.parts()[0].entry.index;
     // The UUID of a forgotten job may have come back, and a forgotten retry takes its results along.
     let is_other = first.index > submitted || first.shrunk_index >= submitted.max(1);
     let was_incomplete =
@@ -314,7 +315,8 @@ fn sorted_rows(tasks: &JobTasks, with_index: bool) -> Vec<(Print, u32)> {
 
 /// Pairs equal rows. The second of several gets only the second, so that replicates stay distinct.
 pub(super) fn paired(new: &[(Print, u32)], old: &[(Print, u32)]) -> Vec<Pair> {
-    let (mut old, mut pairs) = (old.iter().peekable(), Vec::new());
+    let mut old = old.iter().peekable();
+    let mut pairs = Vec::new();
     for (print, task) in new {
         while old.next_if(|it| it.0 < *print).is_some() {}
         pairs.extend(old.next_if(|it| it.0 == *print).map(|it| (*task, it.1)));

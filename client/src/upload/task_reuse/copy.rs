@@ -46,8 +46,10 @@ impl Client {
         origins: &mut Origins,
     ) -> Result<Vec<ReusedRun>, ClientError> {
         let all = Vec::from_iter(origins.reused());
-        let (mut rest, mut batch_tasks) = (&all[..], FIRST_TASKS);
-        let (mut open, mut runs) = (Open::default(), Vec::new());
+        let mut rest = &all[..];
+        let mut batch_tasks = FIRST_TASKS;
+        let mut open = Open::default();
+        let mut runs = Vec::new();
         while let Some(tasks) =
             rest.split_off(..batch_tasks.min(rest.len())).filter(|it| !it.is_empty())
         {

@@ -59,7 +59,8 @@ impl<'a> Version<'a> {
         (full, script): (FullDescription, &[u8]),
         tasks: &'a JobTasks,
     ) -> Result<Version<'a>, ClientError> {
-        let (mut options, mut job) = (full.options(), client.whole_description(full.description)?);
+        let mut options = full.options();
+        let mut job = client.whole_description(full.description)?;
         if let Runtime::Command { program: program @ Program::Inline, .. } = &mut job.runtime {
             *program = Program::File(FilePlanner::plan(script)?.file);
         }
@@ -96,7 +97,8 @@ impl<'a> Version<'a> {
 
     /// Names the first thing that all tasks share and that `old` has in another way.
     pub(super) fn difference(&self, old: &Version<'_>, trees: &mut Trees<'_>) -> Option<String> {
-        let (own, other) = (&self.options, &old.options);
+        let own = &self.options;
+        let other = &old.options;
         let shape = |it: &Version<'_>| {
             let files = it.job.inputs.iter().map(|it| (it.name.clone(), it.entry.is_empty()));
             let results = it.options.results.iter().map(|it| (it.name.clone(), it.path.is_empty()));
@@ -199,7 +201,8 @@ impl<'a> Version<'a> {
             Some((number, parts.next().unwrap_or_default().to_vec()))
         };
         let readers = tasks.iter().enumerate().filter_map(|(at, it)| Some((address(*it)?.0, at)));
-        let (mut readers, mut prints) = (Vec::from_iter(readers), vec![None; tasks.len()]);
+        let mut readers = Vec::from_iter(readers);
+        let mut prints = vec![None; tasks.len()];
         readers.sort_unstable();
         other.read(
             client,
@@ -276,7 +279,8 @@ impl Trees<'_> {
     }
 
     fn find(&mut self, tree: FileId, path: &[u8]) -> Result<Option<Entry>, ClientError> {
-        let (root, mut rest) = (self.tree(tree)?, path);
+        let root = self.tree(tree)?;
+        let mut rest = path;
         let mut folder = &*root;
         loop {
             let mut parts = rest.splitn(2, |it| *it == b'/');
@@ -306,7 +310,8 @@ impl Trees<'_> {
                 (b'l', target.clone())
             }
             node => {
-                let (depth, mut all) = (crate::tree::deeper(depth)?, Vec::new());
+                let depth = crate::tree::deeper(depth)?;
+                let mut all = Vec::new();
                 for inner in self.folder(node)?.iter().flat_map(|it| it.entries()) {
                     all.extend(self.print(inner, depth, leaves)?.to_le_bytes());
                 }
@@ -325,8 +330,8 @@ impl Trees<'_> {
         else {
             return None;
         };
-        let (mut folders, mut path) =
-            ([self.tree(*one).ok()?, self.tree(*other).ok()?], Vec::new());
+        let mut folders = [self.tree(*one).ok()?, self.tree(*other).ok()?];
+        let mut path = Vec::new();
         loop {
             let [one, other] = folders.clone();
             let mut names = one.entries().iter().chain(other.entries()).map(|it| &it.name);

@@ -185,7 +185,8 @@ impl Pool {
         }
         let Some(token) = needless else { return has_change.then_some(Step::Start) };
         let it = self.allocations.get_mut(&token)?;
-        let (id, is_pending) = (it.id.clone(), !matches!(it.stage, Stage::Running { .. }));
+        let id = it.id.clone();
+        let is_pending = !matches!(it.stage, Stage::Running { .. });
         let is_first = it.cancelled_at.replace(now).is_none();
         let is_final = self.leaving.is_some_and(|it| it.0 == Leaving::CancelAll);
         if !is_pending && !is_final && is_first && !it.is_proven {
@@ -350,7 +351,8 @@ impl Pool {
             Stage::Pending(reason) => Some(reason.as_str()),
             _ => None,
         });
-        let (starting_count, max) = (self.counts().1, self.limits.max);
+        let starting_count = self.counts().1;
+        let max = self.limits.max;
         let mut text = match (queued, self.pause) {
             _ if self.list_error.is_some() => "it changes nothing until its list works".into(),
             (Some(""), _) => format!("{starting_count} requested, and not granted yet"),
@@ -368,7 +370,8 @@ impl Pool {
             _ if self.allocations.len() as u64 >= max => format!("it has all {max} of --max"),
             _ => "it is checking whether the waiting tasks need another worker".into(),
         };
-        let (held, used) = (self.held_cpu_count, self.limits.size.cpu_count);
+        let held = self.held_cpu_count;
+        let used = self.limits.size.cpu_count;
         if held > used {
             text += &format!(
                 "; an allocation holds {held} CPUs, and its worker uses {used}: ask for one node, \
@@ -390,7 +393,10 @@ impl Pool {
 impl Allocation {
     fn new(now: Instant, id: String) -> Allocation {
         let stage = Stage::Unlisted { since: now, list_count: 0 };
-        let (joined_at, cancelled_at, is_in_roster, is_proven) = (None, None, false, false);
+        let joined_at = None;
+        let cancelled_at = None;
+        let is_in_roster = false;
+        let is_proven = false;
         Allocation { id, stage, joined_at, is_in_roster, left_at: None, is_proven, cancelled_at }
     }
 }

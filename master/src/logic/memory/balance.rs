@@ -22,7 +22,8 @@ const PART: u64 = 8;
 /// Returns true if the groups differ enough to make a plan.
 pub(crate) fn is_uneven(nodes: &Nodes) -> bool {
     let slots = || nodes.groups.values().map(|group| group.slot_count);
-    let (heaviest, lightest) = (slots().max().unwrap_or(0), slots().min().unwrap_or(0));
+    let heaviest = slots().max().unwrap_or(0);
+    let lightest = slots().min().unwrap_or(0);
     differ(heaviest, lightest)
 }
 

@@ -187,7 +187,8 @@ fn record(cluster: &Cluster, pull: &Pull, batch: FeedBatch, entries: &[FeedEntry
         .collect();
     let index = cluster.access.shares_index;
     if pull.has_key && (batch.is_complete == 1 || index > pull.after) {
-        let (kind, job_offset) = (FeedKind::Shares.to_wire(), jobs.len() as u64);
+        let kind = FeedKind::Shares.to_wire();
+        let job_offset = jobs.len() as u64;
         items.push(FeedItem { index: index.0, kind, job_offset, ..FeedItem::default() });
         jobs.extend(cluster.owner_shares());
     }

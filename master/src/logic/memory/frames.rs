@@ -73,8 +73,8 @@ impl Frames {
                 let runs: Option<Vec<_>> =
                     runs.iter().map(|run| Some((run.job_uuid.into(), range_of(run)?))).collect();
                 let file: FileId = message.segment_uuid.into();
-                let (runs, stored_round) =
-                    (runs.ok_or_else(|| wrong("runs"))?, message.stored_round);
+                let runs = runs.ok_or_else(|| wrong("runs"))?;
+                let stored_round = message.stored_round;
                 segment = Some(ReportedSegment { file, runs, stored_round });
                 (
                     message.worker_incarnation,

@@ -81,10 +81,13 @@ mod tests {
 
     #[test]
     fn a_claim_expires_ten_seconds_after_its_renewal_or_the_start_of_the_term() {
-        let (at, token) = (|seconds| Instant(0) + Duration::from_secs(seconds), LogIndex(7));
-        let (mut watch, mut locks) = (LockWatch::default(), Locks::default());
+        let at = |seconds| Instant(0) + Duration::from_secs(seconds);
+        let token = LogIndex(7);
+        let mut watch = LockWatch::default();
+        let mut locks = Locks::default();
         locks.take(b"a".to_vec(), Claim { holder: NodeId(1), is_shared: false, token });
-        let (first, second) = (Term(1), Term(2));
+        let first = Term(1);
+        let second = Term(2);
         assert!(watch.tick(at(0), Some(first), &locks).is_empty());
         assert!(watch.renew(at(5), first, token));
         assert!(watch.tick(at(14), Some(first), &locks).is_empty());

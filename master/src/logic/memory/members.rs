@@ -239,7 +239,8 @@ impl Members {
     /// The sender may be missing from the local log, for example if it is the leader and this
     /// master has no log yet. It must still get replies.
     pub(crate) fn heard(&mut self, message: &RaftMessage, peer: Peer) -> bool {
-        let (from, format) = (MemberId(message.from_member), message.format);
+        let from = MemberId(message.from_member);
+        let format = message.format;
         let is_meant = message.to_member == self.own.0 || self.addresses.contains_key(&from);
         let Some(address) = self.inbound.get(&peer).filter(|_| is_meant) else { return false };
         if let Some(known) = self.introductions.get_mut(&from).filter(|it| it.address == *address) {
@@ -267,7 +268,8 @@ impl Members {
     }
 
     fn raft_message(&self, to: MemberId, content: &[u8]) -> Vec<u8> {
-        let (from_member, to_member) = (self.own.0, to.0);
+        let from_member = self.own.0;
+        let to_member = to.0;
         let message =
             RaftMessage { from_member, to_member, format: FORMAT, ..RaftMessage::default() };
         encode(&message, &[content])
@@ -346,7 +348,9 @@ impl Members {
             return None;
         }
         self.promotion_due = now + JOIN_INTERVAL;
-        let (mut voters, mut fresh, mut removed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut voters = Vec::new();
+        let mut fresh = Vec::new();
+        let mut removed = Vec::new();
         for (id, _) in members.iter().filter(|(_, info)| !info.voter) {
             let predecessor = members
                 .iter()
@@ -383,7 +387,8 @@ impl Members {
     ) {
         for (address, other) in &mut self.others {
             if other.reopen_at.take_if(|due| now >= *due).is_some() {
-                let (link, address) = (other.link, address.clone());
+                let link = other.link;
+                let address = address.clone();
                 effects.push(Effect::Network(NetworkEffect::Open { link, address }));
             }
         }

@@ -197,7 +197,8 @@ impl StorageWatch {
     ) -> Vec<(StorageProposal, Command)> {
         self.now = now;
         if term != self.term {
-            let (writes, fresh) = (std::mem::take(&mut self.writes), Self::new(self.grace));
+            let writes = std::mem::take(&mut self.writes);
+            let fresh = Self::new(self.grace);
             *self = StorageWatch { term, began: now, now, looked_at: now, writes, ..fresh };
             self.look_due = term.map(|_| now);
         }
@@ -231,7 +232,8 @@ impl StorageWatch {
         self.heard.retain(|node, _| rings.standing(*node).is_some());
         self.writes.retain(|node, _| rings.standing(*node).is_some());
         self.longest_silence = Duration::ZERO;
-        let (mut count, mut unresponsive_count) = (0, 0);
+        let mut count = 0;
+        let mut unresponsive_count = 0;
         let mut nodes = Vec::new();
         // Include the nodes that wait for a version, because draining an older version may depend
         // on them.
@@ -307,7 +309,8 @@ impl StorageWatch {
 
     /// Returns all that `remuda ring status` shows of a node's reports.
     pub(crate) fn news(&self, node: NodeId, store: StoreId) -> StorageNews {
-        let (silence, removal) = (self.silence(node), self.removal(node));
+        let silence = self.silence(node);
+        let removal = self.removal(node);
         StorageNews { silence, removal, progress: self.progress(node, store) }
     }
 

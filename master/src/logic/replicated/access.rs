@@ -48,8 +48,12 @@ pub(crate) struct Key {
 
 impl Key {
     pub(crate) fn new(role: KeyRole, name: &str, inviter: &str, since_us: u64) -> Key {
-        let (name, inviter, node) = (name.to_owned(), inviter.to_owned(), NodeId(0));
-        let (is_revoked, is_temporary, invitation) = (false, false, None);
+        let name = name.to_owned();
+        let inviter = inviter.to_owned();
+        let node = NodeId(0);
+        let is_revoked = false;
+        let is_temporary = false;
+        let invitation = None;
         Key { role, name, node, inviter, since_us, is_revoked, is_temporary, invitation }
     }
 }

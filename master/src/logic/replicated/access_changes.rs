@@ -161,9 +161,11 @@ impl Cluster {
 
 pub(crate) fn revoke(record: &Record<'_>) -> Result<Change, RecordError> {
     let (revoke, [name]) = record.open::<AccessRevoke, 1>()?;
-    let (meant, name) = (PublicKey(revoke.public_key), text(name));
+    let meant = PublicKey(revoke.public_key);
+    let name = text(name);
     Ok(closed(move |cluster, entry| {
-        let (access, at) = (&mut cluster.access, (entry.index, entry.log_time_us));
+        let access = &mut cluster.access;
+        let at = (entry.index, entry.log_time_us);
         let is_meant = |key: PublicKey, it: &Key| match name.as_str() {
             "" => key == meant,
             name => it.name == name || (it.invitation.is_some() && it.inviter == name),
@@ -230,7 +232,8 @@ pub(crate) fn owner_set(record: &Record<'_>) -> Result<Change, RecordError> {
     if set.weight != u32::MAX && !(1..=OwnerSet::WEIGHT_MAX).contains(&{ set.weight }) {
         return Err(RecordError::Value { message_type: OwnerSet::TYPE, field: "weight" });
     }
-    let (name, system_user) = (text(name), text(system_user));
+    let name = text(name);
+    let system_user = text(system_user);
     Ok(closed(move |cluster, entry| {
         let access = &mut cluster.access;
         let old = access.people.get(&name).ok_or_else(|| no_person(&name))?.clone();

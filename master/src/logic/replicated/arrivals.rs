@@ -53,7 +53,8 @@ impl Cluster {
         introduction: Introduction,
         index: LogIndex,
     ) -> Output {
-        let (node, weight) = (registration.node, registration.weight);
+        let node = registration.node;
+        let weight = registration.weight;
         if let Err(refusal) = self.refuse_outdated(node, registration.incarnation, &introduction) {
             return refusal;
         }

@@ -122,7 +122,8 @@ impl Cluster {
 
     /// Returns the jobs that are due to be forgotten, about as many as one entry should have.
     pub(crate) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
-        let (wholes, mut jobs) = (self.expiry.due(log_time_us), Vec::new());
+        let wholes = self.expiry.due(log_time_us);
+        let mut jobs = Vec::new();
         for first in wholes.filter(|first| !self.is_needed(*first)) {
             jobs.extend(self.parts(first).map(|(id, _)| id));
             if jobs.len() >= ENTRY_JOBS {

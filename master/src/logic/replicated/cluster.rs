@@ -515,7 +515,8 @@ impl Cluster {
         reused: Option<(&ReuseSubmit, &[ReusedRun])>,
         entry: &Entry,
     ) -> Output {
-        let (index, log_time_us) = (entry.index, entry.log_time_us);
+        let index = entry.index;
+        let log_time_us = entry.log_time_us;
         if let Some(job) = self.jobs.get(&id) {
             return if job.submitted == digest(record) {
                 Output::Accepted { job: id, index: job.index }
@@ -609,7 +610,9 @@ impl Cluster {
         index: LogIndex,
         log_time_us: u64,
     ) -> (Vec<AnsweredRun>, Vec<AnsweredRun>) {
-        let (mut again, mut refused, mut retries) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut again = Vec::new();
+        let mut refused = Vec::new();
+        let mut retries = BTreeSet::new();
         for run in runs {
             let as_lost = self.lost_if_expired(run);
             let run = as_lost.as_ref().unwrap_or(run);
@@ -621,7 +624,8 @@ impl Cluster {
                 continue;
             };
             let (recorded, lost_count, is_settled) = self.with_segments(run.job, |job| {
-                let (lost_before, recorded) = (job.lost_attempts, job.record(run));
+                let lost_before = job.lost_attempts;
+                let recorded = job.record(run);
                 (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
             if self.format >= 4 && run.state == TaskState::Done {

@@ -119,7 +119,8 @@ impl Collections {
     /// `None` while the live set is being built.
     #[must_use]
     pub fn next(&self, period_us: u64) -> Option<(u64, u64)> {
-        let (round, since) = (self.round(), self.begun_us);
+        let round = self.round();
+        let since = self.begun_us;
         if self.task.is_some() {
             return None;
         }

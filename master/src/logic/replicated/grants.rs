@@ -53,7 +53,8 @@ impl Job {
         (count, room): (u64, usize),
         index: LogIndex,
     ) -> Vec<(Grant, u64)> {
-        let (mut made, mut left) = (Vec::new(), count);
+        let mut made = Vec::new();
+        let mut left = count;
         while made.len() < room
             && let Some(tasks) = self.take_ungranted(left)
         {

@@ -67,7 +67,8 @@ impl Nodes {
         // Workers that registered before any balancer belong to the first group.
         let of_group = self.workers().filter(|node| node.group == number);
         let slots: Vec<u64> = of_group.map(Node::slot_count).filter(|slots| *slots > 0).collect();
-        let (slot_count, worker_count) = (slots.iter().sum(), slots.len() as u64);
+        let slot_count = slots.iter().sum();
+        let worker_count = slots.len() as u64;
         (number, Group { slot_count, worker_count, ..Group::default() })
     }
 

@@ -80,7 +80,8 @@ impl Cluster {
 /// Decodes a `jobs_read` record into its change.
 pub(crate) fn jobs_read(record: &Record<'_>) -> Result<Change, RecordError> {
     let (read, [owner]) = record.open::<JobsRead, 1>()?;
-    let (first, last) = (JobId::from(read.first_uuid), JobId::from(read.last_uuid));
+    let first = JobId::from(read.first_uuid);
+    let last = JobId::from(read.last_uuid);
     if last.0.checked_sub(first.0).is_none_or(|distance| distance >= JobsRead::JOBS) {
         return Err(RecordError::Value { message_type: JobsRead::TYPE, field: "last_uuid" });
     }
@@ -103,7 +104,8 @@ fn lock_take(record: &Record<'_>) -> Result<Change, RecordError> {
     let (take, [name]) = record.open::<LockTake, 1>()?;
     let name = lock_name(record, name)?;
     Ok(Box::new(move |cluster, entry| {
-        let (holder, is_shared) = (take.holder_uuid.into(), take.is_shared != 0);
+        let holder = take.holder_uuid.into();
+        let is_shared = take.is_shared != 0;
         cluster.locks.take(name, Claim { holder, is_shared, token: entry.index });
         Output::done(entry.index)
     }))

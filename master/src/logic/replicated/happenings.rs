@@ -86,7 +86,9 @@ impl Cluster {
             let Some(job) = self.jobs.get(&id).filter(|_| self.history.has_begun()) else {
                 continue;
             };
-            let (done, failed, all) = (job.done.len(), job.failed_count(), job.task_count);
+            let done = job.done.len();
+            let failed = job.failed_count();
+            let all = job.task_count;
             let totals = &mut self.history.totals;
             *totals.jobs.entry(job.state).or_default() += 1;
             totals.cancelled_tasks = totals.cancelled_tasks.saturating_add(all - done - failed);
@@ -187,7 +189,8 @@ impl Cluster {
             }
             (Output::Refused { .. } | Output::Transaction { is_applied: false, .. }, _) => return,
             (Output::Accepted { job, .. }, Some(first)) => {
-                let (count, retried) = (self.jobs[job].task_count, self.jobs[job].retry_of);
+                let count = self.jobs[job].task_count;
+                let retried = self.jobs[job].retry_of;
                 let of = retried.filter(|it| !it.is_nil()).map(|it| format!(" of job {it}"));
                 let detail = format!(
                     "{count} task{}{}",
@@ -198,7 +201,8 @@ impl Cluster {
             }
             _ => {}
         }
-        let (key, actor) = (actor.map(|it| it.permit.key), actor.map_or("", |it| &it.name));
+        let key = actor.map(|it| it.permit.key);
+        let actor = actor.map_or("", |it| &it.name);
         for event in events {
             self.history.add(Event { key, actor: actor.to_owned(), ..event }, now_us);
         }
@@ -255,7 +259,8 @@ impl Cluster {
             TaskCancel::TYPE => {
                 let (cancel, [ranges]) = record.open::<TaskCancel, 1>().ok()?;
                 let id = JobId::from(cancel.job_uuid);
-                let (job, ranges) = (self.jobs.get(&id)?, items_of::<TaskRange>(ranges)?);
+                let job = self.jobs.get(&id)?;
+                let ranges = items_of::<TaskRange>(ranges)?;
                 let count: u64 = ranges.iter().map(|it| job.unfinished_count(it.tasks())).sum();
                 let detail = format!("{count} of its {} tasks", job.task_count);
                 (count > 0).then(|| self.of_job(EventKind::JobCancelled, id, detail))?
@@ -331,8 +336,8 @@ impl Cluster {
             }
             NodeDrain::TYPE => {
                 let (drain, [reason]) = record.open::<NodeDrain, 1>().ok()?;
-                let (node, new) =
-                    (drain.entry_uuid.into(), (drain.is_drained == 1).then(|| text(reason)));
+                let node = drain.entry_uuid.into();
+                let new = (drain.is_drained == 1).then(|| text(reason));
                 let kind =
                     if new.is_some() { EventKind::NodeDrained } else { EventKind::NodeResumed };
                 (self.profiles.drain(node) != new.as_deref())

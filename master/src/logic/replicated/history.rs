@@ -146,7 +146,8 @@ impl History {
 
     /// Counts tasks that are done, or that have failed for a cause.
     pub(crate) fn count_tasks(&mut self, failure: Option<Cause>, count: u64, log_time_us: u64) {
-        let (minute, totals) = (self.minute(log_time_us), &mut self.totals);
+        let minute = self.minute(log_time_us);
+        let totals = &mut self.totals;
         let total =
             failure.map_or(&mut totals.done_tasks, |it| totals.failed_tasks.entry(it).or_default());
         *total = total.saturating_add(count);

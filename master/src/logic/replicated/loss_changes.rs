@@ -18,9 +18,11 @@ use super::output::Output;
 pub(crate) fn report(record: &Record<'_>) -> Result<Change, RecordError> {
     let (report, [examples, ended]) = record.open::<LossReport, 2>()?;
     let LossReport { lost_count, away_count, lacking_count, .. } = report;
-    let (is_incomplete, examples) = (report.is_incomplete == 1, text(examples));
+    let is_incomplete = report.is_incomplete == 1;
+    let examples = text(examples);
     let findings = Findings { lost_count, away_count, lacking_count, is_incomplete, examples };
-    let (checked, ended) = (LogIndex(report.checked_index), loss_ids(ended));
+    let checked = LogIndex(report.checked_index);
+    let ended = loss_ids(ended);
     Ok(Box::new(move |cluster, entry| {
         if (cluster.losses.checked..=entry.index).contains(&checked) {
             ended.iter().for_each(|loss| _ = cluster.losses.given_up.remove(loss));
@@ -95,7 +97,8 @@ impl Cluster {
 
     /// Records the moves that leave a shard without most of its replicas. Call it before they apply.
     pub(crate) fn note_resets(&mut self, moves: &[ShardMove], log_time_us: u64) {
-        let (reset, newest) = (self.rings.resets_among(moves), self.rings.newest());
+        let reset = self.rings.resets_among(moves);
+        let newest = self.rings.newest();
         if !reset.is_empty() && std::mem::replace(&mut self.losses.reset_version, newest) != newest
         {
             let text = "registers may have an older value, or none";

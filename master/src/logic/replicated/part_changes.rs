@@ -124,8 +124,8 @@ pub(super) fn reuse(record: &Record<'_>) -> Result<Change, RecordError> {
     let (reuse, [name]) = record.open::<JobReuse, 1>()?;
     let name = text(bounded(record, "name", name, NAME_BYTES)?);
     Ok(of_job(reuse.job_uuid, move |cluster, id, &Entry { index, log_time_us, ref actor }| {
-        let (key, owner) =
-            ((id, name), actor.as_ref().map(|it| it.name.clone()).unwrap_or_default());
+        let key = (id, name);
+        let owner = actor.as_ref().map(|it| it.name.clone()).unwrap_or_default();
         let known = cluster.reuses.all.get(&key);
         if reuse.is_removal == 1 {
             let is_admin = actor.as_ref().is_none_or(|it| it.is_admin());

@@ -20,7 +20,8 @@ use super::submissions::Submission;
 pub(crate) fn set(record: &Record<'_>) -> Result<Change, RecordError> {
     let (set, [name, value]) = record.open::<SecretSet, 2>()?;
     let key = Some(PublicKey(set.public_key)).filter(|it| *it != PublicKey::default());
-    let (name, value) = (text(name), value.to_vec());
+    let name = text(name);
+    let value = value.to_vec();
     if key.is_some() != (name == TASK_KEY) || key.is_some() && value.is_empty() {
         return Err(RecordError::Part { message_type: SecretSet::TYPE, part: "name" });
     }

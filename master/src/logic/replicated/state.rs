@@ -87,8 +87,8 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.secrets, &mut bytes, &mut end);
         write_piece(&snapshot.losses, &mut bytes, &mut end);
         write_piece(&snapshot.backups, &mut bytes, &mut end);
-        let (added, none) =
-            (snapshot.jobs.iter().map(|(id, job)| (id, &job.added)), Added::default());
+        let added = snapshot.jobs.iter().map(|(id, job)| (id, &job.added));
+        let none = Added::default();
         write_piece(&Vec::from_iter(added.filter(|it| *it.1 != none)), &mut bytes, &mut end);
         write_piece(&snapshot.reuses, &mut bytes, &mut end);
         write_piece(&snapshot.cancellations, &mut bytes, &mut end);

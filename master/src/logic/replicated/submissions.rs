@@ -198,7 +198,8 @@ impl<'a> Submission<'a> {
     pub fn resolve(self, names: &Keyspace) -> Result<Resolved, Output> {
         let task_count = self.submit.task_count;
         if !self.has_names() && !self.is_changed {
-            let (record, description) = (self.record, self.full.description);
+            let record = self.record;
+            let description = self.full.description;
             return Ok(Resolved { record: record.into(), task_count, description });
         }
         let Submission { submit, program, input_files, mut full, .. } = self;

@@ -55,7 +55,8 @@ impl TaskSet {
 
     /// Returns up to `most` evenly spread members, beginning with the first.
     pub fn spread(&self, most: u64) -> impl DoubleEndedIterator<Item = u64> {
-        let (all, count) = (self.len(), most.min(self.len()));
+        let all = self.len();
+        let count = most.min(self.len());
         (0..count).filter_map(move |at| self.members.select(index(at * all / count))).map(u64::from)
     }
 
@@ -178,7 +179,8 @@ impl<V: Clone + PartialEq> RunMap<V> {
         let from =
             self.runs.range(..=range.start).next_back().map_or(range.start, |(&first, _)| first);
         for (&first, (end, value)) in self.runs.range(from..range.end.max(from)) {
-            let (first, end) = (first.max(range.start), (*end).min(range.end));
+            let first = first.max(range.start);
+            let end = (*end).min(range.end);
             if first >= end {
                 continue;
             }
@@ -238,7 +240,8 @@ impl<V: Clone + PartialEq> RunMap<V> {
         }
         self.remove(range.clone());
         let runs = Arc::make_mut(&mut self.runs);
-        let (mut first, mut end) = (range.start, range.end);
+        let mut first = range.start;
+        let mut end = range.end;
         if let Some((&before, (before_end, before_value))) = runs.range(..first).next_back()
             && *before_end == first
             && *before_value == value

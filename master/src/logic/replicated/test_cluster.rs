@@ -66,7 +66,8 @@ impl TestCluster {
         segments: Vec<ReportedSegment>,
     ) -> Output {
         self.frame += 1;
-        let (frame, incarnation) = (self.frame, Incarnation(1));
+        let frame = self.frame;
+        let incarnation = Incarnation(1);
         self.apply(&Command::Complete { worker: WORKER, incarnation, frame, runs, segments })
     }
 }
@@ -97,6 +98,7 @@ pub(crate) fn reported(
     state: TaskState,
 ) -> ReportedRun {
     let exit_code = i32::from(state == TaskState::Failed);
-    let (cause, segment) = (Cause::None, FileId(0));
+    let cause = Cause::None;
+    let segment = FileId(0);
     ReportedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round: 0 }
 }

@@ -24,7 +24,8 @@ pub(crate) fn add(record: &Record<'_>) -> Result<Change, RecordError> {
     let role =
         KeyRole::from_wire(token.role).filter(|it| matches!(it, KeyRole::Viewer | KeyRole::Deputy));
     let role = role.ok_or(RecordError::Value { message_type: AccessToken::TYPE, field: "role" })?;
-    let (key, name) = (PublicKey(token.public_key), text(name));
+    let key = PublicKey(token.public_key);
+    let name = text(name);
     Ok(closed(move |cluster, entry| {
         let maker = entry.actor.as_ref().map_or("", |it| &it.name);
         let name = if name.is_empty() { maker } else { &name };
@@ -147,8 +148,9 @@ mod tests {
     #[test]
     fn a_wrong_date_ends_tokens_only_while_it_lasts() {
         let add = |number: u8| {
-            let (public_key, role, lifetime_us) =
-                ([number; 32], KeyRole::Viewer.to_wire(), 30 * DAY_US);
+            let public_key = [number; 32];
+            let role = KeyRole::Viewer.to_wire();
+            let lifetime_us = 30 * DAY_US;
             let token = AccessToken { public_key, role, lifetime_us, ..AccessToken::default() };
             ClientChange::Message { record: encode(&token, &[format!("p{number}").as_bytes()]) }
         };

@@ -45,7 +45,8 @@ impl Master {
         request: RequestId,
         effects: &mut Vec<Effect>,
     ) {
-        let (index, state) = (self.member.applied_index(), Cluster::encode(self.cluster()));
+        let index = self.member.applied_index();
+        let state = Cluster::encode(self.cluster());
         self.backup =
             Some(Backup { index, log_time_us: self.log_time_us(), state, until: self.now });
         self.send_piece(peer, request, 0, effects);

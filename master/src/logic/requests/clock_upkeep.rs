@@ -20,14 +20,16 @@ impl Master {
     }
 
     pub(crate) fn log_clock(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let (term, watch) = (self.member.term().0, &self.clock_watch);
+        let term = self.member.term().0;
+        let watch = &self.clock_watch;
         let Some((read_at, read)) = watch.reading else { return };
         // A new leader does not wait, so that no event gets the time of its predecessor's end.
         if !self.leads() || self.cluster().format < 3 || watch.term == term && now < watch.due {
             return;
         }
         (self.clock_watch.term, self.clock_watch.due) = (term, now + CHECK_INTERVAL);
-        let (cluster, log_time_us) = (self.cluster(), self.log_time_us());
+        let cluster = self.cluster();
+        let log_time_us = self.log_time_us();
         let unix_us = (read + now.since(read_at)).as_micros();
         let is_wrong = cluster.history.unix_us(log_time_us).abs_diff(unix_us) >= DRIFT.as_micros();
         if is_wrong

@@ -97,7 +97,8 @@ impl Master {
         if cluster.is_deletion_paused() || cluster.backups.is_running(self.log_time_us()) {
             return None;
         }
-        let (collections, period_us) = (&cluster.collections, cluster.collection_period_us());
+        let collections = &cluster.collections;
+        let period_us = cluster.collection_period_us();
         let (round, due_us) = collections.next(period_us)?;
         let pause_us = if round == collections.round() {
             u64::MAX

@@ -46,7 +46,8 @@ impl Master {
             self.refuse_follower(sender.peer, record.request_id(), LockRenew::TYPE, effects);
             return Ok(());
         }
-        let (holder, term) = (renew.holder_uuid.into(), self.member.term());
+        let holder = renew.holder_uuid.into();
+        let term = self.member.term();
         let wanted = ExpectedReply::Lock(PendingLockRenewal { name: name.to_vec(), holder, term });
         self.read(self.now, ReplyTarget::peer(sender, record, wanted), effects);
         Ok(())
@@ -81,7 +82,8 @@ impl Master {
         let term = self.leads().then(|| self.member.term());
         let claims = self.lock_watch.tick(now, term, &self.member.state().locks);
         if let Some((name, _)) = claims.first() {
-            let (first, count) = (String::from_utf8_lossy(name), claims.len());
+            let first = String::from_utf8_lossy(name);
+            let count = claims.len();
             tracing::info!(?first, count, "claims on locks were not renewed and are released");
             self.invoke(now, Command::LocksExpired { claims }, None, ReplyTarget::Discard, effects);
         }

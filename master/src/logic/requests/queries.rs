@@ -97,7 +97,8 @@ pub(crate) fn answer(
         FailureQuery::TYPE => vec![summaries::failures(&record.read()?, cluster)?],
         TaskQuery::TYPE => {
             let query = record.read::<TaskQuery>()?;
-            let (id, limit) = (query.job_uuid.into(), limit(query.limit));
+            let id = query.job_uuid.into();
+            let limit = limit(query.limit);
             vec![task_outcomes(cluster, id, job(cluster, id)?, query.first_task, limit)]
         }
         SegmentQuery::TYPE => {
@@ -274,7 +275,8 @@ fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, merge: u64) -> 
 
 fn keys(cluster: &Cluster, prefix: &[u8], after: &[u8], limit: usize) -> Vec<Vec<u8>> {
     let mut records = Vec::new();
-    let (mut bytes, mut is_full) = (0, false);
+    let mut bytes = 0;
+    let mut is_full = false;
     for (key, value) in cluster.keyspace.range(prefix, after) {
         let entry = KeyEntry { version: value.version.0, ..KeyEntry::default() };
         let record = encode(&entry, &[key, &value.bytes]);

@@ -95,7 +95,8 @@ impl Master {
                     let refusal = cluster.no_job(job);
                     return self.send_refusal(peer, request, 0, &refusal, effects);
                 };
-                let (running, time) = (self.running_count(job), self.log_time_us());
+                let running = self.running_count(job);
+                let time = self.log_time_us();
                 let record = job_status(cluster, job, state, running, time);
                 send(peer, request, record, effects);
             }
@@ -365,7 +366,8 @@ impl Master {
         refusal: &Output,
         effects: &mut Vec<Effect>,
     ) {
-        let (peer, request) = (sender.peer, record.request_id());
+        let peer = sender.peer;
+        let request = record.request_id();
         self.send_refusal(peer, request, record.message_type(), refusal, effects);
     }
 

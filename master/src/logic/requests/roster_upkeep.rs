@@ -27,7 +27,8 @@ impl Master {
         if now < self.roster_watch.due || self.cluster().format < 2 {
             return;
         }
-        let (roster, members) = (&self.member.state().nodes, self.member.members());
+        let roster = &self.member.state().nodes;
+        let members = self.member.members();
         let since = |node| self.roster_watch.unresponsive.get(&node).copied().unwrap_or(now);
         let unresponsive =
             || roster.workers().filter(|it| it.is_unresponsive).map(|it| &it.registration);

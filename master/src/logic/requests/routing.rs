@@ -159,7 +159,8 @@ impl Master {
             self.locate_masters(effects);
         }
         if message.to_member == self.setting.member.0 {
-            let (from, bytes) = (MemberId(message.from_member), content.to_vec());
+            let from = MemberId(message.from_member);
+            let bytes = content.to_vec();
             self.consensus(now, consensus::Event::Message { from, bytes }, effects);
         }
         Ok(())
@@ -214,7 +215,8 @@ impl Master {
             let who = ReplyTarget::peer(sender, record, ExpectedReply::Answer(record.to_vec()));
             self.read(self.now, who, effects);
         } else {
-            let (peer, request) = (sender.peer, record.request_id());
+            let peer = sender.peer;
+            let request = record.request_id();
             self.ask(seen, PendingQuery { peer, request, record: record.to_vec() }, effects);
         }
     }
@@ -253,8 +255,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
         let (live_set, [pages]) = record.open::<SweepMark, 1>()?;
-        let (round, pages) =
-            (live_set.sweep_round, items_of::<WireUuid>(pages).unwrap_or_default());
+        let round = live_set.sweep_round;
+        let pages = items_of::<WireUuid>(pages).unwrap_or_default();
         if pages.len() > limits::LIVE_SET_PAGES {
             let text = format!("a live set has at most {} pages", limits::LIVE_SET_PAGES);
             self.refuse(sender, record, &Output::refused(ErrorCode::TooLarge, text), effects);
@@ -358,7 +360,8 @@ impl Master {
             self.refuse(sender, record, &refusal, effects);
             return Ok(());
         }
-        let (node, incarnation) = (sender.node, sender.incarnation);
+        let node = sender.node;
+        let incarnation = sender.incarnation;
         let who =
             ReplyTarget::peer(sender, record, ExpectedReply::Registration { node, incarnation });
         let known = self.cluster().nodes.nodes.get(&node);
@@ -480,7 +483,8 @@ impl Master {
     ) -> Result<(), RecordError> {
         let (unresponsive, [workers]) = record.open::<WorkersSilent, 1>()?;
         let nodes = &self.member.state().nodes;
-        let (number, epoch) = (unresponsive.group, Epoch(unresponsive.epoch));
+        let number = unresponsive.group;
+        let epoch = Epoch(unresponsive.epoch);
         let is_primary = |it: &Group| it.epoch == epoch && it.primary == Some(sender.node);
         if !self.leads() || !nodes.groups.get(&number).is_some_and(is_primary) {
             return Ok(());
@@ -606,7 +610,8 @@ pub(super) fn client_command(
 }
 
 fn too_large(record: &Record<'_>, limit: usize) -> Output {
-    let (name, length) = (record.layout().name, record.length());
+    let name = record.layout().name;
+    let length = record.length();
     Output::refused(ErrorCode::TooLarge, format!("{name} has {length} bytes, the limit is {limit}"))
 }
 
@@ -677,7 +682,8 @@ fn transaction_of(
     let writes: Option<Vec<Write>> = items_of::<KeyWrite>(writes)?
         .iter()
         .map(|item| {
-            let (key, value) = (take(item.key_length)?, take(item.value_length)?);
+            let key = take(item.key_length)?;
+            let value = take(item.value_length)?;
             Some(Write { key, value: (item.is_delete == 0).then_some(value) })
         })
         .collect();

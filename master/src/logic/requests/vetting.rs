@@ -115,7 +115,9 @@ impl Master {
             Reach::Unknown => Err(being_probed()),
             Reach::Unreachable => Ok(()),
             Reach::Reached => {
-                let (role, node, address) = (new.role, new.node, without_key(address));
+                let role = new.role;
+                let node = new.node;
+                let address = without_key(address);
                 let text = format!("another {role} runs as node {node}, at {address}");
                 Err(Output::refused(ErrorCode::Namesake, text))
             }

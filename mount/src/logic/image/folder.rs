@@ -36,7 +36,8 @@ fn taken(entry: &Entry<'_>) -> u64 {
 
 /// Splits entries into full blocks, and calls `block` with each block's entries and used bytes.
 fn cut<'a, 'b>(entries: &'b [Entry<'a>], mut block: impl FnMut(&'b [Entry<'a>], u64)) {
-    let (mut first, mut used) = (0, 0);
+    let mut first = 0;
+    let mut used = 0;
     for (at, entry) in entries.iter().enumerate() {
         if used + taken(entry) > BLOCK_BYTES {
             block(entries.get(first..at).unwrap_or_default(), used);
@@ -49,7 +50,8 @@ fn cut<'a, 'b>(entries: &'b [Entry<'a>], mut block: impl FnMut(&'b [Entry<'a>], 
 
 /// Returns the encoded size of a folder with these entries.
 pub(super) fn size(entries: &[Entry<'_>]) -> u64 {
-    let (mut blocks, mut last) = (0_u64, 0);
+    let mut blocks = 0_u64;
+    let mut last = 0;
     cut(entries, |_, used| {
         blocks += 1;
         last = used;

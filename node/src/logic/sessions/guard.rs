@@ -101,7 +101,8 @@ impl Sessions {
 
     /// Returns the reason why a record is refused, or `None` if its sender may send it.
     pub(super) fn record_fault(permit: &Permit, tier: Role, message_type: u8) -> Option<String> {
-        let (key, name) = (permit.key, catalogue::name(message_type));
+        let key = permit.key;
+        let name = catalogue::name(message_type);
         match permit.role {
             role if may_send(role, tier, message_type) => None,
             KeyRole::Unknown => Some(format!("key {key:?} is unknown: ask for an invitation")),
@@ -201,7 +202,8 @@ impl Sessions {
         record: &Record<'_>,
     ) -> Result<(), RecordError> {
         let pull = record.read::<AccessPull>()?;
-        let (after, key) = (LogIndex(pull.after_index), PublicKey(pull.public_key));
+        let after = LogIndex(pull.after_index);
+        let key = PublicKey(pull.public_key);
         let is_served = self.identity.role == Role::Master && from.role != Role::Client;
         let Some(list) = self.access().filter(|_| is_served) else { return Ok(()) };
         if key != PublicKey::default() {

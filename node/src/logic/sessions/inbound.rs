@@ -229,7 +229,8 @@ impl Sessions {
         let (hello, [version, address, name]) = record.open::<Hello, 3>()?;
         let wrong = RecordError::Value { message_type: Hello::TYPE, field: "role" };
         let role = Role::from_wire(hello.role).ok_or(wrong)?;
-        let (node, address) = (record.node(), read_text(address));
+        let node = record.node();
+        let address = read_text(address);
         let introduction = introduction_of(&hello, name);
         let claim = Claim { node, incarnation: Incarnation(hello.incarnation), by: &introduction };
         let holder = self.other_holder(origin, &claim);
@@ -283,7 +284,8 @@ impl Sessions {
         let inbound = self.inbound_at(origin, deliver);
         let incarnation = Incarnation(hello.incarnation);
         let sender = Sender { peer: Peer::Inbound(inbound), node, role, incarnation, permit };
-        let (start, copy) = (introduction.start, introduction.copy);
+        let start = introduction.start;
+        let copy = introduction.copy;
         self.begin_session(inbound, Session { sender, heard, start, copy });
         self.answer_hello(inbound, record.request_id());
         let version = read_text(version);
@@ -348,7 +350,8 @@ impl Sessions {
         self.last_inbound += 1;
         let inbound = Inbound(self.last_inbound);
         let route = RoutingId::from_bytes(origin.0);
-        let (node, nothing) = (self.identity.node, Generation(0));
+        let node = self.identity.node;
+        let nothing = Generation(0);
         let state = InboundState {
             route: route.clone(),
             key: origin.1,

@@ -61,7 +61,8 @@ impl Sessions {
     }
 
     fn say_hello(&mut self, now: Instant, link: Link) {
-        let (identity, introduction) = (&self.identity, &self.introduction);
+        let identity = &self.identity;
+        let introduction = &self.introduction;
         let hello = Hello {
             // Any ID works, because the link accepts the reply to any of its hellos.
             envelope: Envelope { request_id: 1, ..Default::default() },

@@ -30,7 +30,8 @@ impl Brake {
         }
         let (agreed, withheld): (Vec<_>, Vec<_>) =
             unmarked.into_iter().partition(|block| before.binary_search(block).is_ok());
-        let (count, left) = (withheld.len() as u64, held_count.saturating_sub(agreed.len() as u64));
+        let count = withheld.len() as u64;
+        let left = held_count.saturating_sub(agreed.len() as u64);
         if count * 2 > left {
             self.alert = Some(format!(
                 "sweep round {round} would delete {count} of {left} blocks of this node: they stay \

@@ -71,13 +71,16 @@ impl Reconcile {
 
     fn send_offers(&mut self, context: &mut ReconcileContext<'_>, node: NodeId, link: Link) {
         let most = self.throttle.bytes_in(OFFER_SPAN).min(OFFER_BYTES);
-        let (mut offers, mut items, mut bytes) = (Vec::new(), Vec::new(), 0u64);
+        let mut offers = Vec::new();
+        let mut items = Vec::new();
+        let mut bytes = 0u64;
         while offers.len() < OFFER_COUNT && (bytes < most || offers.is_empty()) {
             let Some(block) = self.peers.get(node).queue.pop_first() else { break };
             let item = self.items.get(&block).filter(|item| item.missing.contains(&node));
             let Some(held) = item.map(|item| item.held) else { continue };
             bytes += u64::from(held.length);
-            let (stamp, replica_count) = (held.stamp, held.replica_count);
+            let stamp = held.stamp;
+            let replica_count = held.replica_count;
             offers.push(Offer { block, stamp, replica_count });
             items.push(OfferedBlock {
                 block_uuid: block.to_wire(),
@@ -110,7 +113,8 @@ impl Reconcile {
         {
             let item = self.items.get(&block).filter(|item| item.missing.contains(&node));
             let Some(held) = item.map(|item| item.held) else { continue };
-            let (stamp, replica_count) = (held.stamp, held.replica_count);
+            let stamp = held.stamp;
+            let replica_count = held.replica_count;
             let ticket = context.works.begin(Pending::Hand { node, block });
             self.throttle.take(context.now, u64::from(held.length));
             self.peers.reads(node, ticket, Offer { block, stamp, replica_count }, held.length);

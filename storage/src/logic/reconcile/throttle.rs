@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn throughput_matches_the_rate() {
         let mut throttle = Throttle::new(1 << 20);
-        let (mut now, mut taken) = (Instant(5_000_000), 0u64);
+        let mut now = Instant(5_000_000);
+        let mut taken = 0u64;
         let end = now + Duration::from_secs(10);
         while now < end {
             throttle.take(now, 64 << 10);

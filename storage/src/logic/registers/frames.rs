@@ -62,7 +62,8 @@ pub(super) fn read_registers(
         {
             return None;
         }
-        let (sequence, operation) = (entry.sequence, entry.operation);
+        let sequence = entry.sequence;
+        let operation = entry.operation;
         let tag = Tag { sequence, writer: entry.writer_uuid.value(), operation };
         registers.push(Register { address, tag, value: Arc::from(value) });
         values = rest;

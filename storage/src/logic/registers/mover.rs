@@ -213,7 +213,8 @@ impl Mover {
         let mut reported = Vec::with_capacity(self.finished.len());
         for (part, finished) in &mut self.finished {
             finished.is_reported = true;
-            let (from_version, to_version) = (finished.from.0, finished.to.0);
+            let from_version = finished.from.0;
+            let to_version = finished.to.0;
             reported.push(RegisterMove { part: part.0, from_version, to_version });
         }
         reported

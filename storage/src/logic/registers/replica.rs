@@ -94,7 +94,8 @@ impl Registers {
             return Err(Refusal::new(ErrorCode::TooLarge, 0, text));
         }
         let address = write.register_address;
-        let (sequence, operation) = (write.sequence, write.operation);
+        let sequence = write.sequence;
+        let operation = write.operation;
         let tag = Tag { sequence, writer: write.writer_uuid.value(), operation };
         if sequence == 0 {
             let text = "sequence 0 is that of a register that was never written";
@@ -121,7 +122,8 @@ impl Registers {
         acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let seal: RegisterSeal = record.read().map_err(|error| malformed(&error))?;
-        let (part, version) = (Part(seal.part), RingVersion(seal.ring_version));
+        let part = Part(seal.part);
+        let version = RingVersion(seal.ring_version);
         self.seal(now, Origin::Asker(requester), part, version, seal.first_address, acts);
         Ok(())
     }
@@ -135,7 +137,8 @@ impl Registers {
     ) -> Result<(), Refusal> {
         let (copy, [entries, values]) =
             record.open::<RegisterCopy, 2>().map_err(|error| malformed(&error))?;
-        let (part, version) = (Part(copy.part), RingVersion(copy.ring_version));
+        let part = Part(copy.part);
+        let version = RingVersion(copy.ring_version);
         self.check_part(part, acts)?;
         let read = frames::read_registers(part, self.parts.count(), entries, values);
         let Some(registers) = read else {
@@ -243,7 +246,8 @@ impl Registers {
             Purpose::Copy { origin, part, version } => match origin {
                 Origin::Mover(request_id) => self.mover.copied(now, request_id, &self.parts),
                 Origin::Asker(requester) => {
-                    let (part, ring_version) = (part.0, version.0);
+                    let part = part.0;
+                    let ring_version = version.0;
                     let answer = RegisterCopied { part, ring_version, ..RegisterCopied::default() };
                     answer_with(requester, record::encode(&answer, &[]), acts);
                 }

@@ -41,7 +41,8 @@ impl Storage {
             let refusal = Refusal::new(ErrorCode::TooLarge, BlockPut::TYPE, "the page is not kept");
             return self.refuse(requester, refusal, effects);
         }
-        let (envelope, block_uuid) = (envelope(requester), put.block_uuid);
+        let envelope = envelope(requester);
+        let block_uuid = put.block_uuid;
         let stored = BlockStored { envelope, block_uuid, ..BlockStored::default() };
         self.send(requester, encode(&stored, &[]), effects);
     }

@@ -154,7 +154,8 @@ impl<'a> Run<'a> {
         wake: &OwnedFd,
     ) -> Result<(), RunError> {
         if interpreter.environment.has_checkpoints {
-            let (folder, of) = (interpreter.folder(), (self.context, &self.task));
+            let folder = interpreter.folder();
+            let of = (self.context, &self.task);
             let fresh = Resumed::fresh(of.1, Surroundings::new(folder.places()))?;
             let mut resumed = fresh.restore(&of.0.client, folder, self.cancel)?;
             let note = resumed.note.take();
@@ -237,8 +238,8 @@ impl<'a> Run<'a> {
             interpreter.wait(timeout, wake)?;
             // Sample both before the read, so that the read sees every report sent before the exit
             // or the deadline.
-            let (exit_code, mut is_late) =
-                (interpreter.exit_code(), monotonic_ns() > self.deadline_ns);
+            let exit_code = interpreter.exit_code();
+            let mut is_late = monotonic_ns() > self.deadline_ns;
             let is_drained = interpreter.receive();
             self.context.inputs.remount_if_notified();
             let failed_reads = interpreter.failed_reads();
@@ -317,8 +318,8 @@ impl<'a> Run<'a> {
         saver.expect_end();
         // The process may have exited already.
         _ = interpreter.process.as_ref().map(|it| it.signal(Signal::TERM));
-        let (clock, grace) =
-            (self.context.clock, self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE));
+        let clock = self.context.clock;
+        let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let mut until = clock.now() + grace;
         while interpreter.exit_code().is_none()
             && clock.now() < until
@@ -364,7 +365,8 @@ impl<'a> Run<'a> {
                     _ = interpreter.reads.take_wait();
                 }
                 interpreter.is_used = true;
-                let (name, content) = (RESULT_OUTPUT.to_vec(), OutputContent::Packed(pickle));
+                let name = RESULT_OUTPUT.to_vec();
+                let content = OutputContent::Packed(pickle);
                 let output =
                     Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
                 let mut ending = Ending { outputs: vec![output], ..Ending::exit(0) };
@@ -446,7 +448,8 @@ impl<'a> Run<'a> {
         if let Some(call) = self.long_call.take() {
             ending.peak_memory_bytes = ending.peak_memory_bytes.max(call.peak_bytes);
         }
-        let (now, started) = (self.context.clock.now(), self.task.started);
+        let now = self.context.clock.now();
+        let started = self.task.started;
         // Results are read in groups, so only the agent knows each call's time.
         let wall = self.wall.take().unwrap_or(Duration(u64::MAX)).min(now.since(started));
         (self.task.started, self.limit_from) = (started + wall, now);
@@ -469,7 +472,9 @@ impl<'a> Run<'a> {
     }
 
     fn list(&mut self, interpreter: &mut Interpreter) {
-        let (job, task, attempt) = (self.task.spec.job, self.task.index, self.task.attempt);
+        let job = self.task.spec.job;
+        let task = self.task.index;
+        let attempt = self.task.attempt;
         let folder = interpreter.folder();
         let listed = self.context.running.begin(RunningTask {
             job,

@@ -32,9 +32,11 @@ pub(super) fn fetch(
     cancel: &Cancel,
 ) -> Result<Vec<u8>, InputError> {
     let failed = |error: &ClientError| missing(&format!("the results of job {job}"), error);
-    let (reader, until) = (Results::default(), context.clock.now() + REPLY_TIME);
+    let reader = Results::default();
+    let until = context.clock.now() + REPLY_TIME;
     reader.add(job, std::slice::from_ref(&tasks), true);
-    let (mut reply, mut next) = (Vec::new(), tasks.start);
+    let mut reply = Vec::new();
+    let mut next = tasks.start;
     while next < tasks.end && reply.len() < REPLY_BYTES {
         let left = until.since(context.clock.now());
         if cancel.is_cancelled() {

@@ -135,8 +135,10 @@ impl Batch {
     /// on `CLOCK_MONOTONIC`.
     pub(super) fn message(&self, attempt: u64, deadline_ns: u64) -> Vec<u8> {
         let offsets: Vec<u8> = self.offsets.iter().flat_map(|it| it.to_le_bytes()).collect();
-        let (first, count) = (self.first.to_le_bytes(), (self.count() as u32).to_le_bytes());
-        let (attempt, deadline) = (attempt.to_le_bytes(), deadline_ns.to_le_bytes());
+        let first = self.first.to_le_bytes();
+        let count = (self.count() as u32).to_le_bytes();
+        let attempt = attempt.to_le_bytes();
+        let deadline = deadline_ns.to_le_bytes();
         message(b'B', &[&first, &count, &attempt, &deadline, &offsets, &self.text])
     }
 }

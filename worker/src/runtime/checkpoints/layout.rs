@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn a_link_leads_to_the_same_thing_in_the_next_attempt() {
         let around = |paths: [&str; 3]| Surroundings::new(paths.map(Path::new));
-        let (old, new) =
-            (around(["/a/t-1", "/a/t-1/input-0", "/a/in"]), around(["/b/t-2", "/b/m/f", "/b/in"]));
+        let old = around(["/a/t-1", "/a/t-1/input-0", "/a/in"]);
+        let new = around(["/b/t-2", "/b/m/f", "/b/in"]);
         for (target, wanted) in [
             ("../x", "../x"),
             ("/a/t-1/scratch/x", "/b/t-2/scratch/x"),

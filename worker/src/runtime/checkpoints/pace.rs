@@ -27,7 +27,8 @@ impl Pace {
     pub(super) fn is_due(&mut self, now: Instant) -> bool {
         self.longest_step = self.longest_step.max(now.since(self.asked_at));
         self.asked_at = now;
-        let (unsaved, step) = (now.since(self.saved_at), self.longest_step);
+        let unsaved = now.since(self.saved_at);
+        let step = self.longest_step;
         let is_near = |left: Duration| left <= step.times(2) + MARGIN && left <= unsaved + step;
         unsaved >= self.interval || self.end.is_some_and(|end| is_near(end.since(now)))
     }

@@ -128,8 +128,8 @@ impl Resumed {
         client: &Client,
         to: Option<&Path>,
     ) -> Result<Option<Facts>, InputError> {
-        let (job, origin) =
-            (self.record.job_uuid.into(), proto::ids::TaskIndex(self.record.origin));
+        let job = self.record.job_uuid.into();
+        let origin = proto::ids::TaskIndex(self.record.origin);
         let mut lost = None;
         let reason = loop {
             let all = client.latest_checkpoints(job, origin).map_err(|it| unfetched(&it))?;
@@ -222,7 +222,8 @@ fn link_again(tree: &Path, path: &[u8], first: &[u8]) -> io::Result<()> {
         open_inside(root.as_fd(), above.as_os_str().as_bytes(), OFlags::DIRECTORY)
             .map(|it| (File::from(it), name))
     });
-    let (new, old) = (new?, old?);
+    let new = new?;
+    let old = old?;
     while_writable(&new.0, || {
         unlinkat(&new.0, new.1, AtFlags::empty())?;
         Ok(linkat(&old.0, old.1, &new.0, new.1, AtFlags::empty())?)

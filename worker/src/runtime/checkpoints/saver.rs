@@ -81,15 +81,17 @@ impl Saver {
         old: BTreeMap<Vec<u8>, Stamp>,
         wake: &OwnedFd,
     ) -> io::Result<Saver> {
-        let (socket, clock, options) =
-            (folder.checkpoint_socket(), context.clock, &task.spec.options);
+        let socket = folder.checkpoint_socket();
+        let clock = context.clock;
+        let options = &task.spec.options;
         let listener = by_short_path(&socket, |it| UnixListener::bind(it))?;
         fs::set_permissions(&socket, Permissions::from_mode(0o600))?;
         give(&socket, folder.user())?;
         let end =
             context.leaves_at.map(|at| Instant(at.0.saturating_sub(options.warning_time().0)));
         let ((sender, news), is_ending) = (channel(), Arc::<AtomicBool>::default());
-        let (user, secrets) = (folder.user(), folder.secrets.clone());
+        let user = folder.user();
+        let secrets = folder.secrets.clone();
         let limit = task.spec.description.time_limit.map(|it| clock.now() + it);
         let first_end = end.into_iter().chain(limit).min();
         let server = Server {
@@ -144,7 +146,8 @@ impl Saver {
         mut is_sound: impl FnMut() -> bool,
     ) -> SaveFailures {
         self.close();
-        let (until, cancel) = (self.clock.now() + DEFAULT_GRACE, cancel.only_killing());
+        let until = self.clock.now() + DEFAULT_GRACE;
+        let cancel = cancel.only_killing();
         while self.clock.now() < until && !cancel.is_cancelled() {
             match self.news.recv_timeout(LOOK) {
                 Ok(news) => self.take(news, &mut is_sound),

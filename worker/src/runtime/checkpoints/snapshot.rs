@@ -74,7 +74,8 @@ impl TaskFiles {
     /// Notes the state of all files, and copies the streams.
     pub(super) fn snapshot(&self) -> io::Result<Snapshot<'_>> {
         std::thread::sleep(SETTLING);
-        let (stamps, now) = (self.stamps()?, time_of_day());
+        let stamps = self.stamps()?;
+        let now = time_of_day();
         let pause = stamps.values().map(|it| it.rest_of_tick(now)).max();
         std::thread::sleep(pause.unwrap_or_default().to_std());
         Ok(Snapshot { files: self, stamps, streams: copy_streams(&self.folder, &self.secrets)? })
@@ -133,8 +134,8 @@ fn entry_of(
             shown(inner(&path))
         )));
     } else {
-        let (open, mut entries) =
-            (open_inside(above, name, OFlags::DIRECTORY).map_err(failed)?, Vec::new());
+        let open = open_inside(above, name, OFlags::DIRECTORY).map_err(failed)?;
+        let mut entries = Vec::new();
         for entry in Dir::read_from(&open)? {
             match entry?.file_name().to_bytes() {
                 b"." | b".." => {}
@@ -171,7 +172,8 @@ impl Snapshot<'_> {
         let storing = Storing { client, under_way: VecDeque::new(), size_bytes: 0 };
         let stored = storing.all(self.files, self.streams);
         // A change also explains a failure.
-        let (before, after) = (&self.stamps, self.files.stamps()?);
+        let before = &self.stamps;
+        let after = self.files.stamps()?;
         match before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it)) {
             Some(path) => Err(changed(path)),
             None => stored,

@@ -31,7 +31,8 @@ impl Cluster {
         save: &CheckpointSave,
         entry: &Entry,
     ) -> Result<(), Output> {
-        let (id, task) = (JobId::from(save.job_uuid), save.task_index);
+        let id = JobId::from(save.job_uuid);
+        let task = save.task_index;
         let job = &self.jobs[&id];
         if task >= job.task_count
             || save.origin >= TASKS_PER_JOB
@@ -42,7 +43,8 @@ impl Cluster {
                 "the job has no such task with --checkpoint",
             ));
         }
-        let (original, owner) = (job.original(id), self.proven_owner(job));
+        let original = job.original(id);
+        let owner = self.proven_owner(job);
         let key = Key { original, origin: save.origin, owner, version: save.version_uuid.value() };
         let old = self.checkpoints.current.get(&key);
         if job.done.contains(task) || old.is_some_and(|it| it.work_us >= save.work_us) {
@@ -84,7 +86,8 @@ impl Cluster {
         query: &CheckpointQuery,
         log_time_us: u64,
     ) -> Vec<CheckpointEntry> {
-        let (id, origins) = (query.job_uuid.into(), &(query.first_origin..query.end_origin));
+        let id = query.job_uuid.into();
+        let origins = &(query.first_origin..query.end_origin);
         let Some(job) = self.jobs.get(&id) else { return Vec::new() };
         let owner = self.proven_owner(job);
         let entry = |(key, it): (&Key, &Checkpoint)| CheckpointEntry {
@@ -107,8 +110,8 @@ impl Cluster {
             return Default::default();
         }
         let keys = Key::all(job.original(id), &ALL_TASKS);
-        let (current, backed_up) =
-            (self.checkpoints.current.range(keys.clone()), self.checkpoints.backed_up.range(keys));
+        let current = self.checkpoints.current.range(keys.clone());
+        let backed_up = self.checkpoints.backed_up.range(keys);
         [current.map(|it| it.1.tree).collect(), backed_up.flat_map(|it| it.1.1.clone()).collect()]
     }
 

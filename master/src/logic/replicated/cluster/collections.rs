@@ -41,7 +41,8 @@ impl Cluster {
         if round > self.collections.round() {
             self.release_repeated_files();
             let Collections { target, released, .. } = self.collections;
-            let (begun, begun_us) = (round - 1, log_time_us);
+            let begun = round - 1;
+            let begun_us = log_time_us;
             self.collections =
                 Collections { begun, begun_us, target, released, ..Collections::default() };
         }
@@ -63,7 +64,8 @@ impl Cluster {
 
     /// Creates the internal job that walks all keepers.
     fn begin_walk(&mut self, name: &str, index: LogIndex, log_time_us: u64) {
-        let (round, failures) = (self.collections.round(), self.collections.failures);
+        let round = self.collections.round();
+        let failures = self.collections.failures;
         let mut options = Options::default();
         options.follows_output_trees = self.format >= 2;
         let (task, resolved) = internal_job(name, failures, Runtime::Mark { round }, &options);

@@ -139,14 +139,16 @@ impl Cluster {
     /// Builds the reply to an `awaited_query`. A job that has ended counts as running while a follower
     /// on the way to it has tasks that may run, because a client gives up its wait at such a job.
     pub(crate) fn awaited_list(&self, jobs: Vec<JobId>, is_deep: bool) -> Vec<u8> {
-        let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut items = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut jobs: Vec<_> = jobs.into_iter().map(|id| (id, false)).collect();
         while let Some((id, is_busy)) = jobs.pop().filter(|_| items.len() < LISTED) {
             let is_busy = is_busy || self.jobs.get(&id).is_some_and(|it| it.startable_count() > 0);
             for awaited in self.awaited_by(id) {
                 let state = self.jobs.get(&awaited).map_or(JobState::Cancelled, |job| job.state);
                 let state = if is_busy && state.is_final() { JobState::Running } else { state };
-                let (job_uuid, awaited_uuid) = (id.to_wire(), awaited.to_wire());
+                let job_uuid = id.to_wire();
+                let awaited_uuid = awaited.to_wire();
                 items.push(AwaitedJob { job_uuid, awaited_uuid, state: state.to_wire() });
                 if is_deep && seen.insert(awaited) {
                     jobs.push((awaited, is_busy));
@@ -246,7 +248,8 @@ impl Cluster {
             if !matches!(job.state, JobState::Failed | JobState::Cancelled) {
                 continue;
             }
-            let (original, missing) = (job.original(id), job.task_count - job.done.len());
+            let original = job.original(id);
+            let missing = job.task_count - job.done.len();
             let retries = self.retries.range((original, JobId(0))..=(original, LAST));
             let own = retries.filter(|(_, made_from)| **made_from == id);
             let own = own.filter_map(|((_, retry), _)| Some((*retry, self.jobs.get(retry)?)));

@@ -167,7 +167,8 @@ impl Cluster {
             .range((after.next(), JobId(0))..)
             .map(|(&(index, job), ())| FeedEntry::Changed { index, job });
         let cancelled = self.cancellations.range(after.next()..).map(|(&index, (job, tasks))| {
-            let (first_task, task_count) = (tasks.start, tasks.end - tasks.start);
+            let first_task = tasks.start;
+            let task_count = tasks.end - tasks.start;
             FeedEntry::Cancelled { index, job: *job, first_task, task_count }
         });
         let mut entries: Vec<_> = grants.chain(cancelled).chain(changed).chain(ended).collect();
@@ -216,7 +217,8 @@ impl Cluster {
     /// Panics if the grants and their totals are inconsistent.
     pub(crate) fn check_grants(&self) {
         let grants = &self.grants;
-        let (mut active, mut waiting) = (0, 0);
+        let mut active = 0;
+        let mut waiting = 0;
         let mut sums: BTreeMap<u64, u64> = BTreeMap::new();
         let mut held: BTreeMap<u64, u64> = BTreeMap::new();
         for (id, job) in &self.jobs {

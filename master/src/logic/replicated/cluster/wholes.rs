@@ -142,7 +142,8 @@ impl Cluster {
     /// Returns `None` while a part has not ended.
     fn expiry_standing(&self, first: JobId) -> Option<Standing> {
         let job = self.jobs.get(&first).filter(|_| !self.is_internal(first))?;
-        let (mut since_us, mut is_named) = (0, false);
+        let mut since_us = 0;
+        let mut is_named = false;
         for (id, part) in self.parts(first) {
             if !part.state.is_final() {
                 return None;

@@ -78,7 +78,8 @@ impl Rings {
             members.iter().map(|place| member(place, &zones, &reached, &mut addresses)).collect()
         };
         let members = items(self.members(self.newest));
-        let (mut older, mut older_members) = (Vec::new(), Vec::new());
+        let mut older = Vec::new();
+        let mut older_members = Vec::new();
         for (version, places) in self.versions.range(..self.newest).rev() {
             older_members.extend(items(places));
             older.push(OlderRing {

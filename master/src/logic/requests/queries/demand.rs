@@ -14,7 +14,8 @@ const JOBS: usize = 5_000;
 
 pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext<'_>) -> Vec<u8> {
     let mut open = cluster.open_jobs.by_index().range(LogIndex(query.first_index)..);
-    let (mut jobs, mut bytes) = (Vec::new(), 0);
+    let mut jobs = Vec::new();
+    let mut bytes = 0;
     // The tasks that may still start under each named limit follow from these counts.
     let mut used: BTreeMap<String, u64> = BTreeMap::new();
     for (_, id) in open.by_ref().take(JOBS) {

@@ -90,7 +90,8 @@ pub(super) fn totals(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<u8> {
         group.task_count = group.task_count.saturating_add(left);
         group.running_count += running;
     }
-    let (all, now) = (&cluster.history.totals, cluster.history.minute(around.log_time_us));
+    let all = &cluster.history.totals;
+    let now = cluster.history.minute(around.log_time_us);
     let minute = |ago: u64| {
         let [done_count, failed_count] =
             all.minutes.get(&now.wrapping_sub(ago)).copied().unwrap_or_default();

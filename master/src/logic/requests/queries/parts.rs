@@ -24,7 +24,8 @@ pub(super) fn list(
     let jobs = items_of::<WireUuid>(jobs).unwrap_or_default();
     let jobs: BTreeSet<JobId> = jobs.iter().map(|&it| it.into()).collect();
     let parts = jobs.into_iter().flat_map(|id| cluster.parts(id));
-    let (mut entries, mut statuses) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut statuses = Vec::new();
     for (_, id) in parts.map(|(id, job)| (job.index, id)).collect::<BTreeSet<_>>() {
         let job = job(cluster, id)?;
         entries.push(PartEntry {

@@ -29,7 +29,9 @@ pub(super) fn search(
     let has_final = JobState::ALL.iter().any(|(state, ..)| state.is_final() && is_wanted(*state));
     let listed = if has_final { &cluster.jobs_by_index } else { cluster.open_jobs.by_index() };
     let before = if search.before_index == 0 { u64::MAX } else { search.before_index };
-    let (mut statuses, mut next, mut last) = (Vec::new(), 0, 0);
+    let mut statuses = Vec::new();
+    let mut next = 0;
+    let mut last = 0;
     for (step, (index, id)) in listed.range(..LogIndex(before)).rev().enumerate() {
         let job = &cluster.jobs[id];
         let is_match = is_wanted(job.state)
@@ -70,7 +72,8 @@ pub(super) fn failures(query: &FailureQuery, cluster: &Cluster) -> Result<Vec<u8
     let mut sets: Vec<_> = job(cluster, query.job_uuid.into())?.failed.iter().collect();
     sets.sort_by_cached_key(|(_, tasks)| Reverse(tasks.len()));
     sets.truncate(ANSWER_RECORDS);
-    let (mut groups, mut samples) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut samples = Vec::new();
     // The smallest groups come first, so that the others get what they leave.
     for (larger_count, (failure, tasks)) in sets.iter().enumerate().rev() {
         let left = limit(query.sample_count).saturating_sub(samples.len());

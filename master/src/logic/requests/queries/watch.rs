@@ -30,7 +30,9 @@ pub(super) fn answer(
         let text = format!("a watch has 1 to {} jobs, not {}", JobWatch::JOBS, watched.len());
         return Err(Output::refused(ErrorCode::Invalid, text));
     }
-    let (mut records, mut bytes, mut news_count) = (Vec::new(), 0, 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut news_count = 0;
     for known in watched {
         let Some(news) = news(known, cluster, around) else { continue };
         let copies = copies(known, cluster, around).filter(|_| watch.takes_copies == 1);
@@ -79,7 +81,8 @@ fn copies<'a>(
     cluster: &'a Cluster,
     around: &'a QueryContext<'_>,
 ) -> impl Iterator<Item = Vec<u8>> + 'a {
-    let (job, position) = (cluster.jobs.get(&JobId::from(known.job_uuid)), known.position);
+    let job = cluster.jobs.get(&JobId::from(known.job_uuid));
+    let position = known.position;
     let segments = job.into_iter().flat_map(move |job| job.segments.behind(position, 0));
     let contents = segments.take(JOB_COPIES).filter_map(|it| around.copies.get(it.file));
     contents.map(|content| encode(&SegmentCopy::default(), &[content]))
