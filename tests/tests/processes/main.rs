@@ -83,6 +83,7 @@ mod recovery;
 mod register_history;
 mod registers;
 mod released;
+mod released_uuids;
 mod replicas;
 mod resources;
 mod run;
