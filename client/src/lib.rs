@@ -87,6 +87,7 @@ mod rehearsal;
 mod reply;
 mod results;
 mod retry;
+mod reuse;
 mod ring;
 mod roster;
 mod secrets;
@@ -138,16 +139,16 @@ pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
 pub use crate::retry::{Retried, RetryDraft};
+pub use crate::reuse::is_fresh_run;
+pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
 pub use crate::source::local_id;
 pub use crate::splice::StoredFile;
 pub use crate::tree::{FolderOptions, Links, Resolved, RowFile, Times, TreeEdit, TreeProgress};
-pub use crate::upload::fresh_runs::is_fresh_run;
 pub use crate::upload::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, EarlierCalls, EarlierJobs, Extent,
-    Extras, InputFrom, JobTasks, LinesFrom, Repair, ReuseBy, ReusedCalls, Survey, TaskList, Tasks,
-    Work, check_program, check_script, new_job_id,
+    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom, JobTasks,
+    LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 #[doc(hidden)]

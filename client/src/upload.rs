@@ -6,19 +6,16 @@
 
 mod draft;
 mod error;
-pub(crate) mod fresh_runs;
 mod lines;
 mod list;
 mod old_outputs;
 mod pairing;
-mod placeholders;
+pub(crate) mod placeholders;
 mod program;
 mod repair;
-mod reuse;
 mod survey;
 mod table;
 mod task_list;
-mod task_reuse;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -44,7 +41,7 @@ pub use self::program::{check_program, check_script};
 pub use self::repair::Repair;
 pub use self::survey::{Extent, Survey};
 pub use self::task_list::{JobTasks, TaskList};
-pub use self::task_reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
+
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::{FileProgress, Stored};
@@ -400,9 +397,9 @@ impl Client {
     }
 }
 
-const TOO_LONG: NotSendable = NotSendable { what: "the job's description" };
+pub(crate) const TOO_LONG: NotSendable = NotSendable { what: "the job's description" };
 
-fn of_pointer(pointer: Pointer) -> InputSource {
+pub(crate) fn of_pointer(pointer: Pointer) -> InputSource {
     let Pointer { is_tree, file, length } = pointer;
     if is_tree {
         InputSource::Tree { tree: file, length }

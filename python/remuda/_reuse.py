@@ -1,7 +1,7 @@
 """Maps with `options(reuse=...)`: runs only the calls that no earlier job of the name has done.
 
 Such a job's header has a mark that points to the digests of its code, to a print of each call, and
-to the tokens of the results that it has taken over; see `client/src/upload/task_reuse/calls.rs`.
+to the tokens of the results that it has taken over; see `client/src/reuse/tasks/calls.rs`.
 """
 
 from __future__ import annotations

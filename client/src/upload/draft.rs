@@ -17,9 +17,10 @@ use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
-use super::{ReuseBy, list, old_outputs, placeholders, table};
+use super::{list, old_outputs, placeholders, table};
 use crate::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
 use crate::notes::{NoteKind, Notes};
+use crate::reuse::ReuseBy;
 use crate::tree::{FolderOptions, Links};
 use crate::whole::program_in_place;
 

@@ -3,7 +3,7 @@
 use proto::description::{JobDescription, Options, Runtime};
 
 /// Returns the texts in which workers replace placeholders.
-pub(super) fn texts<'a>(job: &'a JobDescription, options: &'a Options) -> Vec<&'a [u8]> {
+pub(crate) fn texts<'a>(job: &'a JobDescription, options: &'a Options) -> Vec<&'a [u8]> {
     let mut texts: Vec<&[u8]> = job.inputs.iter().map(|it| it.entry.as_bytes()).collect();
     texts.extend(options.results.iter().map(|it| it.path.as_bytes()));
     texts.extend(job.outputs.iter().map(String::as_bytes));

@@ -17,7 +17,7 @@ use crate::logic::whole::Lineage;
 pub struct TaskList {
     /// The names of the columns, if the lines are rows.
     pub header: Option<Vec<String>>,
-    pub(super) text: Vec<u8>,
+    pub(crate) text: Vec<u8>,
     /// The start of each line and the end of the text, as little-endian `u64` values.
     pub(super) offsets: Vec<u8>,
 }

@@ -23,12 +23,12 @@ pub use self::calls::{EarlierCalls, ReusedCalls};
 use self::comparison::{Comparison, NOT_COMPARED, is_installed};
 pub use self::origins::{EarlierJobs, ReuseBy};
 use super::fresh_runs::SEARCHED_JOBS;
-use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
 use crate::logic::jobs::{Request, Submission};
 use crate::logic::whole::Lineage;
+use crate::upload::{TOO_LONG, of_pointer};
 
 /// The number of earlier jobs whose tasks are compared.
 const COMPARED_JOBS: usize = 8;

@@ -22,8 +22,8 @@ use crate::logic::jobs::JobSelector;
 use crate::named_files::has;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
+use crate::upload::JobTasks;
 use crate::upload::placeholders;
-use crate::upload::task_list::JobTasks;
 
 /// Stands for some bytes in a comparison.
 pub(super) type Print = u128;

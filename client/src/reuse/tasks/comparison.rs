@@ -12,9 +12,9 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
+use crate::reuse::search::has_missed_results;
+use crate::upload::JobTasks;
 use crate::upload::TOO_LONG;
-use crate::upload::reuse::has_missed_results;
-use crate::upload::task_list::JobTasks;
 
 pub(super) const NOT_COMPARED: &str = "programs on the workers are not compared";
 const NUMBER_USED: &str =

@@ -9,12 +9,12 @@ use proto::ids::JobId;
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{BlockKind, ErrorCode, JobState};
 
-use super::{TOO_LONG, of_pointer};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::{Lineage, Part, end_or_now};
+use crate::upload::{TOO_LONG, of_pointer};
 use crate::whole::program_in_place;
 
 impl Client {
