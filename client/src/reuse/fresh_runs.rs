@@ -6,6 +6,7 @@
 use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE, Start};
 use proto::ids::JobId;
 
+use super::identity::remove_single_thread;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
@@ -26,6 +27,12 @@ const DERIVED_VERSION: usize = 8;
 #[must_use]
 pub fn is_fresh_run(job: JobId) -> bool {
     job.to_uuid().get_version_num() != DERIVED_VERSION
+}
+
+/// Returns false for a fresh run that has ended without a result, such as one that was cancelled at once.
+pub(super) fn replaces_results(run: &Lineage) -> bool {
+    let summary = run.summary();
+    !summary.state.is_final() || summary.done_count > 0
 }
 
 impl Client {
@@ -52,14 +59,13 @@ impl Client {
     ) -> Result<Option<Lineage>, ClientError> {
         let must_be_equal = name.is_empty() || name != new.description.name;
         let submitted = equal.parts()[0].summary.submitted;
-        let mut later = self.own_fresh_runs(name, new, |job| job.submitted > submitted)?;
+        let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
+        let mut later = self.own_fresh_runs(namesakes, new, |job| job.submitted > submitted)?;
         later.retain(|job| !must_be_equal || job.task_count == equal.task_count());
         later.truncate(COMPARED_RUNS);
         let wanted = must_be_equal.then(|| self.plain_content(equal)).transpose()?;
         for run in self.wholes(&later)? {
-            let summary = run.summary();
-            // A run that has ended without a result has replaced nothing.
-            if summary.state.is_final() && summary.done_count == 0 {
+            if !replaces_results(&run) {
                 continue;
             }
             if wanted.is_none() || wanted == Some(self.plain_content(&run)?) {
@@ -84,19 +90,19 @@ impl Client {
         let Some(reusing) = namesakes.iter().rfind(|job| !is_fresh_run(job.job)) else {
             return Ok(None);
         };
-        let mut runs = self.own_fresh_runs(name, new, |job| job.submitted > reusing.submitted)?;
+        let submitted = reusing.submitted;
+        let mut runs = self.own_fresh_runs(namesakes, new, |job| job.submitted > submitted)?;
         runs.truncate(1);
         Ok(self.wholes(&runs)?.pop())
     }
 
-    /// Returns the wanted fresh runs of the user who submits `new`, the newest first.
+    /// Keeps the wanted fresh runs of the user who submits `new`.
     fn own_fresh_runs(
         &self,
-        name: &str,
+        mut runs: Vec<JobSummary>,
         new: &FullDescription,
         is_wanted: impl Fn(&JobSummary) -> bool,
     ) -> Result<Vec<JobSummary>, ClientError> {
-        let mut runs = self.jobs_named(name, "", SEARCHED_JOBS)?;
         runs.retain(|job| is_fresh_run(job.job) && is_wanted(job));
         if !runs.is_empty() {
             let caller = self.caller(&new.description.owner)?;
@@ -122,7 +128,7 @@ impl Client {
         Ok(content == wanted && self.reuse(earlier, new)?.is_ok())
     }
 
-    /// Returns a job's content without the variables that only reuse adds, or `None` if the job has
+    /// Returns a job's content without the variables that only reuse and `--cpus 1` add, or `None` if the job has
     /// just been forgotten.
     fn plain_content(&self, job: &Lineage) -> Result<Option<Vec<u8>>, ClientError> {
         let (mut full, script) = match self.describe_fully(job.id()) {
@@ -130,6 +136,7 @@ impl Client {
             found => found?,
         };
         full.description = self.whole_description(full.description)?;
+        remove_single_thread(&mut full.description);
         let variables = &mut full.description.environment;
         variables.retain(|(name, _)| name != SCRIPTS_VARIABLE && name != PROGRAM_VARIABLE);
         self.content_of(job.task_count(), &script, full).map(Some)

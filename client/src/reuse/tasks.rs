@@ -22,7 +22,7 @@ use proto::wire::bytes_of;
 pub use self::calls::{EarlierCalls, ReusedCalls};
 use self::comparison::{Comparison, NOT_COMPARED, is_installed};
 pub use self::origins::{EarlierJobs, ReuseBy};
-use super::fresh_runs::SEARCHED_JOBS;
+use super::fresh_runs::{SEARCHED_JOBS, replaces_results};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
@@ -68,22 +68,21 @@ impl Client {
         {
             notes.push(format!("a new job takes no checkpoints; to go on from them, use `remuda retry --failed --cancelled {newest}`"));
         }
-        let fresh = old.last().filter(|it| it.parts()[0].entry.may_reuse == 0).map(Lineage::id);
-        let series = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
+        let fresh = old.last().filter(|job| ends_older_results(job)).map(Lineage::id);
+        let scope = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
         old.truncate(COMPARED_JOBS);
-        let found =
-            self.submit_unless_equal(&submission, &series, &mut Vec::new(), &mut |job| {
-                let round = self.sweep_round()?;
-                let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
-                if self.rehearsal.is_none() {
-                    let runs = self.copy_results(job, &mut comparison.origins)?;
-                    let submission = Submission { job, ..submission.clone() }.with_files_of(round);
-                    self.submit_with_runs(submission, &runs, comparison.origins.oldest_us())?;
-                }
-                notes.extend(comparison.notes(name));
-                earlier.add(job, comparison.origins);
-                Ok(())
-            })?;
+        let found = self.submit_unless_equal(&submission, &scope, &mut Vec::new(), &mut |job| {
+            let round = self.sweep_round()?;
+            let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
+            if self.rehearsal.is_none() {
+                let runs = self.copy_results(job, &mut comparison.origins)?;
+                let submission = Submission { job, ..submission.clone() }.with_files_of(round);
+                self.submit_with_runs(submission, &runs, comparison.origins.oldest_us())?;
+            }
+            notes.extend(comparison.notes(name));
+            earlier.add(job, comparison.origins);
+            Ok(())
+        })?;
         Ok(equal(found, notes))
     }
 
@@ -161,7 +160,7 @@ impl Client {
         let mut all = Vec::new();
         for jobs in found.chunks(COMPARED_JOBS * 4) {
             all.extend(self.wholes(jobs)?);
-            if let Some(fresh) = all.iter().position(|it| it.parts()[0].entry.may_reuse == 0) {
+            if let Some(fresh) = all.iter().position(ends_older_results) {
                 all.truncate(fresh + 1);
                 break;
             }
@@ -174,4 +173,8 @@ impl Client {
     pub fn user_of<'a>(&self, owner: &'a str) -> &'a str {
         owner.split('@').next().filter(|_| self.credentials().is_none()).unwrap_or(owner)
     }
+}
+
+fn ends_older_results(job: &Lineage) -> bool {
+    job.parts()[0].entry.may_reuse == 0 && replaces_results(job)
 }

@@ -80,15 +80,36 @@ pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 /// The umask of tasks without [`UMASK_VARIABLE`].
 pub const DEFAULT_UMASK: u32 = 0o022;
 
+/// What a setting can change.
+#[derive(PartialEq, Eq)]
+enum Affects {
+    /// What a done task has read or kept. A job with another value takes no earlier results.
+    Results,
+    /// Only where, when and how often tasks run.
+    Execution,
+}
+
 /// Declares the settings. A number is never reused, and its type never changes.
 macro_rules! options {
-    ($($(#[doc = $doc:literal])+ $number:literal $name:ident: $kind:ty,)+) => {
+    ($($(#[doc = $doc:literal])+ $number:literal $name:ident: $kind:ty => $affects:ident,)+) => {
         /// Everything that a job can ask for in addition to the fields of its description. A field
         /// with its default value takes no bytes.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct Options {
             $($(#[doc = $doc])+ pub $name: $kind,)+
+        }
+
+        impl Options {
+            /// Returns the settings that reuse compares. The others get their defaults.
+            #[must_use]
+            pub fn affecting_results(self) -> Options {
+                let mut counted = Options::default();
+                $(if Affects::$affects == Affects::Results {
+                    counted.$name = self.$name;
+                })+
+                counted
+            }
         }
 
         /// The setting numbers that this version supports.
@@ -122,66 +143,66 @@ macro_rules! options {
 options! {
     /// For `--table`: the position and name of each column that the job uses. NUL bytes separate
     /// the fields of a line.
-    1 columns: Option<Vec<(u32, String)>>,
+    1 columns: Option<Vec<(u32, String)>> => Results,
     /// The folder in which tasks start.
-    2 start: Start,
+    2 start: Start => Results,
     /// True if [`STDIN_INPUT`] is the standard input of tasks.
-    3 has_stdin: bool,
+    3 has_stdin: bool => Results,
     /// The time between SIGTERM and SIGKILL.
-    4 grace: Option<Duration>,
+    4 grace: Option<Duration> => Execution,
     /// Environment variables whose values are not UTF-8.
-    5 byte_variables: Vec<(String, Vec<u8>)>,
+    5 byte_variables: Vec<(String, Vec<u8>)> => Results,
     /// Limits on running tasks. A named limit is shared by all jobs that use the name; a limit with
     /// an empty name applies to this job only.
-    6 at_most: Vec<(String, u64)>,
+    6 at_most: Vec<(String, u64)> => Execution,
     /// The jobs that this one waits for.
-    7 after: Vec<After>,
+    7 after: Vec<After> => Results,
     /// Inputs that other jobs wrote.
-    8 results: Vec<ResultsInput>,
+    8 results: Vec<ResultsInput> => Results,
     /// For a retry of a retry: the job that it was made from.
-    9 made_from: Option<JobId>,
+    9 made_from: Option<JobId> => Execution,
     /// The time that a worker must have left to start a task. If unset, the time limit is used.
-    10 time_request: Option<Duration>,
+    10 time_request: Option<Duration> => Execution,
     /// Set in the masters' job that computes the live set, so that it runs only on a worker that
     /// follows [`TREE_OUTPUT`](crate::segment::TREE_OUTPUT).
-    11 follows_output_trees: bool,
+    11 follows_output_trees: bool => Execution,
     /// The system user of the job's owner. Only the masters of a closed cluster set it.
-    12 system_user: String,
+    12 system_user: String => Execution,
     /// A task that has run this many times as long as the job's median gets a second attempt; 0 for
     /// never.
-    13 duplicate_after: u32,
+    13 duplicate_after: u32 => Execution,
     /// The owner's secrets that tasks get as variables.
-    14 secrets: BTreeSet<String>,
+    14 secrets: BTreeSet<String> => Results,
     /// True if tasks get a key that acts as the owner.
-    15 has_access: bool,
+    15 has_access: bool => Results,
     /// True if tasks have [`IMAGE_INPUT`] as their root folder.
-    16 has_image: bool,
+    16 has_image: bool => Results,
     /// True if tasks have [`CONDA_INPUT`] as their conda environment.
-    17 has_conda: bool,
+    17 has_conda: bool => Results,
     /// True if tasks run the worker's own program, to move data. Their outputs are one tree.
-    18 is_transfer: bool,
+    18 is_transfer: bool => Results,
     /// True if the patterns of outputs have placeholders. Releases before 0.4.0 took them as text.
-    19 fills_outputs: bool,
+    19 fills_outputs: bool => Results,
     /// True if the patterns of outputs match only files that the task has made or changed.
-    20 keeps_only_changed: bool,
+    20 keeps_only_changed: bool => Results,
     /// The jobs of `after` for which each task waits only for the task with its own number.
-    21 after_each: Vec<JobId>,
+    21 after_each: Vec<JobId> => Results,
     /// The inputs that the rows name. Each is a tree with a folder for each `{index}`, whose only entry
     /// is the task's input. A task with an empty folder lacks that input.
-    22 row_inputs: BTreeSet<String>,
+    22 row_inputs: BTreeSet<String> => Results,
     /// True if `{input:NAME}` in an argument is the path of that input.
-    23 fills_inputs: bool,
+    23 fills_inputs: bool => Results,
     /// True if the command has `$REMUDA_PARTS`, which workers before 0.4.0 do not set.
-    24 reads_parts: bool,
+    24 reads_parts: bool => Results,
     /// The memory of a task that has exceeded `memory_bytes`, or 0 if it fails then.
-    25 second_memory_bytes: u64,
+    25 second_memory_bytes: u64 => Execution,
     /// The least time between two checkpoints of a task, if tasks may save any.
-    26 checkpoint: Option<Duration>,
+    26 checkpoint: Option<Duration> => Execution,
     /// The last retry with `--fresh`, or with other Python code. Tasks take no checkpoint from before it.
-    27 fresh_from: Option<JobId>,
+    27 fresh_from: Option<JobId> => Execution,
     /// The folder inside [`WORKDIR_INPUT`] in which tasks start. All that a task changes in that input is
     /// an output, with its path from this folder, or else below [`MIRROR_ROOT`].
-    28 mirrored: Option<Vec<u8>>,
+    28 mirrored: Option<Vec<u8>> => Results,
 }
 
 impl Options {

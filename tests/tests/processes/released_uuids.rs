@@ -26,3 +26,14 @@ fn equal_jobs_have_the_uuids_of_release_4() {
          38ebf138-b500-87f0-b047-81c943cb7123\n",
     );
 }
+
+#[test]
+fn the_number_of_cpus_does_not_count_although_a_released_uuid_has_it() {
+    Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1", "--slots", "2"]).prints(
+        r#"uuid() { remuda submit --wait --reuse "$@" -- echo $word; }
+        word=a; { uuid --cpus 1; uuid --cpus 2; } | uniq | wc -l
+        word=b; { uuid --cpus 2; uuid --cpus 1; } | uniq | wc -l
+        word=c; { uuid; uuid --env OMP_NUM_THREADS=1; } | uniq | wc -l
+        word=d; { uuid --cpus 1; remuda submit --wait --cpus 2 -- echo d >&2; uuid --cpus 2; } | uniq | wc -l"#,
+        "1\n1\n2\n2\n");
+}

@@ -231,3 +231,12 @@ fn plain_reuse_takes_all_steps_of_a_fresh_run() {
         "--reuse\n",
     );
 }
+
+#[test]
+fn a_fresh_run_without_any_result_ends_no_older_ones() {
+    crate::cluster::Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]).prints(
+        r#"submit() { remuda submit --name n "$@" -- echo {index} >/dev/null; }
+        submit --array 1-2 --reuse=tasks --wait; submit --array 1-2 --hold; remuda cancel n >/dev/null
+        submit --array 1-3 --reuse=tasks --wait; remuda status n | grep reused"#,
+        "reused   2 of the done tasks\n");
+}

@@ -8,8 +8,8 @@ use proto::messages::part::ReusedRun;
 
 use super::comparison::paired;
 use super::copy::drop_shortest;
-use super::origins::{Fate, OldOutcomes, Origins, ReuseBy, Why};
-use super::version::{Print, print_of};
+use super::origins::{Decision, OldOutcomes, Origins, Reason, ReuseBy};
+use super::version::{Fingerprint, fingerprint_of};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
@@ -38,14 +38,14 @@ pub struct ReusedCalls {
     pub lost_count: u64,
 }
 
-fn numbers(bytes: &[u8]) -> Vec<Print> {
-    bytes.as_chunks().0.iter().map(|it| Print::from_le_bytes(*it)).collect()
+fn numbers(bytes: &[u8]) -> Vec<Fingerprint> {
+    bytes.as_chunks().0.iter().map(|it| Fingerprint::from_le_bytes(*it)).collect()
 }
 
 /// Finds the tokens of a job's results.
 struct Tokens {
-    inherited: Vec<Print>,
-    own: Print,
+    inherited: Vec<Fingerprint>,
+    own: Fingerprint,
 }
 
 impl Tokens {
@@ -56,7 +56,7 @@ impl Tokens {
     ) -> Result<Tokens, ClientError> {
         // The UUID of a forgotten job may come back, and the tasks of a forgotten retry may run again.
         let entry = &whole.parts()[0].entry;
-        let own = print_of(&[
+        let own = fingerprint_of(&[
             &whole.id().0.to_le_bytes(),
             &entry.index.to_le_bytes(),
             &entry.shrunk_index.to_le_bytes(),
@@ -69,12 +69,12 @@ impl Tokens {
         })
     }
 
-    fn get(&self, task: usize) -> Print {
+    fn get(&self, task: usize) -> Fingerprint {
         self.inherited
             .get(task)
             .copied()
             .filter(|it| *it != 0)
-            .unwrap_or(self.own.wrapping_add(task as Print))
+            .unwrap_or(self.own.wrapping_add(task as Fingerprint))
     }
 }
 
@@ -90,12 +90,12 @@ impl Client {
         let whole = self.whole(source.job)?;
         let tokens = Tokens::of(self, &whole, source.tokens)?;
         let all = (0..whole.task_count() as usize).take_while(|_| takes_all);
-        let all = all.fold(0, |print: Print, task| {
-            print_of(&[&print.to_le_bytes(), &tokens.get(task).to_le_bytes()])
+        let all = all.fold(0, |print: Fingerprint, task| {
+            fingerprint_of(&[&print.to_le_bytes(), &tokens.get(task).to_le_bytes()])
         });
         for (task, print) in prints.as_chunks_mut::<16>().0.iter_mut().enumerate() {
             let token = if takes_all { all } else { tokens.get(task) };
-            *print = print_of(&[print, &token.to_le_bytes()]).to_le_bytes();
+            *print = fingerprint_of(&[print, &token.to_le_bytes()]).to_le_bytes();
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Client {
         old: &[EarlierCalls],
     ) -> Result<ReusedCalls, ClientError> {
         let sorted = |prints: &[u8]| {
-            let with_place = |(print, task): (Print, u32)| match by {
+            let with_place = |(print, task): (Fingerprint, u32)| match by {
                 ReuseBy::Tasks => (print.wrapping_add(task.into()), task),
                 ReuseBy::Rows => (print, task),
             };
@@ -121,7 +121,7 @@ impl Client {
         let round = self.sweep_round()?;
         let new = sorted(prints);
         let mut origins =
-            Origins { fates: vec![Fate::Runs(Why::New); new.len()], sources: Vec::new() };
+            Origins { decisions: vec![Decision::Run(Reason::New); new.len()], sources: Vec::new() };
         let mut tokens = vec![0; new.len()];
         for earlier in old {
             let Some(file) = earlier.prints else { continue };
@@ -146,13 +146,13 @@ impl Client {
             })?;
             let is_lost = is_lost || self.doubt(&whole)?.is_some();
             for (task, old) in paired(&new, &before) {
-                let fate = &mut origins.fates[task as usize];
-                *fate = match (*fate, outcomes.lack_of(old)) {
-                    (Fate::Runs(_), None) if !is_lost => {
+                let decision = &mut origins.decisions[task as usize];
+                *decision = match (*decision, outcomes.lack_of(old)) {
+                    (Decision::Run(_), None) if !is_lost => {
                         tokens[task as usize] = of_results.get(old as usize);
-                        Fate::Reused { source, task: old }
+                        Decision::Reused { source, task: old }
                     }
-                    (Fate::Runs(Why::New), why) => Fate::Runs(why.unwrap_or(Why::Lost)),
+                    (Decision::Run(Reason::New), why) => Decision::Run(why.unwrap_or(Reason::Lost)),
                     (known, _) => known,
                 };
             }
@@ -160,21 +160,22 @@ impl Client {
         }
         drop_shortest(origins.runs(), Clone::clone, ReusedRun::PER_JOB * 7 / 8, &mut origins);
         let runs = self.copy_results(job, &mut origins)?;
-        let count = |why| origins.fates.iter().filter(|it| **it == Fate::Runs(why)).count() as u64;
-        let kept = |(token, fate): (Print, &Fate)| {
-            if let Fate::Runs(_) = fate { [0; 16] } else { token.to_le_bytes() }
+        let count =
+            |why| origins.decisions.iter().filter(|it| **it == Decision::Run(why)).count() as u64;
+        let kept = |(token, decision): (Fingerprint, &Decision)| {
+            if let Decision::Run(_) = decision { [0; 16] } else { token.to_le_bytes() }
         };
         Ok(ReusedCalls {
             tokens: tokens
                 .into_iter()
-                .zip(&origins.fates)
+                .zip(&origins.decisions)
                 .filter(|_| !runs.is_empty())
                 .flat_map(kept)
                 .collect(),
             reused_count: origins.reused().count() as u64,
-            failed_count: count(Why::Failed),
-            unfinished_count: count(Why::Unfinished),
-            lost_count: count(Why::Lost) + count(Why::Scattered),
+            failed_count: count(Reason::Failed),
+            unfinished_count: count(Reason::Unfinished),
+            lost_count: count(Reason::Lost) + count(Reason::Scattered),
             oldest_us: origins.oldest_us(),
             runs,
             round,

@@ -6,13 +6,13 @@ use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput
 use proto::messages::part::ReusedRun;
 
 use super::copy::drop_shortest;
-use super::origins::{EarlierJobs, Fate, OldOutcomes, Origins, ReuseBy, Why};
-use super::version::{Print, Trees, Version, print_of};
+use super::origins::{Decision, EarlierJobs, OldOutcomes, Origins, Reason, ReuseBy};
+use super::version::{Fingerprint, Trees, Version, fingerprint_of};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
-use crate::reuse::search::has_missed_results;
+use crate::reuse::usable::has_missed_results;
 use crate::upload::JobTasks;
 use crate::upload::TOO_LONG;
 
@@ -29,7 +29,7 @@ type Pair = (u32, u32);
 pub(super) struct Comparison {
     pub(super) origins: Origins,
     /// The first example of a reason.
-    examples: BTreeMap<Why, String>,
+    examples: BTreeMap<Reason, String>,
     /// The remark on rows that run because the newest job has them in other places.
     moved: Option<String>,
     /// True if a row may take the result of one with another number.
@@ -70,7 +70,7 @@ impl Comparison {
             || version.uses_index(&submission.program, &mut trees)?;
         let mut all = Comparison {
             origins: Origins {
-                fates: vec![Fate::Runs(Why::New); submission.task_count as usize],
+                decisions: vec![Decision::Run(Reason::New); submission.task_count as usize],
                 sources: old.to_vec(),
             },
             examples: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl Comparison {
         let mut new = New { client, version, earlier, trees };
         let rows = sorted_rows(&tasks, with_index);
         for (source, whole) in (0..).zip(old).filter(|it| it.1.task_count() <= ReuseBy::TASKS) {
-            if all.origins.reused().count() == all.origins.fates.len() {
+            if all.origins.reused().count() == all.origins.decisions.len() {
                 break;
             }
             let old_tasks = match client.tasks_of(whole) {
@@ -99,7 +99,7 @@ impl Comparison {
                     all.moved = Some(format!("{count} rows have moved; {why}"));
                 }
             }
-            pairs.retain(|it| matches!(all.origins.fates[it.0 as usize], Fate::Runs(_)));
+            pairs.retain(|it| matches!(all.origins.decisions[it.0 as usize], Decision::Run(_)));
             all.compare_whole(&mut new, (source, whole, &old_tasks), pairs)?;
         }
         let runs = all.origins.runs();
@@ -136,7 +136,7 @@ impl Comparison {
             if let Some(difference) = difference.or_else(|| doubt.clone()) {
                 pairs
                     .iter()
-                    .for_each(|it| self.refuse(it.0, Why::OtherVersion, || difference.clone()));
+                    .for_each(|it| self.refuse(it.0, Reason::OtherVersion, || difference.clone()));
                 continue;
             }
             let mut is_early = false;
@@ -144,9 +144,11 @@ impl Comparison {
                 is_early |= has_missed_results(whole, &client.whole(*job)?, *job, &old.options);
             }
             if is_early {
-                pairs.iter().for_each(|it| self.refuse(it.0, Why::Early, String::new));
+                pairs
+                    .iter()
+                    .for_each(|it| self.refuse(it.0, Reason::StartedBeforeDependency, String::new));
                 continue;
-            } else if new.version.job.replica_count > old.job.replica_count
+            } else if new.version.replica_count > old.replica_count
                 && self.remarks.last().is_none_or(|it| it != MORE_REPLICAS)
             {
                 self.remarks.push(MORE_REPLICAS.to_owned());
@@ -161,9 +163,10 @@ impl Comparison {
             for (task, old) in pairs {
                 match compared {
                     Some(()) => {
-                        self.origins.fates[task as usize] = Fate::Reused { source, task: old }
+                        self.origins.decisions[task as usize] =
+                            Decision::Reused { source, task: old }
                     }
-                    None => self.refuse(task, Why::Lost, String::new),
+                    None => self.refuse(task, Reason::Lost, String::new),
                 }
             }
         }
@@ -190,7 +193,7 @@ impl Comparison {
                 }
                 let name = now.map(|it| String::from_utf8_lossy(&it.0).into_owned());
                 let name = name.filter(|it| !it.is_empty());
-                self.refuse(task, Why::Changed, || name.unwrap_or_else(|| input.name.clone()));
+                self.refuse(task, Reason::Changed, || name.unwrap_or_else(|| input.name.clone()));
             }
             *pairs = equal;
         }
@@ -209,9 +212,9 @@ impl Comparison {
             pairs.retain(|(task, _)| {
                 let why = match prints.next() {
                     Some((Some(now), Some(then))) if now == then => return true,
-                    Some((Some(_), Some(_))) => Why::Changed,
-                    Some((Some(_), None)) => Why::InputUnknown,
-                    _ => Why::InputToCome,
+                    Some((Some(_), Some(_))) => Reason::Changed,
+                    Some((Some(_), None)) => Reason::InputUnknown,
+                    _ => Reason::InputToCome,
                 };
                 self.refuse(*task, why, || input.name.clone());
                 false
@@ -221,37 +224,41 @@ impl Comparison {
     }
 
     /// Notes why a task runs, unless a newer job has told that.
-    fn refuse(&mut self, task: u32, why: Why, example: impl FnOnce() -> String) {
-        let fate = &mut self.origins.fates[task as usize];
-        if *fate == Fate::Runs(Why::New) {
-            *fate = Fate::Runs(why);
+    fn refuse(&mut self, task: u32, why: Reason, example: impl FnOnce() -> String) {
+        let decision = &mut self.origins.decisions[task as usize];
+        if *decision == Decision::Run(Reason::New) {
+            *decision = Decision::Run(why);
             self.examples.entry(why).or_insert_with(example);
         }
     }
 
     /// Returns a line with the counts, and further remarks.
     pub(super) fn notes(&self, name: &str) -> Vec<String> {
-        let mut counts = BTreeMap::<Why, u64>::new();
-        for fate in &self.origins.fates {
-            if let Fate::Runs(why) = fate {
+        let mut counts = BTreeMap::<Reason, u64>::new();
+        for decision in &self.origins.decisions {
+            if let Decision::Run(why) = decision {
                 *counts.entry(*why).or_default() += 1;
             }
         }
-        let all = self.origins.fates.len() as u64;
+        let all = self.origins.decisions.len() as u64;
         let reused = all - counts.values().sum::<u64>();
-        let reason = |(why, count): (&Why, &u64)| {
+        let reason = |(why, count): (&Reason, &u64)| {
             let example = self.examples.get(why).cloned().unwrap_or_default();
             let words = match why {
-                Why::New => "new".to_owned(),
-                Why::Failed => "failed before".into(),
-                Why::Unfinished => "not finished before".into(),
-                Why::OtherVersion => format!("again because {example}"),
-                Why::Changed => format!("changed ({example})"),
-                Why::InputToCome => format!("with an input that is yet to be computed ({example})"),
-                Why::InputUnknown => format!("whose old input is no longer known ({example})"),
-                Why::Early => "that started before a job that they wait for was done".into(),
-                Why::Lost => "whose old results are lost or cut".into(),
-                Why::Scattered => "too scattered to be reused".into(),
+                Reason::New => "new".to_owned(),
+                Reason::Failed => "failed before".into(),
+                Reason::Unfinished => "not finished before".into(),
+                Reason::OtherVersion => format!("again because {example}"),
+                Reason::Changed => format!("changed ({example})"),
+                Reason::InputToCome => {
+                    format!("with an input that is yet to be computed ({example})")
+                }
+                Reason::InputUnknown => format!("whose old input is no longer known ({example})"),
+                Reason::StartedBeforeDependency => {
+                    "that started before a job that they wait for was done".into()
+                }
+                Reason::Lost => "whose old results are lost or cut".into(),
+                Reason::Scattered => "too scattered to be reused".into(),
             };
             format!("{count} {words}")
         };
@@ -261,15 +268,15 @@ impl Comparison {
         }
         // No search finds every use of the number, such as one inside an archive.
         let has_moved =
-            |it: &(u32, &Fate)| matches!(*it.1, Fate::Reused { task, .. } if task != it.0);
-        let moved_count = (0..).zip(&self.origins.fates).filter(has_moved).count();
+            |it: &(u32, &Decision)| matches!(*it.1, Decision::Reused { task, .. } if task != it.0);
+        let moved_count = (0..).zip(&self.origins.decisions).filter(has_moved).count();
         if self.rows_may_move && moved_count > 0 {
             line += &format!("; {moved_count} results are from another $REMUDA_INDEX");
         }
         if reused > 0 && self.is_installed {
             line += &format!("; {NOT_COMPARED}");
         }
-        let moved = self.moved.clone().filter(|_| counts.contains_key(&Why::New));
+        let moved = self.moved.clone().filter(|_| counts.contains_key(&Reason::New));
         [line].into_iter().chain(moved).chain(self.remarks.iter().cloned()).collect()
     }
 }
@@ -302,11 +309,11 @@ pub(super) fn is_installed(full: &FullDescription) -> bool {
             if !path.starts_with(IN_START_FOLDER))
 }
 
-/// Returns the print of each task's row with the task, in the order of these.
-fn sorted_rows(tasks: &JobTasks, with_index: bool) -> Vec<(Print, u32)> {
+/// Returns the fingerprint of each task's row with the task, in the order of these.
+fn sorted_rows(tasks: &JobTasks, with_index: bool) -> Vec<(Fingerprint, u32)> {
     let print = |(index, line): (u64, Option<&[u8]>)| {
         let index = if with_index { index } else { 0 };
-        print_of(&[&index.to_le_bytes(), &[line.is_some().into()], line.unwrap_or_default()])
+        fingerprint_of(&[&index.to_le_bytes(), &[line.is_some().into()], line.unwrap_or_default()])
     };
     let mut rows = Vec::from_iter(tasks.iter().map(print).zip(0..));
     rows.sort_unstable();
@@ -314,7 +321,7 @@ fn sorted_rows(tasks: &JobTasks, with_index: bool) -> Vec<(Print, u32)> {
 }
 
 /// Pairs equal rows. The second of several gets only the second, so that replicates stay distinct.
-pub(super) fn paired(new: &[(Print, u32)], old: &[(Print, u32)]) -> Vec<Pair> {
+pub(super) fn paired(new: &[(Fingerprint, u32)], old: &[(Fingerprint, u32)]) -> Vec<Pair> {
     let mut old = old.iter().peekable();
     let mut pairs = Vec::new();
     for (print, task) in new {

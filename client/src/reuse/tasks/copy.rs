@@ -14,7 +14,7 @@ use proto::segment::{
 };
 use proto::status::{OutputKind, RootKind};
 
-use super::origins::{Fate, Origins, Stored, Why};
+use super::origins::{Decision, Origins, Reason, Stored};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::outputs::output_length;
@@ -39,7 +39,7 @@ struct Open {
 }
 
 impl Client {
-    /// Stores the segments, and returns their runs. A task whose result cannot be had gets another fate.
+    /// Stores the segments, and returns their runs. A task whose result cannot be had gets another decision.
     pub(super) fn copy_results(
         &self,
         job: JobId,
@@ -60,7 +60,7 @@ impl Client {
             for task in
                 tasks.iter().filter(|task| batch.binary_search_by_key(*task, |it| it.0).is_err())
             {
-                origins.fates[*task as usize] = Fate::Runs(Why::Lost);
+                origins.decisions[*task as usize] = Decision::Run(Reason::Lost);
             }
             for (task, stored) in batch {
                 if open.bytes + size_in_segment(&stored.1) > ROOM_BYTES {
@@ -151,7 +151,7 @@ pub(super) fn drop_shortest<T>(
 ) -> Vec<T> {
     runs.sort_by_key(|run| Reverse(tasks(run).count()));
     for task in runs.drain(most.min(runs.len())..).flat_map(|run| tasks(&run)) {
-        origins.fates[task as usize] = Fate::Runs(Why::Scattered);
+        origins.decisions[task as usize] = Decision::Run(Reason::Scattered);
     }
     runs.sort_by_key(|run| tasks(run).start);
     runs

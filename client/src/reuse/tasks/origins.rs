@@ -28,18 +28,18 @@ impl ReuseBy {
 
 /// What becomes of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Decision {
     /// It has the result of a task of the job at this place in [`Origins::sources`].
     Reused {
         source: u8,
         task: u32,
     },
-    Runs(Why),
+    Run(Reason),
 }
 
 /// The reason for which a task runs, in the order in which the user reads them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Why {
+pub(super) enum Reason {
     New,
     Failed,
     Unfinished,
@@ -47,7 +47,7 @@ pub(super) enum Why {
     Changed,
     InputToCome,
     InputUnknown,
-    Early,
+    StartedBeforeDependency,
     Lost,
     Scattered,
 }
@@ -62,19 +62,19 @@ impl OldOutcomes {
     }
 
     /// Returns the reason for which a task has no result, or `None` if it is done.
-    pub(super) fn lack_of(&self, task: u32) -> Option<Why> {
+    pub(super) fn lack_of(&self, task: u32) -> Option<Reason> {
         let [is_done, has_failed] = self.0.each_ref().map(|runs| {
             let behind = runs.partition_point(|run| run.end <= task.into());
             runs.get(behind).is_some_and(|run| run.contains(&task.into()))
         });
-        (!is_done).then_some(if has_failed { Why::Failed } else { Why::Unfinished })
+        (!is_done).then_some(if has_failed { Reason::Failed } else { Reason::Unfinished })
     }
 }
 
-/// The fate of each task of a job. Tasks beyond the list run.
+/// The decision of each task of a job. Tasks beyond the list run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origins {
-    pub(super) fates: Vec<Fate>,
+    pub(super) decisions: Vec<Decision>,
     pub(super) sources: Vec<Lineage>,
 }
 
@@ -109,21 +109,21 @@ impl Origins {
         if whole.task_count() > ReuseBy::TASKS {
             return Ok(Origins::default());
         }
-        let mut fates = vec![Fate::Runs(Why::New); whole.task_count() as usize];
+        let mut decisions = vec![Decision::Run(Reason::New); whole.task_count() as usize];
         for task in
             client.tasks_in(&whole, &|run| run.state == TaskState::Done)?.into_iter().flatten()
         {
-            fates[task as usize] = Fate::Reused { source: 0, task: task as u32 };
+            decisions[task as usize] = Decision::Reused { source: 0, task: task as u32 };
         }
-        Ok(Origins { fates, sources: vec![whole] })
+        Ok(Origins { decisions, sources: vec![whole] })
     }
 
     fn oldest_source(&self) -> Option<&Lineage> {
-        let source = |it: &Fate| match it {
-            Fate::Reused { source, .. } => Some(&self.sources[usize::from(*source)]),
-            Fate::Runs(_) => None,
+        let source = |it: &Decision| match it {
+            Decision::Reused { source, .. } => Some(&self.sources[usize::from(*source)]),
+            Decision::Run(_) => None,
         };
-        self.fates.iter().filter_map(source).min_by_key(|it| it.oldest_result_us())
+        self.decisions.iter().filter_map(source).min_by_key(|it| it.oldest_result_us())
     }
 
     /// Returns the log time after which all reused results were computed, or 0 if there are none.
@@ -133,7 +133,10 @@ impl Origins {
 
     /// Iterates over the tasks that have a result.
     pub(super) fn reused(&self) -> impl Iterator<Item = u32> {
-        (0..).zip(&self.fates).filter(|it| matches!(it.1, Fate::Reused { .. })).map(|it| it.0)
+        (0..)
+            .zip(&self.decisions)
+            .filter(|it| matches!(it.1, Decision::Reused { .. }))
+            .map(|it| it.0)
     }
 
     /// Returns the runs of the tasks that have a result.
@@ -151,8 +154,10 @@ impl Origins {
         visit: &mut dyn FnMut(u32, Stored) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         for (place, whole) in (0..).zip(&self.sources) {
-            let of_source = |new: &u32| match self.fates.get(*new as usize)? {
-                Fate::Reused { source, task } if *source == place => Some((u64::from(*task), *new)),
+            let of_source = |new: &u32| match self.decisions.get(*new as usize)? {
+                Decision::Reused { source, task } if *source == place => {
+                    Some((u64::from(*task), *new))
+                }
                 _ => None,
             };
             let mut unread: BTreeMap<u64, u32> = tasks.iter().filter_map(of_source).collect();

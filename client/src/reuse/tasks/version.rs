@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use node::logic::numbering::Numbering;
 use proto::description::{
-    FOR_GET_VARIABLE, FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES,
-    Program, ResultsInput, Runtime, THREADS_VARIABLE, UMASK_VARIABLE, WORKDIR_INPUT,
+    FullDescription, Input, InputSource, JobDescription, Options, PATH_BYTES, Program,
+    ResultsInput, Runtime, WORKDIR_INPUT,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
@@ -22,13 +22,14 @@ use crate::logic::jobs::JobSelector;
 use crate::named_files::has;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::outputs::{content_id, output_length};
+use crate::reuse::identity::{affecting_results, remove_single_thread};
 use crate::upload::JobTasks;
 use crate::upload::placeholders;
 
-/// Stands for some bytes in a comparison.
-pub(super) type Print = u128;
+/// A 128-bit hash.
+pub(super) type Fingerprint = u128;
 
-pub(super) fn print_of(parts: &[&[u8]]) -> Print {
+pub(super) fn fingerprint_of(parts: &[&[u8]]) -> Fingerprint {
     let mut bytes = Vec::new();
     for part in parts {
         bytes.extend((part.len() as u64).to_le_bytes());
@@ -41,6 +42,7 @@ pub(super) fn print_of(parts: &[&[u8]]) -> Print {
 pub(super) struct Version<'a> {
     pub(super) job: JobDescription,
     pub(super) options: Options,
+    pub(super) replica_count: u8,
     /// The whole jobs that it waits for without reading them.
     pub(super) unread: BTreeSet<JobId>,
     pub(super) tasks: &'a JobTasks,
@@ -59,23 +61,17 @@ impl<'a> Version<'a> {
         (full, script): (FullDescription, &[u8]),
         tasks: &'a JobTasks,
     ) -> Result<Version<'a>, ClientError> {
-        let mut options = full.options();
-        let mut job = client.whole_description(full.description)?;
+        let mut options = full.options().affecting_results();
+        let replica_count = full.description.replica_count;
+        let mut job = affecting_results(client.whole_description(full.description)?, &options);
         if let Runtime::Command { program: program @ Program::Inline, .. } = &mut job.runtime {
             *program = Program::File(FilePlanner::plan(script)?.file);
         }
-        // The second variable comes and goes with the number of CPUs.
-        job.environment.retain(|(name, value)| {
-            name != UMASK_VARIABLE
-                && name != FOR_GET_VARIABLE
-                && (&**name, &**value) != (THREADS_VARIABLE, "1")
-        });
+        remove_single_thread(&mut job);
         // The columns that name files count through those files, and a repair does not list them.
         let texts = placeholders::texts(&job, &options).join(&0);
         let is_used = |it: &(u32, String)| has(&texts, &format!("{{{}}}", it.1));
         options.columns.iter_mut().for_each(|columns| columns.retain(is_used));
-        job.environment.sort();
-        job.inputs.sort_by(|one, other| one.name.cmp(&other.name));
         options.byte_variables.sort();
         options.results.sort_by(|one, other| one.name.cmp(&other.name));
         let mut unread = BTreeSet::new();
@@ -89,6 +85,7 @@ impl<'a> Version<'a> {
         Ok(Version {
             job,
             options,
+            replica_count,
             unread,
             tasks,
             origins: Numbering::of(tasks.origins.iter().cloned()),
@@ -137,6 +134,8 @@ impl<'a> Version<'a> {
                 "the secrets differ".into(),
             ),
             (self.unread != old.unread, "it waits for another job, which it does not read".into()),
+            // The rows above only give better reasons. This one also sees any future option.
+            (self.shared_options() != old.shared_options(), "an option differs".into()),
         ];
         let found = differences.into_iter().find(|it| it.0).map(|it| it.1);
         found.or_else(|| {
@@ -152,6 +151,15 @@ impl<'a> Version<'a> {
         })
     }
 
+    /// Returns the options without those that name other jobs, whose results are compared for each task.
+    fn shared_options(&self) -> Options {
+        let mut options = self.options.clone();
+        options.after.clear();
+        options.after_each.clear();
+        options.results.clear();
+        options
+    }
+
     /// Returns a path with the values of a task in it.
     pub(super) fn path_of(&self, task: u32, pattern: &str) -> Vec<u8> {
         let origin = self.origins.number(task.into()).unwrap_or_default();
@@ -159,13 +167,13 @@ impl<'a> Version<'a> {
         values.fill(pattern.as_bytes(), PATH_BYTES).unwrap_or_default()
     }
 
-    /// Returns the name and the print of a task's entry of an input, or `None` if it has no such entry.
+    /// Returns the name and the fingerprint of a task's entry of an input, or `None` if it has no such entry.
     pub(super) fn entry(
         &self,
         input: &Input,
         task: u32,
         trees: &mut Trees<'_>,
-    ) -> Result<Option<(Vec<u8>, Print)>, ClientError> {
+    ) -> Result<Option<(Vec<u8>, Fingerprint)>, ClientError> {
         let InputSource::Tree { tree, .. } = input.source else { return Ok(None) };
         let path = node::text::tidy_path(&self.path_of(task, &input.entry));
         let Some(mut entry) = trees.find(tree, &path)? else { return Ok(None) };
@@ -176,21 +184,21 @@ impl<'a> Version<'a> {
             (name, entry) = (only.name.clone(), only);
         }
         let mut leaves = false;
-        let print = trees.print(&entry, 0, &mut leaves)?;
+        let print = trees.fingerprint(&entry, 0, &mut leaves)?;
         // Through such a link, a task reads other entries of the tree.
         let around = if leaves { tree.0 } else { 0 };
-        Ok(Some((name, print_of(&[&print.to_le_bytes(), &around.to_le_bytes()]))))
+        Ok(Some((name, fingerprint_of(&[&print.to_le_bytes(), &around.to_le_bytes()]))))
     }
 
-    /// Returns the print of what each of these tasks reads of another job, if that job has it.
+    /// Returns the fingerprint of what each of these tasks reads of another job, if that job has it.
     pub(super) fn results(
         &self,
         client: &Client,
         (input, other): (&ResultsInput, &Origins),
         tasks: &[u32],
-    ) -> Result<Vec<Option<Print>>, ClientError> {
+    ) -> Result<Vec<Option<Fingerprint>>, ClientError> {
         if input.path.is_empty() {
-            return Ok(vec![print_of_all(client, other)?; tasks.len()]);
+            return Ok(vec![fingerprint_of_all(client, other)?; tasks.len()]);
         } else if !input.path.contains('{') && tasks.len() > 1 {
             return Ok(vec![self.results(client, (input, other), &tasks[..1])?[0]; tasks.len()]);
         }
@@ -214,8 +222,8 @@ impl<'a> Version<'a> {
                 for (_, place) in own.iter().take_while(|it| it.0 == read) {
                     let path = address(tasks[*place]).unwrap_or_default().1;
                     prints[*place] = match at(outputs.clone(), &path) {
-                        Some(OutputAt::One(output)) => Some(print_of_outputs(&[output])?),
-                        Some(OutputAt::Folder(outputs)) => Some(!print_of_outputs(&outputs)?),
+                        Some(OutputAt::One(output)) => Some(fingerprint_of_outputs(&[output])?),
+                        Some(OutputAt::Folder(outputs)) => Some(!fingerprint_of_outputs(&outputs)?),
                         None => None,
                     };
                 }
@@ -235,31 +243,31 @@ fn named_variable(name: &str) -> String {
     }
 }
 
-/// Returns the print of all results of a job, if it has all.
-fn print_of_all(client: &Client, job: &Origins) -> Result<Option<Print>, ClientError> {
+/// Returns the fingerprint of all results of a job, if it has all.
+fn fingerprint_of_all(client: &Client, job: &Origins) -> Result<Option<Fingerprint>, ClientError> {
     let tasks = Vec::from_iter(job.reused());
-    if tasks.len() < job.fates.len().max(1) {
+    if tasks.len() < job.decisions.len().max(1) {
         return Ok(None);
     }
     let mut prints = vec![[0; 16]; tasks.len()];
     job.read(client, &tasks, &mut |task, (_, mut outputs)| {
         client.expand(&mut outputs)?;
-        prints[task as usize] = print_of_outputs(&outputs)?.to_le_bytes();
+        prints[task as usize] = fingerprint_of_outputs(&outputs)?.to_le_bytes();
         Ok(())
     })?;
-    Ok(Some(print_of(&[prints.as_flattened()])))
+    Ok(Some(fingerprint_of(&[prints.as_flattened()])))
 }
 
-fn print_of_outputs(outputs: &[Output]) -> Result<Print, ClientError> {
+fn fingerprint_of_outputs(outputs: &[Output]) -> Result<Fingerprint, ClientError> {
     let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
     let mut prints = Vec::new();
     for it in outputs.iter().filter(|it| !is_stream(it) || output_length(it) > 0) {
         let facts = [it.kind.to_wire(), (it.mode & 0o100 != 0).into(), it.is_cut.into()];
         let content = content_id(it)?.0.to_le_bytes();
-        prints.push(print_of(&[output_path(it), &facts, &content]).to_le_bytes());
+        prints.push(fingerprint_of(&[output_path(it), &facts, &content]).to_le_bytes());
     }
     prints.sort_unstable();
-    Ok(print_of(&[prints.as_flattened()]))
+    Ok(fingerprint_of(&[prints.as_flattened()]))
 }
 
 impl Trees<'_> {
@@ -294,14 +302,14 @@ impl Trees<'_> {
         }
     }
 
-    /// Returns the print of an entry that is `depth` folders below a task's own. Sets `leaves` if a
+    /// Returns the fingerprint of an entry that is `depth` folders below a task's own. Sets `leaves` if a
     /// link leads out of that.
-    fn print(
+    fn fingerprint(
         &mut self,
         entry: &Entry,
         depth: usize,
         leaves: &mut bool,
-    ) -> Result<Print, ClientError> {
+    ) -> Result<Fingerprint, ClientError> {
         let (kind, content) = match &entry.node {
             Node::File { file, .. } => (b'f', file.0.to_le_bytes().to_vec()),
             Node::Link { target } => {
@@ -313,14 +321,14 @@ impl Trees<'_> {
                 let depth = crate::tree::deeper(depth)?;
                 let mut all = Vec::new();
                 for inner in self.folder(node)?.iter().flat_map(|it| it.entries()) {
-                    all.extend(self.print(inner, depth, leaves)?.to_le_bytes());
+                    all.extend(self.fingerprint(inner, depth, leaves)?.to_le_bytes());
                 }
                 (b'd', all)
             }
         };
         let modified = entry.modified.map(|it| format!("{it:?}")).unwrap_or_default();
         let facts = [kind, (entry.mode & 0o100 != 0).into()];
-        Ok(print_of(&[&entry.name, &facts, modified.as_bytes(), &content]))
+        Ok(fingerprint_of(&[&entry.name, &facts, modified.as_bytes(), &content]))
     }
 
     /// Returns the path of an entry in which two trees differ. It serves only a message.
