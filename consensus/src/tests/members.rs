@@ -141,3 +141,22 @@ fn a_forwarded_read_of_a_removed_member_is_dropped_without_a_warning() {
     });
     assert!(matches!(cluster.read(id(2)), Outcome::ReadReady(_)));
 }
+
+/// RUSTSEC-2024-0437 overflows the stack with nested groups of unknown fields. Version 2 of `protobuf`
+/// refuses a group inside a group, and no message of Raft contains its own type.
+#[test]
+fn nested_groups_in_a_message_do_not_overflow_the_stack() {
+    use protobuf::Message as _;
+    use raft::eraftpb::{ConfChangeV2, Entry, Message, Snapshot};
+
+    // The start of a group with the field number 100.
+    let groups = [0xa3, 0x06].repeat(1_000_000);
+    assert!(Message::parse_from_bytes(&groups).is_err());
+    assert!(Entry::parse_from_bytes(&groups).is_err());
+    assert!(Snapshot::parse_from_bytes(&groups).is_err());
+    assert!(ConfChangeV2::parse_from_bytes(&groups).is_err());
+
+    let mut cluster = Cluster::of_three();
+    cluster.give(id(1), crate::Event::Message { from: id(2), bytes: [vec![1], groups].concat() });
+    assert!(matches!(cluster.read(id(1)), Outcome::ReadReady(_)));
+}
