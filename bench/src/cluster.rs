@@ -4,12 +4,13 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use client::Client;
 use launch::dev;
 use node::clock::Clock;
 use node::stop::Stop;
+use parking_lot::Mutex;
 use proto::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use terminal::failure::{Context, Failure};
@@ -110,8 +111,7 @@ impl ClusterRunner {
         };
         let stdout = supervisor.stdout.take();
         let running = Arc::clone(&self.running);
-        *running.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Running { children: vec![supervisor], folder: folder.clone() });
+        *running.lock() = Some(Running { children: vec![supervisor], folder: folder.clone() });
         let mut addresses = String::new();
         if let Some(stdout) = stdout {
             let mut stdout = BufReader::new(stdout);
@@ -141,8 +141,7 @@ impl ClusterRunner {
     ) -> Result<BenchCluster, Failure> {
         let folder = self.new_folder()?;
         let running = Arc::clone(&self.running);
-        *running.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Running { children: Vec::new(), folder: folder.clone() });
+        *running.lock() = Some(Running { children: Vec::new(), folder: folder.clone() });
         let client = found(&folder).inspect_err(|_| drop(end(&running)))?;
         Ok(BenchCluster { client, running, folder })
     }
@@ -218,7 +217,7 @@ impl BenchCluster {
 
     /// Makes a process stop with the cluster.
     pub(super) fn adopt(&self, child: Child) {
-        if let Some(running) = &mut *self.running.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(running) = &mut *self.running.lock() {
             running.children.push(child);
         }
     }
@@ -239,7 +238,7 @@ impl Drop for BenchCluster {
 /// Stops the running cluster, if any. A second caller blocks until that is done, so that a late
 /// signal cannot leave a partly removed folder.
 fn end(running: &Mutex<Option<Running>>) -> io::Result<()> {
-    let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut running = running.lock();
     running.take().map_or(Ok(()), Running::end)
 }
 

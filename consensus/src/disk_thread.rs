@@ -7,9 +7,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::disk::{Disk, LogDisk, SnapshotDisk, WriteResult, explain};
 use crate::log::LogError;
@@ -31,7 +33,7 @@ impl<P> Queue<P> {
     }
 
     fn lock(&self) -> MutexGuard<'_, (VecDeque<Job<P>>, bool)> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.jobs.lock()
     }
 
     fn push(&self, job: Job<P>) {
@@ -53,11 +55,9 @@ impl<P> Queue<P> {
                 return None;
             }
             if idle == Idle::Wait {
-                jobs = self.changed.wait(jobs).unwrap_or_else(PoisonError::into_inner);
+                self.changed.wait(&mut jobs);
             } else {
-                let waited = self.changed.wait_timeout(jobs, SPACE_RETRY);
-                let (after, result) = waited.unwrap_or_else(PoisonError::into_inner);
-                jobs = after;
+                let result = self.changed.wait_for(&mut jobs, SPACE_RETRY);
                 if result.timed_out() && !jobs.1 {
                     break;
                 }

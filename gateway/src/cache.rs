@@ -1,9 +1,10 @@
 //! Lets equal requests share one computation, so that fifty tabs cost the cluster as much as one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -50,6 +51,6 @@ impl<T: Clone> Cache<T> {
     }
 
     fn cells(&self) -> MutexGuard<'_, BTreeMap<String, Cell<T>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

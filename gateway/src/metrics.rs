@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
 use prometheus_client::metrics::MetricType;
@@ -42,12 +43,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn count(&self, route: &'static str, status: u16) {
-        *self
-            .requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry((route, status))
-            .or_default() += 1;
+        *self.requests.lock().entry((route, status)).or_default() += 1;
     }
 
     pub(crate) async fn text(&self, cluster: &Cluster) -> Result<String> {
@@ -66,7 +62,7 @@ impl Metrics {
         let last = self.survey.borrow().clone().filter(|it| it.1.elapsed() < USABLE);
         let (mut metrics, taken) =
             last.ok_or_else(|| Code::Busy.because("the survey of the cluster has not ended yet"))?;
-        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let requests = self.requests.lock().clone();
         let requests = requests
             .into_iter()
             .map(|((route, status), count)| ([route.to_owned(), status.to_string()], count));

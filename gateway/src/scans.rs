@@ -1,9 +1,10 @@
 //! Keeps the reports of recent jobs. A report advances only while somebody polls it.
 
 use std::num::NonZero;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use remuda::Uuid;
 use remuda::blocking::Job;
 use remuda::view::{Report, Scan};
@@ -23,13 +24,8 @@ impl Scans {
 
     /// Reads a little further, or for a second if `wants_all`, and reports.
     pub(crate) fn report(&self, job: &Job, wants_all: bool) -> Result<Report> {
-        let kept = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert(job.id(), Arc::default)
-            .clone();
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.0.lock().get_or_insert(job.id(), Arc::default).clone();
+        let mut kept = kept.lock();
         let began = Instant::now();
         let scan = match &mut *kept {
             Some(scan) => scan,

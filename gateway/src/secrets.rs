@@ -3,11 +3,11 @@
 //! The table holds only their digests, so the time of a lookup says nothing about a secret.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use node::clock::time_of_day;
 use node::keys::KeyPair;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::problem::{Code, Result};
 
@@ -101,7 +101,7 @@ impl Secrets {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Loads the certificate, and loads it again when its files change.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -19,7 +20,7 @@ struct Current(RwLock<Arc<CertifiedKey>>);
 
 impl ResolvesServerCert for Current {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.read().unwrap_or_else(PoisonError::into_inner).clone())
+        Some(self.0.read().clone())
     }
 }
 
@@ -34,7 +35,7 @@ pub(crate) fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, String> 
         loop {
             std::thread::sleep(CHECK_INTERVAL);
             let loaded = load(&chain, &key);
-            let mut current = renewed.0.write().unwrap_or_else(PoisonError::into_inner);
+            let mut current = renewed.0.write();
             match &loaded {
                 Ok(new) if new.cert != current.cert => {
                     tracing::info!("the new certificate is in use");

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lru::LruCache;
 use node::clock::time_of_day;
 use node::keys::KeyPair;
+use parking_lot::Mutex;
 use remuda::blocking::Cluster;
 use remuda::view::{KeyRole, Token};
 use tokio::sync::watch;
@@ -80,7 +81,7 @@ impl Tokens {
 
     /// Returns a connection with this key.
     pub(crate) fn cluster_of(&self, key: &KeyPair) -> Result<Cluster> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let connect = || {
             self.cluster
                 .with_key(key.clone())
@@ -115,7 +116,7 @@ fn refresh(
             Err(error) if is_news => tracing::warn!(%error, "the list of tokens stays as it is"),
             Err(_) => {}
         }
-        let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = clients.lock();
         while clients.peek_lru().is_some_and(|(_, (_, used))| used.elapsed() > CLIENT_LIFETIME) {
             clients.pop_lru();
         }

@@ -4,7 +4,7 @@
 //! disk threads write the log and the snapshots.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use consensus::{Disk, DiskError, DiskThread, Done, HaltReason, LogSpace, Member};
 use node::clock::time_of_day;
@@ -14,6 +14,7 @@ use node::logic::network::Dismissal;
 use node::logic::updates::AlertLevel;
 use node::status::MasterStatus;
 use node::stop::Stop;
+use parking_lot::Mutex;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
@@ -83,7 +84,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     let waker = daemon.network.waker();
     let queue = done.clone();
     let disk = DiskThread::start::<Cluster>(disk, move |finished: Done| {
-        queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(finished);
+        queue.lock().push_back(finished);
         waker.wake();
     })
     .map_err(system("start a thread"))?;
@@ -116,7 +117,7 @@ impl Service {
         self.logic.handle(self.daemon.clock.now(), Event::Tick, &mut effects);
         while !self.stop.is_requested() {
             loop {
-                let next = self.done.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                let next = self.done.lock().pop_front();
                 let Some(done) = next else { break };
                 self.logic.handle(self.daemon.clock.now(), Event::Disk(done), &mut effects);
             }

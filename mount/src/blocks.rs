@@ -9,12 +9,13 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use node::clock::Clock;
+use parking_lot::{Mutex, MutexGuard};
 use proto::digest::verify;
 use proto::ids::BlockId;
 use proto::time::Instant;
@@ -160,7 +161,7 @@ impl Blocks {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No update can panic halfway, so ignore poisoning.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Reads part of a block of `length` bytes if it is cached and verified. Waits only for the

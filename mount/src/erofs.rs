@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use rustix::fd::AsFd;
 use rustix::fs::CWD;
 use rustix::io::Errno;
@@ -65,7 +65,7 @@ pub(crate) fn mount(image: &Path, big: Option<&Path>, at: &Path) -> Result<(u32,
         if let Some(big) = big {
             fsconfig_set_string(context.as_fd(), "device", big)?;
         }
-        let one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let one = ONE_AT_A_TIME.lock();
         let others = read_aheads();
         fsconfig_create(context.as_fd())?;
         for new in read_aheads().difference(&others) {

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use proto::digest::Digest;
 use proto::ids::{BlockId, FileId};
 use proto::limits::{BLOCK_BYTES, TREE_BYTES};
@@ -75,7 +76,7 @@ pub(crate) struct Files {
 
 // No update under these locks can panic halfway, so ignore poisoning.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Files {

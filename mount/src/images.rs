@@ -15,9 +15,10 @@ mod server;
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::digest::Digest;
 use proto::ids::FileId;
 use proto::status::BlockKind;
@@ -277,7 +278,7 @@ impl Images {
 
     fn trees(&self) -> MutexGuard<'_, Trees> {
         // No update under this lock can panic halfway, so ignore poisoning.
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trees.lock()
     }
 
     fn hold(&self, trees: &mut Trees, name: &str, holder: Option<u64>) -> Option<PathBuf> {

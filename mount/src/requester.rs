@@ -4,9 +4,9 @@
 //! Process IDs belong to the whole machine, so all mounts of this process share one list of tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use node::clock::Clock;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::logic::failed_reads::FailedReads;
 use crate::logic::read_retries::ReadRetries;
@@ -28,7 +28,7 @@ struct TaskFailures {
 }
 
 fn tasks() -> MutexGuard<'static, BTreeMap<i32, TaskFailures>> {
-    TASKS.lock().unwrap_or_else(PoisonError::into_inner)
+    TASKS.lock()
 }
 
 /// The reads of a task. While this value lives, their failures count here, and not for a job's inputs.

@@ -9,9 +9,10 @@
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use node::clock::Clock;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::time::{Duration, Instant};
 
 type Work = Box<dyn FnOnce(Timeliness) + Send>;
@@ -49,7 +50,7 @@ struct Shared {
 impl Shared {
     // No work runs under the lock, so a panic cannot have left it half changed.
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     fn run(&self) {
@@ -76,7 +77,7 @@ impl Shared {
             if let Some(work) = queue.ahead.pop_front() {
                 return Some(work);
             }
-            queue = self.has_work.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            self.has_work.wait(&mut queue);
         }
     }
 }

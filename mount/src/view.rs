@@ -13,11 +13,12 @@ mod reading;
 mod trees;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use client::Named;
 use fuser::{FileAttr, FileType, INodeNo};
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::{FileId, JobId};
 use proto::limits::NAME_BYTES;
 use proto::tree::ModificationTime;
@@ -98,7 +99,7 @@ pub(crate) struct View {
 
 // No update under these locks can panic halfway, so ignore poisoning.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl View {

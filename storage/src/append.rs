@@ -1,7 +1,7 @@
 //! Appends records to the last volume, and applies them to the index once they are durable.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use node::files::{File, Open, is_full};
 
@@ -61,7 +61,7 @@ impl Disk {
     pub(crate) fn batch(&mut self) -> Batch {
         let buffer = std::mem::take(&mut self.buffer);
         let mut batch = Batch::new(self.tail.volume, self.tail.end, buffer);
-        let mut index = self.shared.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.shared.index.write();
         if index.has_forgotten() {
             batch.forgotten = index.take_forgotten(FORGOTTEN_PER_WRITE);
         }
@@ -97,7 +97,7 @@ impl Disk {
                 }
             }
         } else {
-            let mut index = self.shared.index.write().unwrap_or_else(PoisonError::into_inner);
+            let mut index = self.shared.index.write();
             index.return_forgotten(forgotten);
         }
         // Do not keep an oversized buffer after one large group.

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use node::files::Files;
 use proto::digest::verify;
@@ -304,7 +304,7 @@ impl Disk {
         if verify(put.kind, put.block, &put.content).is_err() {
             return Err(PutError::WrongDigest);
         }
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         if index.contains(put.block) {
             return Ok(true);
         }

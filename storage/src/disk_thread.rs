@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
 use proto::ids::BlockId;
 
 use crate::disk::Disk;
@@ -180,7 +180,7 @@ impl DiskThread {
         let (report, done) = channel();
         let alarm = Mutex::new(jobs.clone());
         disk.on_damage(move || {
-            let alarm = alarm.lock().unwrap_or_else(PoisonError::into_inner);
+            let alarm = alarm.lock();
             // A reader may outlive the thread.
             let _ = alarm.send(DiskCommand::Damaged);
         });

@@ -1,7 +1,6 @@
 //! Deletes blocks, and raises their stamps and replica counts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 
 use proto::ids::BlockId;
 
@@ -34,7 +33,7 @@ impl Disk {
                 failed.extend(part.iter().map(|touch| (touch.block, error)));
             }
         }
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         let raised = items.iter().map(|item| match failed.get(&item.block) {
             Some(&error) => Err(error),
             None => Ok(index.contains(item.block)),
@@ -44,7 +43,7 @@ impl Disk {
 
     /// Returns one touch for each present block whose stamp or replica count would rise.
     fn rising(&self, items: &[Touch]) -> Vec<Touch> {
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         let mut rising: BTreeMap<BlockId, Touch> = BTreeMap::new();
         for item in items {
             let Some(Entry { stamp, replica_count, .. }) = index.get(item.block) else {
@@ -99,7 +98,7 @@ impl Disk {
     }
 
     fn delete_part(&mut self, blocks: &[BlockId], below: u64) -> Result<u64, PutError> {
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         let here = blocks.iter().filter_map(|&block| Some((block, index.get(block)?)));
         let here: Vec<(BlockId, Entry)> = here.filter(|(_, entry)| entry.stamp < below).collect();
         drop(index);
@@ -131,7 +130,7 @@ impl Disk {
     }
 
     pub(crate) fn has_damaged(&self) -> bool {
-        self.shared.index.read().unwrap_or_else(PoisonError::into_inner).has_forgotten()
+        self.shared.index.read().has_forgotten()
     }
 
     /// Removes the file of a large block whose record has been deleted.

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use node::files::{File, Files, Open};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use proto::digest::verify;
 use proto::ids::BlockId;
 use proto::messages::file::StorageCounters;
@@ -105,7 +106,7 @@ impl Reader {
     /// Lists up to `limit` blocks in ascending order, starting after `after` if given. Does no I/O.
     #[must_use]
     pub fn list(&self, after: Option<BlockId>, limit: usize) -> Vec<BlockMetadata> {
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         index
             .behind(after)
             .take(limit)
@@ -132,20 +133,20 @@ impl Reader {
     /// Returns true if the block is durable on this node.
     #[must_use]
     pub fn contains(&self, block: BlockId) -> bool {
-        self.shared.index.read().unwrap_or_else(PoisonError::into_inner).contains(block)
+        self.shared.index.read().contains(block)
     }
 
     /// Returns one byte per block: 1 if it is durable on this node, otherwise 0.
     #[must_use]
     pub fn presence(&self, blocks: &[BlockId]) -> Vec<u8> {
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         blocks.iter().map(|&block| u8::from(index.contains(block))).collect()
     }
 
     /// Returns the counters of stored blocks, and of puts since startup. The logic counts reads.
     #[must_use]
     pub fn counters(&self) -> StorageCounters {
-        let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         StorageCounters {
             block_count: index.len() as u64,
             block_bytes: index.bytes(),
@@ -210,7 +211,7 @@ impl Shared {
     }
 
     fn open_volumes(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<dyn File>>> {
-        self.volumes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.volumes.lock()
     }
 
     /// Returns the path of the list of removed volumes.
@@ -243,12 +244,12 @@ impl Shared {
     }
 
     pub(crate) fn get(&self, block: BlockId) -> Option<Entry> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner).get(block)
+        self.index.read().get(block)
     }
 
     /// Applies durable records of `volume` to the index.
     pub(crate) fn apply(&self, volume: u32, records: &[Record], space: &mut VolumeUsage) {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         for record in records {
             index.apply(volume, record, space);
         }
@@ -289,17 +290,17 @@ impl Shared {
 
     /// Clears a block's unreadable mark after a successful read.
     fn given(&self, block: BlockId) {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.read();
         let was_unreadable = index.is_unreadable(block);
         drop(index);
         if was_unreadable {
-            self.index.write().unwrap_or_else(PoisonError::into_inner).note_readable(block);
+            self.index.write().note_readable(block);
         }
     }
 
     /// Marks a block as unreadable, so that it does not count as a replica.
     fn mark_unreadable(&self, block: BlockId, entry: &Entry) {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         if index.note_unreadable(block, entry) {
             self.damaged_count.fetch_add(1, Ordering::Relaxed);
         }
@@ -307,7 +308,7 @@ impl Shared {
 
     /// Drops a block if it is unreadable, so that a new put can replace it.
     pub(crate) fn drop_if_unreadable(&self, block: BlockId) {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         if index.is_unreadable(block)
             && let Some(entry) = index.get(block)
         {
@@ -319,7 +320,7 @@ impl Shared {
     /// moved or is intact after all, because it was compacted, or deleted and stored again, during
     /// the read.
     pub(crate) fn forget_if_damaged(&self, block: BlockId, entry: &Entry) -> bool {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         if !index.get(block).is_some_and(|it| it.has_same_location(entry)) {
             return false;
         }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use node::files::{File, Open, read_all, replace, rewrite_and_sync};
 use proto::ids::BlockId;
@@ -169,7 +169,7 @@ impl RecoveryState {
         self.recovery.damaged_count += found.damaged;
         self.note_own(volume, &found.good);
         self.space.begin(volume);
-        let mut index = shared.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = shared.index.write();
         for record in &found.good {
             if let RecordBody::Delete { about } = record.what
                 && let Some(Entry { volume, place: BlockLocation::OwnFile { folder }, .. }) =
@@ -207,7 +207,7 @@ impl RecoveryState {
             {
                 tracing::error!(%block, volume, "the file of a block is missing or too short");
                 self.recovery.damaged_count += 1;
-                let mut index = shared.index.write().unwrap_or_else(PoisonError::into_inner);
+                let mut index = shared.index.write();
                 index.forget(block, &entry);
             }
         }

@@ -2,7 +2,8 @@
 
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
@@ -34,7 +35,7 @@ impl Meter {
 /// Tells the user why nothing moves. A task does so through its progress, which the client reads.
 pub(crate) fn say(text: String) {
     static LAST: Mutex<String> = Mutex::new(String::new());
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = LAST.lock();
     match std::env::var_os("REMUDA_PROGRESS") {
         Some(path) => drop(std::fs::write(path, format!("0/1 {text}"))),
         None if *last != text => eprintln!("note: {text}"),

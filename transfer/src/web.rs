@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::Seek;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use proto::digest::Digest;
 use proto::status::BlockKind;
 use remuda::remote::error::{Error, Result, fail};
@@ -88,7 +88,7 @@ impl Resource {
     }
 
     pub(crate) fn get(&self, headers: Headers<'_>) -> Result<Response, Setback> {
-        let lock = || self.target.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.target.lock();
         let mut target = lock();
         if let Some(url) = target.clone() {
             drop(target);

@@ -34,13 +34,14 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration as StdDuration;
 
 use client::{Client, ResultTree};
 use mount::{CacheAccess, FailedReads};
 use node::clock::Clock;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
@@ -386,7 +387,7 @@ fn needs_anything(spec: &JobSpec) -> bool {
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic under the lock cannot leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn prepare(
@@ -451,8 +452,7 @@ impl Shared {
                 }
                 Some(Job { phase: Phase::Fetching, .. }) | None => {}
             }
-            let waited = self.changed.wait_timeout(state, POLL_INTERVAL);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, POLL_INTERVAL);
         }
     }
 
@@ -544,8 +544,8 @@ impl Shared {
                     cache.shrink_to(cache.bytes() / 2);
                 }
             }
-            let waited = self.changed.wait_timeout(self.state(), SWEEP);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.state();
+            self.changed.wait_for(&mut state, SWEEP);
         }
     }
 }

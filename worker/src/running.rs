@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::{JobId, TaskIndex};
 
 use crate::logic::RunningStage;
@@ -83,7 +84,7 @@ impl Running {
 
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
         // A panic under the lock cannot leave the list inconsistent.
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use node::clock::{Clock, time_of_day};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::ids::TaskIndex;
 use proto::time::{Duration, Instant};
 
@@ -51,7 +52,7 @@ struct State {
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic under the lock cannot leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -395,7 +396,7 @@ impl<W: Fn()> Executor<W> {
             if let Some(piece) = state.piece.take() {
                 return Some(piece);
             }
-            state = self.line.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.line.shared.changed.wait(&mut state);
         }
     }
 }

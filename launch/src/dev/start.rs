@@ -5,10 +5,11 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use node::clock::Clock;
 use node::stop::Stop;
+use parking_lot::Mutex;
 use proto::access::without_key;
 use proto::ids::ClusterId;
 use proto::status::Role;
@@ -91,7 +92,7 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
     };
     std::thread::spawn(move || {
         if let Err(failure) = announce(&waiting, reported, restart, &asked) {
-            *given_up.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
+            *given_up.lock() = Some(failure);
             asked.request();
         }
     });
@@ -104,7 +105,7 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
         // Keep the link, so that `remuda dev stop` can tell that the removed folder had a cluster.
         std::mem::forget(common);
     }
-    let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let failure = failure.lock().take();
     failure.map_or(Ok(()), Err)
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use node::stop::Stop;
 use node::text::quoted;
+use parking_lot::Mutex;
 use proto::time::Duration;
 use tempfile::TempDir;
 
@@ -84,7 +85,7 @@ impl Connections {
 
 impl Drop for Connections {
     fn drop(&mut self) {
-        let all = std::mem::take(self.options.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let all = std::mem::take(self.options.get_mut());
         for_all(&Vec::from_iter(all.iter().filter(|it| !it.1.is_empty())), |(host, options)| {
             let mut command = self.command(&[options[0].clone(), "-Oexit".into()], host);
             child::run(&mut command, b"", Duration::from_secs(5), &Stop::new()).is_ok()
@@ -162,7 +163,7 @@ impl Ssh {
         timeout: Duration,
     ) -> Result<String, String> {
         let Connections { words, options, logins, .. } = &*self.connections;
-        let options = || options.lock().unwrap_or_else(PoisonError::into_inner);
+        let options = || options.lock();
         let known = options().get(host).cloned();
         let mut _login = None;
         let sharing =

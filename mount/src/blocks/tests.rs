@@ -53,7 +53,7 @@ impl RemoteStore for FakeStore {
         for name in names {
             self.asked.fetch_add(1, Ordering::SeqCst);
             if let Some(gate) = &self.gate {
-                gate.lock().unwrap().recv().unwrap();
+                gate.lock().recv().unwrap();
             }
             if self.is_closed.load(Ordering::SeqCst) {
                 give(*name, Err(RemoteError::Failed("closed".to_owned())));

@@ -3,9 +3,10 @@
 //! Building takes several times the memory of the finished image. Small images are therefore built
 //! concurrently, but large ones one at a time.
 
+use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::FileId;
 
 use super::error::ImageMountError;
@@ -57,7 +58,7 @@ impl Builder {
 
     /// Takes the lock for building a large image.
     pub(super) fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turn.lock()
     }
 
     /// Reads the missing tree files and builds the image.

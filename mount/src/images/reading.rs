@@ -4,9 +4,10 @@
 //! fails. The kernel then retries page by page, so only that file's readers get the error.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proto::ids::BlockId;
 use proto::limits;
 
@@ -85,7 +86,7 @@ fn give<F: FnOnce(Result<Bytes, Refusal>)>(
     bytes: Result<Bytes, Refusal>,
 ) {
     // No update under this lock can panic halfway, so ignore poisoning.
-    let mut state = parts.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = parts.lock();
     match bytes {
         Ok(bytes) => match state.buffer.get_mut(at..at.saturating_add(bytes.len())) {
             Some(place) => place.copy_from_slice(&bytes),

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use remuda::remote::credentials;
 use remuda::remote::error::{Error, Result, fail};
 use remuda::remote::location::S3Location;
@@ -149,8 +149,7 @@ impl Vault {
     }
 
     pub(super) fn put(&self, name: &str, mut bytes: Vec<u8>) -> Result<()> {
-        let known =
-            self.derived.lock().unwrap_or_else(PoisonError::into_inner).keys().next().copied();
+        let known = self.derived.lock().keys().next().copied();
         let salt = known.unwrap_or(node::random::bits()?.to_le_bytes());
         let [_, _, _, _, nonce @ ..] = node::random::bits()?.to_le_bytes();
         self.pack_key(salt)
@@ -172,7 +171,7 @@ impl Vault {
     }
 
     fn pack_key(&self, salt: [u8; 16]) -> LessSafeKey {
-        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut derived = self.derived.lock();
         derived.entry(salt).or_insert_with(|| self.cipher(&salt).0).clone()
     }
 }

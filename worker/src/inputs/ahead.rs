@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use client::CutStreams;
 use mount::CacheAccess;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::description::InputSource;
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
@@ -52,7 +53,7 @@ struct Wanted {
 
 impl Shared {
     fn wanted(&self) -> MutexGuard<'_, Wanted> {
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wanted.lock()
     }
 }
 
@@ -120,8 +121,8 @@ impl Ahead {
     fn run(mut self) {
         loop {
             let is_idle = |it: &mut Wanted| !it.is_new && !it.is_closed;
-            let waited = self.shared.changed.wait_while(self.shared.wanted(), is_idle);
-            let mut wanted = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut wanted = self.shared.wanted();
+            self.shared.changed.wait_while(&mut wanted, is_idle);
             if wanted.is_closed {
                 return;
             }

@@ -6,12 +6,13 @@
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration as StdDuration;
 
 use client::{Client, ClientError, PendingResult};
 use node::unpark::thread_waker;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::description::Lines;
 use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
@@ -143,8 +144,7 @@ impl LineReader {
             if !cache.is_fetching {
                 break;
             }
-            let waited = self.fetched.wait_timeout(cache, POLL_INTERVAL);
-            cache = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.fetched.wait_for(&mut cache, POLL_INTERVAL);
         }
         cache.is_fetching = true;
         drop(cache);
@@ -181,7 +181,7 @@ impl LineReader {
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
         // A panic under the lock cannot leave the cache inconsistent.
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }
 

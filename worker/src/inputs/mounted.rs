@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use client::{Client, ResultTree};
 use mount::{
     CacheAccess, FailedReads, ImageMountError, Images, Mount, MountConfig, MountError,
     MountingError, Readers, ResolvedInput, ResultTrees, Sharing, THREADS, Watchdog,
 };
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::{BlockId, JobId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -169,7 +170,7 @@ impl Mounted {
         block: BlockId,
         then: impl FnOnce(Option<&[u8]>) + Clone + Send + 'static,
     ) {
-        let sharing = self.sharing.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let sharing = self.sharing.lock().upgrade();
         match sharing {
             Some(sharing) => sharing.share(block, then),
             None => then(None),
@@ -189,7 +190,7 @@ impl Mounted {
         let cache_bytes = self.cache_bytes;
         let config = MountConfig { at, cache, cache_bytes, threads: THREADS };
         let mount = Mount::with_results(config, self.client.clone(), self.results.clone())?;
-        *self.sharing.lock().unwrap_or_else(PoisonError::into_inner) = mount.sharing();
+        *self.sharing.lock() = mount.sharing();
         Ok(mount)
     }
 
@@ -385,7 +386,7 @@ impl Mounted {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic under the lock cannot leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use proto::ids::JobId;
 use proto::status::Cause;
 
@@ -28,7 +28,7 @@ impl Attachment {
         if task.spec.description.retries > 0 || task.spec.options.second_memory_bytes > 0 {
             return Ok(());
         }
-        let mut jobs = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.begun.lock();
         let begun = jobs.entry(task.spec.job).or_default();
         let position = task.index.0 as usize;
         begun.resize(begun.len().max(position + 1), false);

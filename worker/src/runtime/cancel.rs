@@ -2,11 +2,12 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
 
 use node::clock::Clock;
+use parking_lot::{Mutex, MutexGuard};
 use proto::description::DEFAULT_GRACE;
 use proto::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, eventfd};
@@ -104,7 +105,7 @@ impl Cancel {
 
     pub(super) fn wake(&self) -> MutexGuard<'_, Option<Arc<OwnedFd>>> {
         // A panic under the lock cannot leave the value inconsistent.
-        self.asked.wake.lock().unwrap_or_else(PoisonError::into_inner)
+        self.asked.wake.lock()
     }
 
     /// Parks the slot's thread until `until`, or until the task is cancelled.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use client::Client;
 use node::clock::Clock;
+use parking_lot::Mutex;
 use proto::description::{MACHINE_CREDENTIALS_VARIABLE, TRANSFER_TIMEOUT_VARIABLE};
 use proto::ids::{Incarnation, JobId, NodeId};
 use proto::messages::part::JobTrouble;
@@ -151,12 +152,12 @@ impl RuntimeContext {
     }
 
     pub(super) fn cluster(&self) -> String {
-        self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.cluster.lock().clone()
     }
 
     /// Gives later tasks and the worker's client these masters. Another order of the same ones changes nothing.
     pub(crate) fn learn_masters(&self, masters: &[String]) {
-        let mut known = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.cluster.lock();
         if !masters.iter().all(|new| known.split(',').any(|it| it == new)) {
             *known = masters.join(",");
             self.client.learn_masters(&known);
@@ -234,7 +235,7 @@ impl RuntimeContext {
 
     /// Tells the masters why an attempt is lost, for the job's user. It does not wait for them.
     pub(crate) fn tell_trouble(&self, job: JobId, reason: &str) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         let now = self.clock.now();
         told.retain(|_, at| now < *at + TROUBLE_INTERVAL);
         told.entry(job).or_insert_with(|| {

@@ -8,12 +8,13 @@ use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use node::pattern::Pattern;
+use parking_lot::{Mutex, MutexGuard};
 use proto::description::FOR_GET_VARIABLE;
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
@@ -45,7 +46,7 @@ pub(super) struct Leftovers {
 
 impl WarnedJobs {
     fn lock(&self) -> MutexGuard<'_, VecDeque<JobId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

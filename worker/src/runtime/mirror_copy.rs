@@ -11,11 +11,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use client::{Client, ClientError};
 use node::clock::Clock;
 use node::descriptors::path_of;
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::FileId;
 use proto::time::{Duration, Instant};
 use proto::tree::{Folder, Node};
@@ -131,7 +132,7 @@ impl SpareCopies {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Spare>> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spares.lock()
     }
 }
 

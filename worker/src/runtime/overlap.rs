@@ -3,10 +3,9 @@
 //! Either attempt can give the outcome, so both say it. The second knows it from its dispatch, and the
 //! first from the long silence of its worker.
 
-use std::sync::{Mutex, PoisonError};
-
 use node::clock::Clock;
 use node::logic::pace::IN_PLACE_WAIT;
+use parking_lot::Mutex;
 use proto::description::Start;
 use proto::time::{Duration, Instant};
 
@@ -41,12 +40,12 @@ impl Times {
 
 impl Contact {
     pub(crate) fn record(&self, now: Instant) {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         *times = times.with_contact(now);
     }
 
     pub(crate) fn last(&self) -> Option<Instant> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).last_contact
+        self.0.lock().last_contact
     }
 
     /// Returns the notice for an attempt that ends now, if an overlap cannot be ruled out.
@@ -55,7 +54,7 @@ impl Contact {
             return None;
         }
         // The silence may still last.
-        let times = self.0.lock().unwrap_or_else(PoisonError::into_inner).with_contact(clock.now());
+        let times = self.0.lock().with_contact(clock.now());
         let was_silent = times.end_of_long_silence.is_some_and(|end| task.started < end);
         (task.may_overlap || was_silent).then(|| NOTICE.to_owned())
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use client::ClientError;
 use client::logic::session::CallFailure;
+use parking_lot::Mutex;
 use proto::ids::JobId;
 use proto::messages::secret::SecretQuery;
 use proto::status::{Cause, ErrorCode};
@@ -43,7 +44,7 @@ impl SecretCache {
         if spec.options.secret_names().next().is_none() {
             return Ok(Secrets::default());
         }
-        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.0.lock();
         known().retain(|_, (until, _)| now < *until);
         if let Some((_, secrets)) = known().get(&spec.job) {
             return Ok(secrets.clone());

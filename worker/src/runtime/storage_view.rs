@@ -1,13 +1,14 @@
 //! What a worker knows about storage: its free space, who can reach it, and which outputs wait for it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use client::Client;
 use client::logic::answers::NodeSummary;
 use client::logic::rings::{NodeRingReport, RingReport};
 use client::logic::transfer::SourceBlock;
 use node::clock::Clock;
+use parking_lot::{Mutex, MutexGuard};
 use proto::ids::BlockId;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
@@ -67,7 +68,7 @@ impl StorageView {
 
     /// Returns the attempts whose outputs wait, each with the reason.
     pub(crate) fn waits(&self) -> MutexGuard<'_, BTreeMap<AttemptId, String>> {
-        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waits.lock()
     }
 
     /// Returns false if outputs of this size are known to need much of the free space.
@@ -170,7 +171,7 @@ impl StorageView {
 
     fn report(&self) -> Option<Arc<RingReport>> {
         // The lock stays, so that all slots share one request.
-        let mut cached = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.report.lock();
         if cached.until <= self.clock.now() {
             cached.report = self.client.ring_status().ok().map(Arc::new);
             cached.until = self.clock.now() + REPORT_AGE;

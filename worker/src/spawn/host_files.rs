@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::programs::look_up;
@@ -33,7 +34,7 @@ pub(crate) struct HostFiles {
 pub(crate) fn host_files() -> Arc<HostFiles> {
     static FOUND: Mutex<Option<(u64, Arc<HostFiles>)>> = Mutex::new(None);
     let minute = node::clock::time_of_day().as_micros() / 60_000_000;
-    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut found = FOUND.lock();
     found.take_if(|it| it.0 != minute);
     found.get_or_insert_with(|| (minute, HostFiles::find().into())).1.clone()
 }

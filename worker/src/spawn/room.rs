@@ -6,7 +6,8 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::host_files::host_files;
 use super::root::{Entrance, Root, TEMPORARY};
@@ -62,7 +63,7 @@ impl Room {
                 .any(|folder| seen.iter().any(|it| folder.starts_with(it)))
         };
         let folder = &self.entrance.temporary;
-        let mut clean_at = self.clean_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clean_at = self.clean_at.lock();
         let changed = Changed::settled_at(folder);
         let is_clean = (changed.is_some() && changed == *clean_at)
             || fs::read_dir(folder).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::runtime::error::RunError;
 use client::Client;
@@ -123,6 +125,6 @@ impl Pool {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic under the lock cannot leave the state inconsistent.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
