@@ -41,6 +41,7 @@ struct Places<'a> {
     tasks: &'a JobTasks,
     columns: Option<Vec<(u32, String)>>,
     has_dir: bool,
+    current_folder: PathBuf,
 }
 
 /// How a path without `OUTPUT=` chooses among the files of a task. One rule holds for a whole job:
@@ -279,7 +280,12 @@ impl<'a> Places<'a> {
         let of_columns =
             Vec::from_iter(texts.iter().filter_map(|text| substitute(text, &sources, usize::MAX)));
         let columns = tasks.columns_in(&Vec::from_iter(of_columns.iter().map(Vec::as_slice)))?;
-        let places = Places { tasks, columns, has_dir };
+        let places = Places {
+            tasks,
+            columns,
+            has_dir,
+            current_folder: std::env::current_dir().unwrap_or_default(),
+        };
         let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start));
         let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
         for text in texts {
@@ -304,9 +310,10 @@ impl<'a> Places<'a> {
         values.add("{task}".to_owned(), task.to_string().into_bytes());
         if self.has_dir {
             let path = values.fill(b"{path}", usize::MAX).unwrap_or_default();
+            let folder = Path::new(OsStr::from_bytes(&path)).parent().unwrap_or(Path::new(""));
             let folder =
-                path.iter().rposition(|byte| *byte == b'/').map_or(&b"."[..], |end| &path[..end]);
-            values.add(DIR.to_owned(), folder.to_vec());
+                folder.strip_prefix(&self.current_folder).unwrap_or(folder).as_os_str().as_bytes();
+            values.add(DIR.to_owned(), if folder.is_empty() { b"." } else { folder }.to_vec());
         }
         values
     }

@@ -1,15 +1,25 @@
 //! Matches the patterns of `--output` against the files of a folder.
 //!
-//! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` within a name, and `**` for
+//! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` within a name, `{a,b}`, and `**` for
 //! any number of folders. Only a literal dot matches a leading dot. A matching folder is selected
 //! with all its contents. Patterns are validated as part of the job's description.
 //!
 //! Neither `glob` nor `globset` can say that no path below a folder matches, which spares the walk.
 
+/// The most patterns that lists in braces may give.
+pub const ALTERNATIVES: usize = 1_000;
+
 /// A pattern for paths.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     text: String,
+    /// The text itself comes first, because names may have braces too.
+    alternatives: Vec<Parts>,
+}
+
+/// A pattern without lists in braces.
+#[derive(Clone, Debug)]
+struct Parts {
     parts: Vec<Part>,
 }
 
@@ -43,7 +53,13 @@ impl Pattern {
             "**" => Part::Folders,
             name => Part::Name(tokens(name)),
         };
-        Pattern { text: text.to_owned(), parts: text.split('/').map(part).collect() }
+        let expanded = expand_braces(text).unwrap_or_default();
+        let texts = [text]
+            .into_iter()
+            .chain(expanded.iter().map(String::as_str).filter(|other| *other != text));
+        let alternatives =
+            texts.map(|text| Parts { parts: text.split('/').map(part).collect() }).collect();
+        Pattern { text: text.to_owned(), alternatives }
     }
 
     /// Returns it as it was written.
@@ -55,15 +71,19 @@ impl Pattern {
     /// Returns true if it matches this relative path.
     #[must_use]
     pub fn matches(&self, path: &[u8]) -> bool {
-        self.places(path).last() == Some(&true)
+        self.alternatives.iter().any(|parts| parts.places(path).last() == Some(&true))
     }
 
     /// Returns true if the pattern may match something inside this folder.
     #[must_use]
     pub fn reaches_into(&self, path: &[u8]) -> bool {
-        self.places(path).iter().take(self.parts.len()).any(|&is_here| is_here)
+        self.alternatives
+            .iter()
+            .any(|parts| parts.places(path).iter().rev().skip(1).any(|&is_here| is_here))
     }
+}
 
+impl Parts {
     /// Returns, for each `n`, whether the first `n` parts of the pattern can match the path.
     fn places(&self, path: &[u8]) -> Vec<bool> {
         let mut places = vec![false; self.parts.len() + 1];
@@ -91,6 +111,30 @@ impl Pattern {
             }
         }
     }
+}
+
+/// Expands lists such as `{png,jpg}`. Returns `None` if they give too many patterns.
+#[must_use]
+pub fn expand_braces(pattern: &str) -> Option<Vec<String>> {
+    let mut open = vec![pattern.to_owned()];
+    let mut expanded = Vec::new();
+    while let Some(text) = open.pop() {
+        let innermost = text.match_indices('}').find_map(|(end, _)| {
+            let (before, list) = text[..end].rsplit_once('{')?;
+            (list.contains(',') && !before.ends_with('\\'))
+                .then(|| (before, list, &text[end + 1..]))
+        });
+        match innermost {
+            Some((before, list, after)) => {
+                open.extend(list.split(',').map(|word| format!("{before}{word}{after}")))
+            }
+            None => expanded.push(text),
+        }
+        if open.len() + expanded.len() > ALTERNATIVES {
+            return None;
+        }
+    }
+    Some(expanded)
 }
 
 fn tokens(name: &str) -> Vec<Token> {

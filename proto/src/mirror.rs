@@ -6,16 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::tree::ModificationTime;
 
-/// The name of the output that holds a [`MirrorReport`]. A task with nothing to report lacks it.
+/// The name of the output that holds a [`MirrorReport`]. A task that changes nothing lacks it.
 pub const REPORT_OUTPUT: &str = ".changes";
 
 /// The changes that the other outputs do not show. Paths have the form of their names.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorReport {
     pub deleted: Vec<Vec<u8>>,
-    /// The files with another time than that of their writing, as after `cp -p`. The others get the
-    /// time of their arrival, because the worker's clock may differ from the user's.
-    pub file_times: BTreeMap<Vec<u8>, ModificationTime>,
+    /// The times of all that the task has written. Programs such as make compare them.
+    pub times: BTreeMap<Vec<u8>, ModificationTime>,
     /// The folders that are new, or whose mode may have changed.
     pub folder_modes: BTreeMap<Vec<u8>, u16>,
 }

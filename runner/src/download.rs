@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
-use std::fs::{self, File, Permissions};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use client::{Client, ClientError, Partial};
@@ -18,10 +18,11 @@ use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
 use proto::tree::ModificationTime;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
+use rustix::fs::{Access, AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
 
-use crate::selection::{Named, PYTHON_CACHE, is_hidden};
-use crate::sent_trees::{Content, SentTrees};
+use crate::appends::{Appends, continues};
+use crate::selection::{Named, PYTHON_CACHE, is_hidden, is_own_stream};
+use crate::sent_trees::{Content, Sent, SentTrees};
 
 /// What has become of a task's changes.
 pub(crate) struct Fetched {
@@ -59,8 +60,7 @@ pub(crate) struct Download {
     /// The current folder, from the root of a tree.
     folder: PathBuf,
     named_hidden: BTreeSet<PathBuf>,
-    /// The paths that follow `>>` in a command.
-    appended: BTreeSet<PathBuf>,
+    pub(crate) appends: Appends,
     trees: SentTrees,
     written: HashMap<PathBuf, Written>,
     /// The folders that this run has made.
@@ -103,7 +103,7 @@ impl Download {
             client: client.with_replicas(0),
             folder,
             named_hidden: BTreeSet::new(),
-            appended: BTreeSet::new(),
+            appends: Appends::default(),
             trees: SentTrees::default(),
             made: BTreeSet::new(),
             cleaned: BTreeSet::new(),
@@ -120,17 +120,10 @@ impl Download {
         }
     }
 
-    /// Remembers the files to which a command appends. The content of a new file does not show that.
-    pub(crate) fn expect_appends(&mut self, words: &[Vec<u8>]) {
-        for word in words.iter().map(|word| String::from_utf8_lossy(word)) {
-            for rest in word.split(">>").skip(1).map(str::trim_start) {
-                let target = match rest.strip_prefix(['\'', '"']) {
-                    Some(quoted) => quoted.split(['\'', '"']).next(),
-                    None => rest.split([' ', '\n', ';', '&', '|', ')', '\'', '"']).next(),
-                };
-                self.appended.extend(target.map(|target| target.trim_start_matches("./").into()));
-            }
-        }
+    /// Returns true for a file or folder that has come from a task. The path is absolute.
+    pub(crate) fn has_brought(&self, path: &Path) -> bool {
+        path.strip_prefix(Path::new("/").join(&self.folder))
+            .is_ok_and(|path| self.written.contains_key(path) || self.made.contains(path))
     }
 
     /// Forgets the trees of earlier jobs.
@@ -152,7 +145,7 @@ impl Download {
         };
         let mut obstacles = Vec::new();
         for output in outputs.iter().filter(|output| !is_report(output)) {
-            match self.write(output, report.file_times.get(&output.name).copied(), origin) {
+            match self.write(output, report.times.get(&output.name).copied(), origin) {
                 Ok(()) => {}
                 Err(Obstacle::Cluster(error)) => return Err(error),
                 Err(obstacle) => obstacles.push((output.name.clone(), obstacle)),
@@ -160,9 +153,9 @@ impl Download {
         }
         // A folder may close itself, so it comes after all that it holds.
         for (name, mode) in report.folder_modes.into_iter().rev() {
-            obstacles.extend(
-                self.set_folder_mode(&name, mode, origin).err().map(|obstacle| (name, obstacle)),
-            );
+            let finished =
+                self.finish_folder(&name, mode, report.times.get(&name).copied(), origin);
+            obstacles.extend(finished.err().map(|obstacle| (name, obstacle)));
         }
         Ok(Fetched { deleted: report.deleted, obstacles })
     }
@@ -187,8 +180,8 @@ impl Download {
         let sent = self.trees.find(&self.client, origin.tree, &in_tree)?;
         let keeps_mode = sent.as_ref().is_some_and(|sent| sent.mode == output.mode);
         let keeps_time = sent.as_ref().is_some_and(|sent| sent.modified == time);
-        let seen = sent.map(|sent| sent.content);
-        let keeps_content = seen.as_ref() == Some(&new);
+        let seen = sent.as_ref().map(|sent| &sent.content);
+        let keeps_content = seen == Some(&new);
         if keeps_content && (output.kind != OutputKind::File || keeps_mode && keeps_time) {
             return Ok(());
         }
@@ -196,7 +189,7 @@ impl Download {
         if output.kind == OutputKind::Folder {
             return self.make_folders(path);
         }
-        self.refuse_second_writer(path, output, &new, seen.as_ref())?;
+        self.refuse_second_writer(path, output, &new, seen)?;
         let parent = path.parent().unwrap_or(path);
         self.make_folders(parent)?;
         if self.cleaned.insert(parent.to_owned()) {
@@ -209,33 +202,32 @@ impl Download {
                 return Err(Obstacle::Refused("it is a link that leads out of this folder".into()));
             }
             Content::Link(target) => symlink(target, &arrived)?,
+            _ if keeps_content && !path.exists() => {
+                return Err(Obstacle::Refused("it was deleted here meanwhile".into()));
+            }
             // As after `touch` and `chmod`, it stays the same file.
             _ if keeps_content => arrived = path.to_owned(),
             _ => self.client.get_output(output, &arrived, &mut |_| {})?,
         }
-        let mut is_appended = !keeps_content && self.appended.contains(path);
+        let mut is_appended =
+            !keeps_content && client::output_length(output) > 0 && self.appends.may_reach(path);
         let mut mode = Permissions::from_mode(u32::from(output.mode) & 0o777);
         // A download can take long, so this look comes after it.
         if let Ok(found) = path.symlink_metadata() {
-            let now = content_of(path, &found)?;
-            if now == Content::Other || now != new && Some(&now) != seen.as_ref() {
-                let why = if seen.is_some() {
-                    "it was changed here meanwhile"
-                } else {
-                    "something else has that name here"
-                };
-                return Err(Obstacle::Refused(why.into()));
-            }
+            refuse_to_replace(path, &found, sent.as_ref(), Some(&new).filter(|_| !is_appended))?;
             is_appended |=
                 found.is_file() && output.kind == OutputKind::File && continues(&arrived, path)?;
+            // As far as this user may: anybody can keep a group of their own, and only root the owner.
+            _ = lchown(&arrived, None, Some(found.gid()));
+            _ = lchown(&arrived, Some(found.uid()), None);
             if keeps_mode && found.is_file() {
                 mode = found.permissions();
             }
         }
         if output.kind == OutputKind::File {
             fs::set_permissions(&arrived, mode)?;
-            set_time(&arrived, time)?;
         }
+        set_time(&arrived, time)?;
         fs::rename(arrived, path)?;
         self.written.insert(path.to_owned(), Written { content: new, origin, is_appended });
         Ok(())
@@ -266,7 +258,13 @@ impl Download {
         )))
     }
 
-    fn set_folder_mode(&mut self, name: &[u8], mode: u16, origin: Origin) -> Result<(), Obstacle> {
+    fn finish_folder(
+        &mut self,
+        name: &[u8],
+        mode: u16,
+        time: Option<ModificationTime>,
+        origin: Origin,
+    ) -> Result<(), Obstacle> {
         let in_tree = self.path_in_tree(name);
         let has_changed = match self.trees.find(&self.client, origin.tree, &in_tree)? {
             // A worker opens the folders of a copy to their owner.
@@ -277,6 +275,7 @@ impl Download {
             let path = self.local_path(&in_tree)?;
             self.make_folders(path)?;
             let path = Path::new(".").join(path);
+            set_time(&path, time)?;
             let special_bits = path.metadata()?.permissions().mode() & !0o777;
             fs::set_permissions(
                 path,
@@ -319,6 +318,37 @@ impl Download {
     }
 }
 
+/// Fails unless what lies at a path may go. `harmless` is a content whose replacement loses nothing.
+fn refuse_to_replace(
+    path: &Path,
+    found: &fs::Metadata,
+    sent: Option<&Sent>,
+    harmless: Option<&Content>,
+) -> Result<(), Obstacle> {
+    let now = content_of(path, found)?;
+    let is_as_sent = sent.is_some_and(|sent| sent.content == now);
+    // Otherwise the task has met the same protection, and has got past it.
+    let was_open_to_task = sent.is_some_and(|sent| sent.mode & 0o200 != 0);
+    let why = if now == Content::Other || !is_as_sent && harmless != Some(&now) {
+        if sent.is_some() {
+            "it was changed here meanwhile"
+        } else {
+            "something else has that name here"
+        }
+    } else if is_own_stream(found) {
+        "this run prints into it"
+    } else if found.is_file()
+        && was_open_to_task
+        && is_as_sent
+        && rustix::fs::access(path, Access::WRITE_OK).is_err()
+    {
+        "you may not write it here"
+    } else {
+        return Ok(());
+    };
+    Err(Obstacle::Refused(why.into()))
+}
+
 fn content_of(path: &Path, found: &fs::Metadata) -> Result<Content, Obstacle> {
     Ok(match found.file_type() {
         kind if kind.is_file() => Content::File(client::local_id(path)?),
@@ -340,24 +370,6 @@ fn set_time(path: &Path, time: Option<ModificationTime>) -> io::Result<()> {
         &Timestamps { last_access, last_modification },
         AtFlags::SYMLINK_NOFOLLOW,
     )?)
-}
-
-/// Returns true if `new` has all of `old`, and more.
-fn continues(new: &Path, old: &Path) -> io::Result<bool> {
-    if new.metadata()?.len() <= old.metadata()?.len() {
-        return Ok(false);
-    }
-    let mut new = File::open(new)?;
-    let mut old = BufReader::new(File::open(old)?);
-    while let piece @ [_, ..] = old.fill_buf()? {
-        let mut other = vec![0; piece.len()];
-        new.read_exact(&mut other)?;
-        if piece != other {
-            return Ok(false);
-        }
-        old.consume(other.len());
-    }
-    Ok(true)
 }
 
 /// A later run would send the target of such a link. After another link, `..` may lead anywhere.

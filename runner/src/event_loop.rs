@@ -8,7 +8,7 @@ mod intake;
 mod live;
 mod results;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::Results;
 use node::clock::Clock;
@@ -16,7 +16,6 @@ use node::stop::Stop;
 use proto::ids::{FileId, JobId};
 use proto::segment::Output;
 use proto::time::{Duration, Instant};
-use remuda::blocking::Cluster;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 use terminal::lookout::{Lookout, Subject};
@@ -24,6 +23,7 @@ use terminal::output::{self, progress::RunBar};
 
 use self::intake::{BATCH_TASKS, Intake};
 use crate::flags::Run;
+use crate::interruption::{UploadWatch, cancel_all};
 use crate::journal::{Journal, Journals, Key};
 use crate::printer::{Live, Printer};
 use crate::site::{Kind, Site};
@@ -39,14 +39,13 @@ const HELD_TASKS: usize = 100_000;
 /// The finished jobs that a run leaves. Thousands would push those of other users out of the cluster.
 const KEPT_JOBS: usize = 100;
 
-const CANCEL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
-
 pub(crate) struct EventLoop<'a> {
     flags: &'a Run,
     site: Site<'a>,
     journal: Journal,
     clock: Clock,
     stop: Stop,
+    upload_watch: UploadWatch,
     results: Results,
     jobs: BTreeMap<JobId, OpenJob>,
     closed_jobs: VecDeque<JobId>,
@@ -102,12 +101,15 @@ impl<'a> EventLoop<'a> {
         journal: Journal,
     ) -> Result<EventLoop<'a>, Failure> {
         let clock = Clock::start();
+        let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+        let upload_watch = UploadWatch::start(&stop, site.cluster.clone());
         Ok(EventLoop {
             flags,
             site,
             journal,
             clock,
-            stop: Stop::on_signals().context(|| "watch for signals".into())?,
+            stop,
+            upload_watch,
             results: Results::default(),
             jobs: BTreeMap::new(),
             closed_jobs: VecDeque::new(),
@@ -183,7 +185,11 @@ impl<'a> EventLoop<'a> {
         }
         let mut intake = Intake::start(tasks, has_pipe);
         while !intake.is_exhausted() && !self.is_stopping() {
+            let count_before = intake.len();
             intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
+            if has_pipe && intake.len() > count_before {
+                self.site.expect_changes();
+            }
             self.site.recount_slots(self.clock.now());
             let batch = intake.take(self.room(&intake));
             match self.flags.halt {
@@ -244,17 +250,20 @@ impl<'a> EventLoop<'a> {
         let job = client::new_job_id().or_fail()?;
         self.journal.add_job(job, tasks.iter().map(|task| &*task.keys))?;
         self.progress.hide();
-        let cluster = self.site.cluster.clone();
-        // An upload can take hours, and has no way back. The journal has all that `--resume` needs.
-        let end_if_stopped = || {
-            if self.stop.is_requested() {
-                if let Err(failure) = cancel_all(&cluster, self.jobs.keys()) {
-                    failure.report();
-                }
-                Failure::interrupted(&self.stop).report();
+        // It keeps the upload from garbage collection until the job has it.
+        let client = self.site.cluster.client().protecting();
+        let tree = match &mut self.site.kind {
+            Kind::Mirrored { upload, download } => {
+                let named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
+                named.iter().for_each(|named| download.allow(named));
+                tasks.iter().for_each(|task| download.appends.add_command(&task.words));
+                download.release_trees();
+                let send = || upload.tree_with(&named, &client, &|path| download.has_brought(path));
+                Some(self.upload_watch.during(self.jobs.keys().copied().collect(), send)?)
             }
+            Kind::Local { .. } | Kind::InPlace => None,
         };
-        let tree = self.site.submit(job, &tasks, &end_if_stopped)?;
+        self.site.submit(job, &tasks, tree)?;
         self.follow(job, OpenJob { tree, ..OpenJob::default() }, (0..).zip(tasks).collect());
         Ok(())
     }
@@ -375,16 +384,4 @@ impl<'a> EventLoop<'a> {
         }
         Ok(())
     }
-}
-
-fn cancel_all<'a>(cluster: &Cluster, jobs: impl Iterator<Item = &'a JobId>) -> Result<(), Failure> {
-    let cluster = cluster.with_timeout(CANCEL_TIMEOUT);
-    for job in jobs.map(|job| cluster.job_with_id(job.to_uuid())) {
-        if let Err(error) = job.cancel()
-            && !job.status()?.state.is_final()
-        {
-            return Err(error.into());
-        }
-    }
-    Ok(())
 }

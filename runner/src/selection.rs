@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use terminal::failure::{Context, Failure};
@@ -45,7 +46,7 @@ pub(crate) struct Selection {
     allows_large: bool,
     /// The entries, with all folders above them.
     pub(crate) entries: BTreeMap<PathBuf, Metadata>,
-    /// The entries that are new or have changed since the caller has emptied this set.
+    /// The entries that have come, changed or gone since the caller has emptied this set.
     pub(crate) unsent: BTreeSet<PathBuf>,
     pub(crate) byte_count: u64,
     /// The entries that are left out against the user's expectation, with the reasons.
@@ -101,6 +102,14 @@ pub(crate) fn is_hidden(name: &OsStr) -> bool {
     name.as_bytes().starts_with(b".") && name != "." && name != ".."
 }
 
+/// Returns true for the file into which this process prints.
+pub(crate) fn is_own_stream(found: &Metadata) -> bool {
+    [rustix::stdio::stdout(), rustix::stdio::stderr()]
+        .into_iter()
+        .flat_map(rustix::fs::fstat)
+        .any(|stream| stream.st_ino == found.ino() && stream.st_dev == found.dev())
+}
+
 impl Selection {
     pub(crate) fn of(folder: &Path, allows_large: bool) -> Result<Selection, Failure> {
         let mut selection = Selection {
@@ -127,6 +136,22 @@ impl Selection {
     /// Lets the folders that are named from now on be read again, except for the current one.
     pub(crate) fn forget_walks(&mut self) {
         self.walked.retain(|folder| *folder == self.folder);
+    }
+
+    /// Takes up the changes in the current folder. The run's own results count only if they are named:
+    /// otherwise each job would have another tree, which some workers must copy.
+    pub(crate) fn refresh(&mut self, is_result: &dyn Fn(&Path) -> bool) -> Result<(), Failure> {
+        for (path, old) in self.entries.extract_if(.., |path, _| path.symlink_metadata().is_err()) {
+            self.byte_count -= bytes_of(&old);
+            self.unsent.insert(path);
+        }
+        self.walked.clear();
+        let is_passed = |path: &Path| {
+            is_result(path) || path.metadata().is_ok_and(|found| is_own_stream(&found))
+        };
+        self.walk_except(&self.folder.clone(), &is_passed)?;
+        self.forget_walks();
+        Ok(())
     }
 
     /// Adds a path as it is now.
@@ -188,6 +213,14 @@ impl Selection {
     }
 
     fn walk(&mut self, folder: &Path) -> Result<(), Failure> {
+        self.walk_except(folder, &|_| false)
+    }
+
+    fn walk_except(
+        &mut self,
+        folder: &Path,
+        is_passed: &dyn Fn(&Path) -> bool,
+    ) -> Result<(), Failure> {
         if !self.walked.insert(folder.to_owned()) {
             return Ok(());
         }
@@ -195,7 +228,11 @@ impl Selection {
             self.refuse_large(&format!("all of {}", folder.display()))?;
         }
         let failed = || format!("list {}", folder.display());
-        for entry in fs::read_dir(folder).context(failed)? {
+        let entries = match fs::read_dir(folder) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            listed => listed.context(failed)?,
+        };
+        for entry in entries {
             let entry = entry.context(failed)?;
             let path = entry.path();
             let name = entry.file_name();
@@ -204,8 +241,8 @@ impl Selection {
                 || is_folder && (name == PYTHON_CACHE || is_venv(&path) || is_of_kernel(&path));
             if needs_naming {
                 self.unnamed.insert(path);
-            } else if self.insert(&path)? && is_folder {
-                self.walk(&path)?;
+            } else if !is_passed(&path) && self.insert(&path)? && is_folder {
+                self.walk_except(&path, is_passed)?;
             }
         }
         Ok(())
@@ -226,8 +263,8 @@ impl Selection {
             self.left_out.insert(format!("{:?} ({reason})", relative(path, &self.folder)));
             return Ok(false);
         }
-        self.byte_count += if found.is_file() { found.len() } else { 0 };
-        self.entries.insert(path.to_owned(), found);
+        self.byte_count += bytes_of(&found);
+        self.byte_count -= self.entries.insert(path.to_owned(), found).as_ref().map_or(0, bytes_of);
         self.unsent.insert(path.to_owned());
         if self.byte_count > MOST_BYTES || self.entries.len() > MOST_ENTRIES {
             self.refuse_large("more than 1 GiB or 100,000 files")?;
@@ -249,6 +286,10 @@ impl Selection {
 pub(crate) fn is_of_worker(target: &Path) -> bool {
     is_of_kernel(target)
         || ["/usr", "/bin", "/lib", "/etc"].iter().any(|folder| target.starts_with(folder))
+}
+
+fn bytes_of(entry: &Metadata) -> u64 {
+    if entry.is_file() { entry.len() } else { 0 }
 }
 
 fn is_of_kernel(path: &Path) -> bool {

@@ -1,6 +1,5 @@
 //! The place where the tasks of a run are executed: this machine, or a named cluster.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -202,6 +201,13 @@ impl<'a> Site<'a> {
         }
     }
 
+    /// Has the folder read again for the next job.
+    pub(crate) fn expect_changes(&mut self) {
+        if let Kind::Mirrored { upload, .. } = &mut self.kind {
+            upload.is_stale = true;
+        }
+    }
+
     /// Reads the folder again, before anything is sent.
     pub(crate) fn select_again(&mut self) -> Result<(), Failure> {
         if let Kind::Mirrored { upload, .. } = &mut self.kind {
@@ -224,32 +230,22 @@ impl<'a> Site<'a> {
             .any(|(flag, _)| flag == "mem" || flag == "resource")
     }
 
-    /// Submits a job. Returns the tree of its mirror, if it has one.
+    /// Submits a job, with the tree of its mirror if it has one.
     pub(crate) fn submit(
-        &mut self,
+        &self,
         job: JobId,
         tasks: &[Task],
-        on_upload: &dyn Fn(),
-    ) -> Result<Option<FileId>, Failure> {
+        tree: Option<FileId>,
+    ) -> Result<(), Failure> {
         let mut command = self.command_of(tasks)?;
         command.id(job.to_uuid()).in_place();
-        // It keeps the upload from garbage collection until the job has it.
-        let client = self.cluster.client().protecting();
-        let mut tree = None;
-        if let Kind::Mirrored { upload, download } = &mut self.kind {
-            let named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
-            named.iter().for_each(|named| download.allow(named));
-            tasks.iter().for_each(|task| download.expect_appends(&task.words));
-            download.release_trees();
-            command.mirror(
-                *tree.insert(upload.tree_with(&named, &client, on_upload)?),
-                self.folder.components().skip(1).collect::<PathBuf>(),
-            );
+        if let Some(tree) = tree {
+            command.mirror(tree, self.folder.components().skip(1).collect::<PathBuf>());
         }
         // The notes of a submission are about the defaults of `remuda submit`.
         Flow::check(&[command], &|| Ok(self.cluster.clone()))?
             .submit(&self.cluster, &mut RemoteBar::default())?;
-        Ok(tree)
+        Ok(())
     }
 
     fn command_of(&self, tasks: &[Task]) -> remuda::Result<Command> {
@@ -281,7 +277,7 @@ fn mirrored(
     included(flags, folder).for_each(|named| download.allow(&named));
     // The tasks that `--resume` takes over are not submitted again.
     selection::named_in(&items::command_of(flags)).for_each(|named| download.allow(&named));
-    download.expect_appends(&items::command_of(flags));
+    download.appends.add_command(&items::command_of(flags));
     Ok(Kind::Mirrored {
         upload: Upload::new(selection, cluster_name).into(),
         download: download.into(),

@@ -41,6 +41,8 @@ pub(crate) struct Tasks {
     pub(crate) slot_count: usize,
     /// The current folder, if tasks run in a mirror of it.
     pub(crate) mirrored: Option<PathBuf>,
+    /// True if the first value of an item is a number of `--array`, which scripts read as a variable.
+    pub(crate) sets_index: bool,
     items: std::iter::Fuse<Items>,
     grouping: Grouping,
     /// The items that `-X` has read ahead, each with its bytes in a command.
@@ -64,6 +66,7 @@ impl Tasks {
             history: History::default(),
             slot_count: launch::dev::core_count() as usize,
             mirrored: None,
+            sets_index: false,
             items: items.fuse(),
             grouping,
             held: VecDeque::new(),
@@ -115,6 +118,9 @@ impl Tasks {
     fn task_of(&mut self, mut items: Vec<Item>, keys: Vec<Key>) -> Task {
         let label = Vec::from_iter(items.iter().flat_map(Item::all)).join(&b' ');
         let mut task = Task { label, keys, ..Task::default() };
+        if self.sets_index {
+            task.words = vec![b"env".to_vec(), [b"REMUDA_INDEX=", &*items[0].values[0]].concat()];
+        }
         if self.grouping == Grouping::Count(0) {
             items.clear();
         }
@@ -128,7 +134,7 @@ impl Tasks {
                 output::notes(
                     filled.warning.filter(|_| !std::mem::replace(&mut self.has_warned, true)),
                 );
-                task.words = filled.words;
+                task.words.extend(filled.words);
             }
         }
         if self.mirrored.is_some() {

@@ -85,6 +85,15 @@ impl Template {
         if template.slots().next().is_some() {
             return Ok(template);
         }
+        let mut words = typed.iter().flat_map(|text| text.split(u8::is_ascii_whitespace));
+        if !typed.is_empty()
+            && words.all(|word| word.is_empty() || split_assignment(word).is_some())
+        {
+            return Err(Failure::usage(
+                "the command has no program, so each item would run as one",
+            )
+            .hint("if that is meant, write {} at its end"));
+        }
         // The mere name of a program needs no shell.
         let text = match typed {
             [text] if !shell::is_plain(text) => text.trim_ascii_end(),

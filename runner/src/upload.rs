@@ -22,6 +22,10 @@ pub(crate) struct Upload {
     pub(crate) selection: Selection,
     files: BTreeMap<PathBuf, Node>,
     tree: Option<FileId>,
+    /// True if a pipe has brought items since the folder was read. Their maker may have changed it.
+    pub(crate) is_stale: bool,
+    /// The entries that a note has named as not sent.
+    noted: BTreeSet<String>,
 }
 
 impl Upload {
@@ -31,6 +35,8 @@ impl Upload {
             selection,
             files: BTreeMap::new(),
             tree: None,
+            is_stale: false,
+            noted: BTreeSet::new(),
         }
     }
 
@@ -39,15 +45,41 @@ impl Upload {
         &mut self,
         named: &BTreeSet<&Named>,
         client: &Client,
-        on_progress: &dyn Fn(),
+        is_result: &dyn Fn(&Path) -> bool,
     ) -> Result<FileId, Failure> {
-        named.iter().try_for_each(|named| self.selection.add(named))?;
-        self.selection.forget_walks();
-        let unsent = std::mem::take(&mut self.selection.unsent);
+        /// A program that works in the folder may remove its temporary files before they are read.
+        const TRIES: u32 = 10;
+        let mut try_count = 0;
+        loop {
+            if std::mem::take(&mut self.is_stale) {
+                self.selection.refresh(is_result)?;
+            }
+            named.iter().try_for_each(|named| self.selection.add(named))?;
+            self.selection.forget_walks();
+            let unsent = std::mem::take(&mut self.selection.unsent);
+            try_count += 1;
+            let has_vanished = |path: &PathBuf| path.symlink_metadata().is_err();
+            match self.send(&unsent, client) {
+                Err(failure)
+                    if !failure.is_unreachable()
+                        && try_count < TRIES
+                        && unsent.iter().any(has_vanished) =>
+                {
+                    self.selection.unsent = unsent;
+                    self.is_stale = true;
+                }
+                sent => return sent,
+            }
+        }
+    }
+
+    fn send(&mut self, unsent: &BTreeSet<PathBuf>, client: &Client) -> Result<FileId, Failure> {
         let paths = Vec::from_iter(
             unsent
                 .iter()
-                .filter(|path| self.selection.entries[*path].is_file())
+                .filter(|path| {
+                    self.selection.entries.get(*path).is_some_and(std::fs::Metadata::is_file)
+                })
                 .map(PathBuf::as_path),
         );
         if self.tree.is_none() {
@@ -59,7 +91,8 @@ impl Upload {
                 self.cluster_name
             ));
         }
-        let left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
+        let mut left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
+        left_out.retain(|entry| self.noted.insert(entry.clone()));
         output::notes((!left_out.is_empty()).then(|| format!("not sent: {}", first_few(left_out))));
         if let Some(tree) = self.tree.filter(|_| unsent.is_empty()) {
             return Ok(tree);
@@ -67,7 +100,6 @@ impl Upload {
         let bar = Progress::files();
         let (nodes, changed) = client
             .put_files(&paths, &mut |so_far| {
-                on_progress();
                 bar.show_walk(so_far.files, so_far.bytes);
             })
             .or_fail()?;

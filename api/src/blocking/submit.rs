@@ -264,7 +264,7 @@ impl Job {
             return Err(Error::invalid("only the worker of its `remuda run` can execute this job")
                 .with_hint("repeat that command with --resume"));
         } else if draft.options.mirrored.is_some() {
-            notes.push(format!("the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`, or use `remuda run --resume`"));
+            notes.push(format!("the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`; `remuda run --resume` does not know them"));
         }
         let settings = &mut draft.description;
         // A request for one CPU set this variable. For any other number, the workers set it.

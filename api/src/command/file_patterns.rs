@@ -2,18 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::error::{Error, Result};
+use node::pattern::{ALTERNATIVES, expand_braces};
 
-/// The most patterns that lists in braces may give.
-const ALTERNATIVES: usize = 1_000;
+use crate::error::{Error, Result};
 
 /// Fails if there is no match.
 pub(super) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let mut files = plain_matches(pattern)?;
     // Braces may also be a part of names.
     if files.is_empty() && pattern.contains('{') {
-        for alternative in alternatives(pattern)? {
-            files.extend(plain_matches(&alternative)?);
+        let too_many = || wrong(pattern, &format!("has more than {ALTERNATIVES} alternatives"));
+        for alternative in expand_braces(pattern).ok_or_else(too_many)? {
+            let found = plain_matches(&alternative)?;
+            if found.is_empty() && !alternative.contains(['*', '?', '[']) {
+                return Err(wrong(&alternative, "matches no file"));
+            }
+            files.extend(found);
         }
     }
     if files.is_empty() {
@@ -24,27 +28,14 @@ pub(super) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn wrong(pattern: &str, why: &str) -> Error {
-    Error::invalid(format!("--each-file {pattern:?} {why}"))
+/// Warns if a file is named like a pattern, as a shell leaves one when nothing has matched.
+pub(super) fn note_of_namesake(pattern: &str) -> Option<String> {
+    (pattern.contains('*') && Path::new(pattern).exists())
+        .then(|| format!("a file has the name {pattern:?}, so --each-file takes only that one"))
 }
 
-/// Expands lists such as `{png,jpg}`, the innermost first.
-fn alternatives(pattern: &str) -> Result<Vec<String>> {
-    let mut open = vec![pattern.to_owned()];
-    let mut expanded = Vec::new();
-    while let Some(text) = open.pop() {
-        if let Some((head, after)) = text.split_once('}')
-            && let Some((before, list)) = head.rsplit_once('{')
-        {
-            open.extend(list.split(',').map(|word| format!("{before}{word}{after}")));
-        } else {
-            expanded.push(text);
-        }
-        if open.len() + expanded.len() > ALTERNATIVES {
-            return Err(wrong(pattern, &format!("has more than {ALTERNATIVES} alternatives")));
-        }
-    }
-    Ok(expanded)
+fn wrong(pattern: &str, why: &str) -> Error {
+    Error::invalid(format!("--each-file {pattern:?} {why}"))
 }
 
 fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {

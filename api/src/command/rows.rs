@@ -116,6 +116,7 @@ impl Command {
         let mut files = Vec::new();
         for pattern in &self.file_patterns {
             files.extend(super::file_patterns::matches(pattern)?);
+            self.notes.add(NoteKind::Files, super::file_patterns::note_of_namesake(pattern));
         }
         files.sort();
         files.dedup();

@@ -28,8 +28,13 @@ impl Command {
         self.searched_programs().into_iter().find_map(|name| {
             let here = search(&own_path, name.as_ref())?;
             // A missing program fails its task, which says so.
-            let there = search(path_of_workers, name.as_ref()).filter(|there| folder(there) != folder(&here))?;
-            Some(format!("{name} is {} for tasks, and {} in this shell: --env PATH gives them yours, as `remuda run` does", there.display(), here.display()))
+            let there = search(path_of_workers, name.as_ref())
+                .filter(|there| folder(there) != folder(&here))?;
+            Some(format!(
+                "{name} is {} for tasks, and {} in this shell: --env PATH gives them yours",
+                there.display(),
+                here.display()
+            ))
         })
     }
 
@@ -59,6 +64,10 @@ impl Command {
             }
             _ => Vec::new(),
         };
+        if let Some(rest) = script.strip_prefix(b"#!/usr/bin/env ") {
+            names
+                .extend(String::from_utf8_lossy(rest).split_whitespace().next().map(str::to_owned));
+        }
         for text in self
             .arguments
             .iter()
@@ -66,7 +75,7 @@ impl Command {
             .chain([String::from_utf8_lossy(&script)])
         {
             names.extend(
-                text.split_whitespace()
+                text.split(|letter: char| letter.is_whitespace() || ";|&(`".contains(letter))
                     .filter(|word| INTERPRETERS.contains(word))
                     .map(str::to_owned),
             );

@@ -12,7 +12,7 @@ const NUMBERS: i64 = 10_000_000;
 pub fn read(text: &OsStr) -> Result<(String, Vec<OsString>)> {
     let wrong = |why: &str| {
         Error::invalid(format!("--param {text:?} {why}"))
-            .with_hint("write NAME=VALUE,VALUE or NAME=FIRST..LAST")
+            .with_hint("write NAME=VALUE,VALUE or NAME=FIRST..LAST[:STEP]")
     };
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
     let name = parts.next().and_then(|it| str::from_utf8(it).ok());

@@ -50,7 +50,7 @@ pub struct Submit {
     #[arg(value_parser = ["job", "tasks", "rows"], conflicts_with = "job")]
     pub(super) reuse: Option<String>,
     /// Keep each task's file for a path such as results/{sample}.bam, wait, and fetch it as
-    /// `remuda get --as` does [repeatable]
+    /// `remuda get --as` does. With --each-file, {dir} is the folder of {path} [repeatable]
     #[arg(long, value_name = "[OUTPUT=]PATH", conflicts_with = "file")]
     pub(super) get: Vec<OsString>,
     /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,

@@ -106,7 +106,12 @@ impl Job {
             let scope_of =
                 |lacking| if is_unmet(lacking) { Scope::ForGet } else { Scope::Declared };
             fetch.scopes = plan.lacking.iter().map(scope_of).collect();
-            fetch.choices = fetch.choose(&done)?;
+            for (choice, scope) in fetch.choices.iter_mut().zip(&fetch.scopes) {
+                // Nobody has declared these files to be results, so an ending says too little.
+                if *scope == Scope::ForGet {
+                    *choice = Choice::NameOfPath;
+                }
+            }
             plan = fetch.plan(&done, &mut records, overwrites)?;
         }
         if !overwrites && !plan.wanted.is_empty() {
@@ -134,7 +139,14 @@ impl Job {
             count => format!(", {count} in place of older ones"),
         };
         let rest = if new < all { "; the others were there already" } else { "" };
-        let mut notes = vec![format!("{new} of {all} files fetched{replaced}{rest}")];
+        let chosen =
+            Vec::from_iter(plan.chosen.values().filter_map(|kinds| kinds.values().next().cloned()));
+        let by_ending = if chosen.is_empty() {
+            String::new()
+        } else {
+            format!("; by their ending, such as {}", first_few(chosen))
+        };
+        let mut notes = vec![format!("{new} of {all} files fetched{replaced}{rest}{by_ending}")];
         if done_count < summary.task_count {
             notes.push(format!(
                 "only {done_count} of {} tasks are done; the others have no files",
@@ -209,11 +221,9 @@ impl Fetch<'_> {
         // Other layouts have only one rule, and need no pass over the outputs.
         if self.layouts.iter().any(|layout| layout.ending().is_some()) {
             self.read_outputs(done, |task, values, outputs| {
-                for (position, layout) in self.layouts.iter().enumerate() {
-                    choices[position].observe(
-                        &self.scopes[position].select(outputs),
-                        &layout.path(task, values)?,
-                    );
+                let declared = Scope::Declared.select(outputs);
+                for (layout, choice) in self.layouts.iter().zip(&mut choices) {
+                    choice.observe(&declared, &layout.path(task, values)?);
                 }
                 Ok(())
             })?;
@@ -276,7 +286,9 @@ impl Fetch<'_> {
         self.each_task(done, &mut |layout, task, outputs, placed| {
             if placed.is_empty() {
                 plan.lacking[layout].push(task);
-                plan.example = outputs.iter().map(|it| name_of(it).display().to_string()).collect();
+                let all =
+                    [Scope::Declared, Scope::ForGet].map(|scope| scope.select(outputs)).concat();
+                plan.example = all.iter().map(|it| name_of(it).display().to_string()).collect();
             }
             for (path, output) in placed {
                 let shown = || path.display().to_string();

@@ -336,6 +336,8 @@ fn index_prefix<'a>() -> Prefix<'a> {
 struct Printer<'a> {
     only: Option<OutputKind>,
     prefix: Option<Prefix<'a>>,
+    /// True if a stream's last line gets the line feed that it lacks.
+    ends_lines: bool,
     has_printed: bool,
     /// For each stream, the task whose last line is incomplete.
     open: [Option<TaskIndex>; 2],
@@ -351,6 +353,7 @@ impl<'a> Printer<'a> {
         Printer {
             only,
             prefix: flags.prefix.then(index_prefix),
+            ends_lines: flags.tag,
             has_printed: false,
             open: [None; 2],
         }
@@ -401,6 +404,10 @@ impl<'a> Printer<'a> {
             while let piece @ [_, ..] = &client.read_output_piece(stream, offset).or_fail()?[..] {
                 self.print(task, stream.kind, piece)?;
                 offset += piece.len() as u64;
+            }
+            // On a terminal, the other stream would continue this line.
+            if self.ends_lines && self.open.contains(&Some(task)) {
+                self.print(task, stream.kind, b"\n")?;
             }
             if stream.is_cut {
                 self.cut(task, stream.kind);
@@ -479,6 +486,7 @@ mod tests {
         let mut printer = Printer {
             only: None,
             prefix: Some(index_prefix()),
+            ends_lines: false,
             open: [None; 2],
             has_printed: false,
         };

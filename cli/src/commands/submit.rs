@@ -59,7 +59,10 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
     fetches.clone().next().map(|_| super::files::guard_download()).transpose()?;
     for (job, command) in fetches {
         if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {
-            output::note(&format!("fetch the results again with: {}", get_command(job, command)));
+            output::note(&format!(
+                "the job need not run again; mend the cause, and fetch with: {}",
+                get_command(job, command)
+            ));
             failures.push(failure);
         }
     }

@@ -71,6 +71,11 @@ impl Client {
         let fresh = old.last().filter(|job| ends_older_results(job)).map(Lineage::id);
         let scope = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
         old.truncate(COMPARED_JOBS);
+        for position in (0..old.len()).rev() {
+            if self.has_dropped_wanted_files(&old[position], &full)? {
+                old.remove(position);
+            }
+        }
         let found = self.submit_unless_equal(&submission, &scope, &mut Vec::new(), &mut |job| {
             let round = self.sweep_round()?;
             let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;

@@ -1,8 +1,8 @@
 //! Checks that the results of an equal job are whole, and are those that a new job would have.
 
-use proto::description::{FullDescription, Options, Start};
+use proto::description::{FOR_GET_VARIABLE, FullDescription, Options, Start};
 use proto::ids::JobId;
-use proto::segment::CHANGED_PROGRAM;
+use proto::segment::{CHANGED_PROGRAM, DROPPED_FILES};
 use proto::status::JobState;
 
 use crate::blocking::Client;
@@ -10,6 +10,22 @@ use crate::error::ClientError;
 use crate::logic::whole::{Lineage, Part, end_or_now};
 
 impl Client {
+    /// Returns true if an earlier job has deleted files, and only the new one has a `--get` that may want them.
+    pub(super) fn has_dropped_wanted_files(
+        &self,
+        earlier: &Lineage,
+        new: &FullDescription,
+    ) -> Result<bool, ClientError> {
+        let patterns_of = |job: &FullDescription| -> Result<_, ClientError> {
+            let variables = self.whole_description(job.description.clone())?.environment;
+            Ok(variables.into_iter().find(|(name, _)| name == FOR_GET_VARIABLE))
+        };
+        let wanted = patterns_of(new)?;
+        Ok(wanted.is_some()
+            && self.has_notice(earlier, DROPPED_FILES)?
+            && patterns_of(&self.describe_fully(earlier.id())?.0)? != wanted)
+    }
+
     /// Lets an equal job take the place of a new one, or says why it cannot.
     pub(super) fn reuse(
         &self,
@@ -35,6 +51,9 @@ impl Client {
         let options = new.options();
         if matches!(options.start, Start::InPlace(_)) && self.has_notice(equal, CHANGED_PROGRAM)? {
             return Ok(Err("its program was changed before all tasks had run"));
+        }
+        if self.has_dropped_wanted_files(equal, new)? {
+            return Ok(Err("it has not kept the files for --get"));
         }
         for job in options.needed_jobs().collect::<std::collections::BTreeSet<_>>() {
             let is_read = options.results.iter().any(|it| it.job == job);

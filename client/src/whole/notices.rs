@@ -62,7 +62,7 @@ impl Client {
     }
 
     pub(crate) fn has_notice(&self, whole: &Lineage, text: &str) -> Result<bool, ClientError> {
-        Ok(self.tally(whole)?.0.by_text.contains_key(text))
+        Ok(self.tally(whole)?.0.by_text.keys().any(|notice| notice.starts_with(text)))
     }
 
     /// Returns the notices, and the last reason of a lost attempt.

@@ -2,6 +2,7 @@
 //!
 //! It is not a part of the plan, whose unknown keys earlier releases refuse.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,9 @@ const FILE: &str = "environment.toml";
 pub(super) struct Environment {
     /// True if tasks get all variables.
     pub(super) inherits: bool,
-    pub(super) path: String,
+    path: String,
+    /// The names of those variables. Their values may be confidential.
+    names: BTreeSet<String>,
 }
 
 impl Environment {
@@ -26,10 +29,25 @@ impl Environment {
 
     pub(super) fn settle(before: Option<&Environment>, flags: &DevStart) -> Environment {
         let has_inherited = before.is_some_and(|before| before.inherits);
+        let inherits = flags.inherit_env || has_inherited && !flags.no_inherit_env;
         Environment {
-            inherits: flags.inherit_env || has_inherited && !flags.no_inherit_env,
+            inherits,
+            names: std::env::vars_os()
+                .filter(|_| inherits)
+                .filter_map(|(name, _)| name.into_string().ok())
+                .collect(),
             path: std::env::var("PATH").unwrap_or_default(),
         }
+    }
+
+    /// Says how tasks go on, if they no longer get what they had.
+    pub(super) fn change_since(&self, earlier: &Environment) -> Option<String> {
+        if self.path != earlier.path {
+            return Some(format!("with another PATH than {}", earlier.path));
+        }
+        let missing = Vec::from_iter(earlier.names.difference(&self.names).cloned());
+        (self.inherits && !missing.is_empty())
+            .then(|| format!("without the variables {}", missing.join(", ")))
     }
 
     pub(super) fn write(&self, folder: &Path) -> Result<(), Failure> {

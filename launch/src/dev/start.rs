@@ -145,8 +145,8 @@ struct PreparedCluster {
     folder: PathBuf,
     plan: Plan,
     cluster: ClusterId,
-    /// The `PATH` of the last start, if that was another.
-    earlier_path: Option<String>,
+    /// How the environment of tasks differs from that of the last start.
+    change: Option<String>,
     _lock: Arc<Lock>,
 }
 
@@ -175,7 +175,7 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     refuse_running_copy(&folder)?;
     let earlier = Environment::read(&folder);
     let environment = Environment::settle(earlier.as_ref(), flags);
-    let earlier_path = earlier.map(|earlier| earlier.path).filter(|path| *path != environment.path);
+    let change = earlier.and_then(|earlier| environment.change_since(&earlier));
     let flags = &DevStart { inherit_env: environment.inherits, ..flags.clone() };
     let (plan, listeners) = Plan::settle(before.as_ref(), flags)?;
     plan.write(&folder)?;
@@ -192,7 +192,7 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     if plan.closed {
         keys::update_user_file(&folder, &plan)?;
     }
-    Ok((PreparedCluster { folder, plan, cluster, earlier_path, _lock: Arc::new(lock) }, listeners))
+    Ok((PreparedCluster { folder, plan, cluster, change, _lock: Arc::new(lock) }, listeners))
 }
 
 /// Keeps `git add` from taking the cluster's keys and data. A file that the user has edited stays.
@@ -442,14 +442,12 @@ fn announce(
         keys::update_user_file(&made.folder, &made.plan)?;
     }
     let addresses = addresses(&made.plan, &made.folder);
-    if let Some(path) = &made.earlier_path
+    if let Some(change) = &made.change
         && let Ok(unfinished) = Cluster::at(addresses.clone())
             .and_then(|cluster| cluster.jobs(JobFilter::Unfinished, 1))
         && !unfinished.jobs.is_empty()
     {
-        output::note(&format!(
-            "unfinished jobs go on with another PATH, so their further tasks may run other programs; at the last start it was {path}"
-        ));
+        output::note(&format!("unfinished jobs go on {change}, so their results may be mixed"));
     }
     let addresses = format!("{}\n", addresses.join(","));
     match reported {

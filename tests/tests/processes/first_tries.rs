@@ -24,7 +24,7 @@ fn dropped_files_get_one_notice_and_meant_ones_none() {
             r#"mkdir p; cd p; echo a >a; left() { remuda submit --wait "$@" 2>&1 >/dev/null | sed 's/.*task left //'; }
             left --array 1-3 -- sh -c 'mkdir d; touch d/b'; remuda logs --stderr | wc -l
             left --workdir . -- cp a c; left --workdir . --writable-inputs -- sed -i s/a/long/ a
-            left --workdir . -- cat a; left --output b -- touch b c; left -- touch outputs/b c
+            left --workdir . -- cat a; left --output '{a,b}' -- touch b c; left -- touch outputs/b c
             left -- sh -c 'touch .cache $TMPDIR/b'; left --in-place -- touch b"#,
             "\"d/b\"\n1\n\"c\"\n\"a\"\n");
     }
@@ -37,7 +37,7 @@ fn get_keeps_the_files_that_it_names() {
             r#"mkdir -p p/in/x; cd p; echo a >a.png; echo b >in/x/b.gif; echo old >old.jpg
             submit() { remuda submit "$@" >/dev/null; }
             submit --each-file '**/*.{png,gif}' --get '../1/{dir}/{stem}.jpg' -- cp {file} {stem}.jpg
-            submit --workdir . --get '../2/{task}.jpg' -- cp a.png new.jpg
+            submit --workdir . --get '../2/{task}.jpg' -- sh -c 'cp a.png new; ln -s new 0.jpg'
             submit --workdir . --get '../3/old.jpg' -- sed -i s/old/new/ old.jpg
             submit --each-file a.png in/x/b.gif --get '../4/{dir}/' -- cp {file} copy
             submit --output log --get 'd=../5/{task}' -- sh -c 'mkdir d; echo c | tee d/c log'
@@ -49,12 +49,12 @@ fn get_keeps_the_files_that_it_names() {
 #[test]
 fn get_changes_neither_what_a_job_has_chosen_to_keep_nor_its_reuse() {
     cluster("auto").prints(
-        r#"submit() { remuda submit --array 0-1 "$@" -- sh -c 'touch x.bam; test {index} = 0 || cp x.bam outputs'; }
-        first=$(submit --reuse --get 'one/{task}.bam' --get 'all/{task}/'); find one all -type f
+        r#"submit() { remuda submit --array 0-1 "$@" -- sh -c 'touch {index}.bam; echo >outputs/log; test {index} = 0 || cp {index}.bam outputs'; }
+        first=$(submit --reuse --get 'one/{task}.bam' --get 'all/{task}/'); find one all -type f | sort
         test $(submit --reuse) = $first
         first=$(submit --name n --reuse tasks --wait)
         test $(submit --name n --reuse tasks --get 'two/{task}.bam') = $first; ls two"#,
-        "one/1.bam\nall/1/x.bam\n1.bam\n");
+        "all/0/log\nall/1/1.bam\nall/1/log\none/1.bam\n1.bam\n");
 }
 
 #[test]
@@ -81,4 +81,16 @@ fn what_tasks_lack_of_the_shell_is_named() {
         restart --inherit-env | grep -c 'another PATH'
         export WORD=kept; restart; word; restart --no-inherit-env; word"#,
         "1\n0\n1\n0\n0\n1\n1\nkept\nnone\n");
+}
+
+#[test]
+fn get_reuses_no_task_whose_file_was_dropped_and_guesses_no_name() {
+    cluster("auto").prints(
+        r#"for unit in job rows; do
+            submit() { remuda submit --name $unit --reuse $unit --param n=1,2 --wait "$@" -- touch {n}.$unit; }
+            { submit; submit --get "out/{n}.$unit"; submit --get "out/{n}.$unit"; } | uniq | wc -l
+        done
+        remuda submit --get 'out/{task}.txt' -- touch other.txt 2>&1 | grep -o 'one has.*'
+        remuda get job:last --as other.txt=out/chosen; ls out | xargs"#,
+        "2\n2\none has other.txt\n1.job 1.rows 2.job 2.rows chosen\n");
 }

@@ -97,14 +97,21 @@ impl Leftovers {
     /// Returns the notice for a task that keeps no file, if one is due.
     pub(super) fn notice(&self) -> Option<String> {
         let warned = self.warned.as_ref().filter(|warned| !warned.lock().contains(&self.job))?;
-        let example = self.search(ControlFlow::Break)?;
+        // A link holds no work, and mostly leads to an input.
+        let example = self.search(|path| {
+            if self.searched.join(&path).is_symlink() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(path)
+            }
+        })?;
         let mut jobs = warned.lock();
         jobs.push_front(self.job);
         jobs.truncate(REMEMBERED_JOBS);
         Some(format!("{DROPPED_FILES}{example:?}"))
     }
 
-    /// Visits the files, until the visitor returns one.
+    /// Visits the files and links, until the visitor returns one.
     fn search(&self, mut visit: impl FnMut(PathBuf) -> ControlFlow<PathBuf>) -> Option<PathBuf> {
         let root = open_root(&self.searched).ok()?;
         let mut folders = vec![PathBuf::new()];
@@ -125,7 +132,7 @@ impl Leftovers {
                 let Ok(found) = entry.metadata() else { continue };
                 if found.is_dir() && path.iter().count() < TREE_DEPTH {
                     folders.push(path);
-                } else if found.is_file()
+                } else if (found.is_file() || found.is_symlink())
                     && self.is_of_task(&path, &found)
                     && let ControlFlow::Break(path) = visit(path)
                 {

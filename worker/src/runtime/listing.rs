@@ -19,13 +19,14 @@ use node::keys::holds_keys_with;
 use node::pattern::Pattern;
 use proto::description::PATH_BYTES;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
+use proto::mirror::MirrorReport;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::cancel::Cancel;
 use super::folder::{OUTPUTS, TaskFolder};
 use super::inside::{open_inside, open_root};
 use super::leftovers::Leftovers;
-use super::mirror::{Mirror, Reporter};
+use super::mirror::Mirror;
 use super::stamp::Stamp;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
@@ -122,7 +123,7 @@ pub(super) struct Listing<'a> {
     pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
     /// Set while the changes of a mirror are listed. Its links stay links, because they go back among their targets.
-    reporter: Option<Reporter>,
+    report: Option<MirrorReport>,
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
@@ -149,7 +150,7 @@ impl<'a> Listing<'a> {
             has_loss: false,
             stamps: BTreeMap::new(),
             takes_stamps: false,
-            reporter: None,
+            report: None,
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -310,9 +311,7 @@ impl<'a> Listing<'a> {
         open: &mut Vec<Visit>,
     ) -> io::Result<()> {
         let found = statat(above, OsStr::from_bytes(part), AtFlags::SYMLINK_NOFOLLOW)?;
-        if let Some(reporter) = &mut self.reporter {
-            reporter.observe(&visit.name, &found);
-        }
+        self.add_to_report(&visit.name, &found);
         let kind = match FileType::from_raw_mode(found.st_mode) {
             _ if visit.name.len() > PATH_BYTES
                 || visit.name.split(|it| *it == b'/').count() >= TREE_DEPTH =>
@@ -330,7 +329,7 @@ impl<'a> Listing<'a> {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
                 if target.len() > LINK_TARGET_BYTES
-                    || (self.reporter.is_none()
+                    || (self.report.is_none()
                         && !self.is_internal_link(&visit, &target)
                         && self.follow(&visit, open)?)
                 {

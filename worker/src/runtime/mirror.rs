@@ -3,7 +3,6 @@
 //! A worker that can mount lays an overlay over them. See `mirror_copy.rs` for other workers.
 
 use std::ffi::OsStr;
-use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
@@ -11,20 +10,16 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
-use node::clock::time_of_day;
 use proto::description::{InputSource, MIRROR_ROOT, WORKDIR_INPUT};
-use proto::mirror::{MirrorReport, REPORT_OUTPUT};
+use proto::mirror::REPORT_OUTPUT;
 use proto::status::Cause;
-use proto::time::Duration;
-use proto::tree::ModificationTime;
-use rustix::fs::{FileType, OFlags, Stat};
+use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
 use super::inside::{open_inside, open_root};
 use super::mirror_copy::{Changes, MirrorCopy, Original, SpareCopies};
-use super::stamp::FILE_CLOCK_TICK;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::JobInputs;
 
@@ -37,33 +32,6 @@ pub(super) struct Mirror {
     original: Original,
     way: Way,
     changes: OnceLock<Changes>,
-    /// The time of day at which the task got it.
-    provided_at: Duration,
-}
-
-/// Collects what the outputs of a mirror do not show.
-#[derive(Debug)]
-pub(super) struct Reporter {
-    pub(super) report: MirrorReport,
-    /// The times that writing can have given a file, in microseconds.
-    written_us: RangeInclusive<i128>,
-}
-
-impl Reporter {
-    pub(super) fn observe(&mut self, name: &[u8], found: &Stat) {
-        let time =
-            ModificationTime { seconds: found.st_mtime, nanoseconds: found.st_mtime_nsec as u32 };
-        let time_us = i128::from(time.seconds) * 1_000_000 + i128::from(time.nanoseconds / 1_000);
-        match FileType::from_raw_mode(found.st_mode) {
-            FileType::Directory => {
-                self.report.folder_modes.insert(name.to_vec(), (found.st_mode & 0o777) as u16);
-            }
-            FileType::RegularFile if !self.written_us.contains(&time_us) => {
-                self.report.file_times.insert(name.to_vec(), time);
-            }
-            _ => {}
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -121,7 +89,6 @@ impl Mirror {
             original,
             way,
             changes: OnceLock::new(),
-            provided_at: time_of_day(),
         })
     }
 
@@ -136,16 +103,6 @@ impl Mirror {
             }
         }
         Ok(self.changes.get_or_init(|| changes))
-    }
-
-    /// Begins the report of the task, which has ended.
-    pub(super) fn reporter(&self) -> io::Result<Reporter> {
-        let deleted = self.changes()?.deleted.iter().map(|path| self.output_name(path)).collect();
-        let earliest = self.provided_at.as_micros().saturating_sub(FILE_CLOCK_TICK.as_micros());
-        Ok(Reporter {
-            report: MirrorReport { deleted, ..MirrorReport::default() },
-            written_us: earliest.into()..=time_of_day().as_micros().into(),
-        })
     }
 
     /// Returns the name of the output for a path from the root.

@@ -24,7 +24,7 @@ fn escape(value: &[u8]) -> String {
     let mut text = String::new();
     for chunk in value.utf8_chunks() {
         for character in chunk.valid().chars() {
-            text.extend("*?[]\\".contains(character).then_some('\\'));
+            text.extend("*?[]{\\".contains(character).then_some('\\'));
             text.push(character);
         }
         // A pattern is text. This class matches the bytes that are not.
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn values_match_only_themselves_and_stay_inside() {
         let filled = |value: &[u8]| fill("{line}/*.bam", &[("{line}", value)]);
-        for value in [&b"a"[..], b"*", b"**", b"?", b"[x]", b"\\x", b".a/b c", b"\xff"] {
+        for value in [&b"a"[..], b"*", b"**", b"?", b"[x]", b"{x,y}", b"\\x", b".a/b c", b"\xff"] {
             let pattern = Pattern::new(&filled(value).unwrap());
             assert!(pattern.matches(&[value, b"/1.bam"].concat()), "{pattern:?}");
             assert!(!pattern.matches(b"x/1.bam"), "{pattern:?}");

@@ -105,9 +105,32 @@ fn equal_appends_of_two_tasks_are_a_conflict_and_equal_files_are_none() {
     prints(
         "auto",
         r#"echo first | tee old settings >/dev/null; touch .env
-        run 'echo x >>new; echo x | tee -a old; :' ::: 1 2 2>&1 | grep -c 'appended to it too'
+        run 'echo x >>./"new"; sed -i \$ax old; :' ::: 1 2 2>&1 | grep -c 'appended to it too'
+        run --resume 'echo x >>./"new"; sed -i \$ax old; :' ::: 1 2 2>&1 | grep -c '/new: '
+        run 'echo x >>{}' ::: old 2>&1 >>old | grep -c 'prints into it'
         run 'echo x >settings; echo x >same; :' ::: 1 2; cat settings same
         run ': --exclude=.env --exclude .env {}; ls -A | xargs' ::: 1"#,
-        "2\nx\nx\nnew old same settings\n",
+        "2\n1\n1\nx\nx\nnew old same settings\n",
+    );
+}
+
+#[test]
+fn late_items_of_a_pipe_see_the_folder_as_it_is_then() {
+    prints(
+        "auto",
+        r#"echo old >x1; echo gone >x2
+        { echo a; await test -s a; echo new >x1; rm x2; echo more >x3; echo b; } | run 'cat x* >{}'; cat a b | xargs"#,
+        "old gone new more\n",
+    );
+}
+
+#[test]
+fn a_signal_ends_an_upload_that_waits_for_storage() {
+    prints(
+        "auto",
+        r#"storage=$(remuda dev status --dir ../.remuda | awk '$1 == "storage-1" { print $2 }'); echo a >a; kill -STOP $storage
+        remuda run $WHERE cat ::: a 2>../said & await grep sending ../said
+        kill $!; wait $! || echo $?; kill -CONT $storage; wc -l <../said"#,
+        "143\n1\n",
     );
 }

@@ -80,8 +80,9 @@ fn no_item_and_no_part_of_one_is_left_out() {
         run --dry-run -Xj1 e {1} ::: a b c; run --dry-run -Xj1 e {2}-{1} ::: a b ::: c
         run --dry-run --colsep , --each-line list --each-file 'l*' e {line} {2} {file}
         run --param n=1 echo {n} {} </dev/null || echo $?
+        run -j1 --halt now,fail=1 --array 5-6 'echo $REMUDA_INDEX {}' | xargs; run A=1 ::: id || echo $?
         run 'yes {} | head -c 20M >&2' ::: a 2>&1 | wc -c"#,
-        "e a b c\ne c-a c-b\ne 'a,b' b list\n2\n20971520\n",
+        "e a b c\ne c-a c-b\ne 'a,b' b list\n2\n5 5 6 6\n2\n20971520\n",
     );
 }
 

@@ -8,20 +8,23 @@ use std::path::Path;
 
 use proto::description::FOR_GET_FOLDER;
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
-use rustix::fs::OFlags;
+use proto::tree::ModificationTime;
+use rustix::fs::{FileType, OFlags, Stat};
 
-use super::{Kind, Listed, Listing, Sources, Visit};
+use super::{Kind, Listed, Listing, Sources, Visit, permissions};
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::inside::open_inside;
 use crate::runtime::mirror::Mirror;
 
 impl Listing<'_> {
     pub(super) fn add_changes(&mut self, mirror: &Mirror, folder: &TaskFolder) -> io::Result<()> {
-        self.reporter = Some(mirror.reporter()?);
-        for path in &mirror.changes()?.written {
+        let changes = mirror.changes()?;
+        let deleted = changes.deleted.iter().map(|path| mirror.output_name(path)).collect();
+        self.report = Some(MirrorReport { deleted, ..MirrorReport::default() });
+        for path in &changes.written {
             self.add_path(&mirror.root, path, mirror.output_name(path))?;
         }
-        let report = self.reporter.take().map(|reporter| reporter.report).unwrap_or_default();
+        let report = self.report.take().unwrap_or_default();
         if report == MirrorReport::default() {
             return Ok(());
         }
@@ -33,6 +36,16 @@ impl Listing<'_> {
         // The first output with a name keeps it.
         self.listed.insert(0, Listed { name: REPORT_OUTPUT.into(), mode: 0o644, kind });
         Ok(())
+    }
+
+    pub(super) fn add_to_report(&mut self, name: &[u8], found: &Stat) {
+        let Some(report) = &mut self.report else { return };
+        let time =
+            ModificationTime { seconds: found.st_mtime, nanoseconds: found.st_mtime_nsec as u32 };
+        report.times.insert(name.to_vec(), time);
+        if FileType::from_raw_mode(found.st_mode) == FileType::Directory {
+            report.folder_modes.insert(name.to_vec(), permissions(found.st_mode));
+        }
     }
 
     /// Adds the files of a done task that `--get` may ask for, or else a note of those that are deleted.

@@ -1,0 +1,57 @@
+//! Cancels the jobs of a run, also while its loop is busy with an upload.
+
+use std::sync::Arc;
+
+use node::stop::Stop;
+use parking_lot::Mutex;
+use proto::ids::JobId;
+use remuda::blocking::Cluster;
+use terminal::failure::Failure;
+
+const CANCEL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Ends the process at a signal that comes during an upload, which can take hours and has no way back.
+pub(crate) struct UploadWatch {
+    /// The open jobs, while an upload runs.
+    jobs: Arc<Mutex<Option<Vec<JobId>>>>,
+}
+
+impl UploadWatch {
+    pub(crate) fn start(stop: &Stop, cluster: Cluster) -> UploadWatch {
+        let watch = UploadWatch { jobs: Arc::default() };
+        let jobs = Arc::clone(&watch.jobs);
+        let requested = stop.clone();
+        stop.on_request(move || {
+            // The lock keeps the loop from submitting a further job.
+            if let Some(jobs) = &*jobs.lock() {
+                if let Err(failure) = cancel_all(&cluster, jobs) {
+                    failure.report();
+                }
+                Failure::interrupted(&requested).report();
+            }
+        });
+        watch
+    }
+
+    pub(crate) fn during<T>(&self, open_jobs: Vec<JobId>, upload: impl FnOnce() -> T) -> T {
+        *self.jobs.lock() = Some(open_jobs);
+        let result = upload();
+        *self.jobs.lock() = None;
+        result
+    }
+}
+
+pub(crate) fn cancel_all<'a>(
+    cluster: &Cluster,
+    jobs: impl IntoIterator<Item = &'a JobId>,
+) -> Result<(), Failure> {
+    let cluster = cluster.with_timeout(CANCEL_TIMEOUT);
+    for job in jobs.into_iter().map(|job| cluster.job_with_id(job.to_uuid())) {
+        if let Err(error) = job.cancel()
+            && !job.status()?.state.is_final()
+        {
+            return Err(error.into());
+        }
+    }
+    Ok(())
+}
