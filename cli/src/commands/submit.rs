@@ -45,8 +45,9 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
         submitted.push(job);
     }
     let fetches = submitted.iter().zip(&commands).filter(|it| !it.1.layouts().is_empty());
+    let has_downloads = commands.iter().any(|command| !command.layouts().is_empty());
     if !flags.wait {
-        output::notes(fetches.take(1).map(|_| "`get` fetches outputs only with --wait"));
+        output::notes(has_downloads.then_some("`get` fetches outputs only with --wait"));
         return Ok(());
     }
     // The results of the done tasks are wanted although others have failed.
@@ -56,7 +57,9 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
         }));
     })?;
     let mut failures = Vec::from_iter(outcome.err());
-    fetches.clone().next().map(|_| super::files::guard_download()).transpose()?;
+    if has_downloads {
+        super::files::guard_download()?;
+    }
     for (job, command) in fetches {
         if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {
             output::note(&format!(
