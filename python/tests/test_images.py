@@ -49,7 +49,7 @@ def inside(site, script, flags="", fails=False):
 
 
 def test_a_task_has_the_files_and_variables_of_its_image(site):
-    script = "echo $A $B; id -un; test ! -e /usr/bin; ls -A $REMUDA_INPUTS; : >$HOME/a >$TMPDIR/a"
+    script = "echo $A $B; id -un; test ! -e /usr/bin; ls -A $REMUDA_INPUTS; : >$HOME/.a >$TMPDIR/a"
     assert inside(site, script, "--env B=job") == "one two job\nroot"
     assert inside(site, "cat /etc/resolv.conf") == site.run("cat /etc/resolv.conf")
     for path in ("/new", "/bin/sh", "/etc/new"):
