@@ -29,10 +29,11 @@ pub fn is_fresh_run(job: JobId) -> bool {
     job.to_uuid().get_version_num() != DERIVED_VERSION
 }
 
-/// Returns false for a fresh run that has ended without a result, such as one that was cancelled at once.
+/// Returns false for a fresh run that was cancelled before any task had ended. After a failure, the user
+/// still wants new results.
 pub(super) fn replaces_results(run: &Lineage) -> bool {
     let summary = run.summary();
-    !summary.state.is_final() || summary.done_count > 0
+    !summary.state.is_final() || summary.done_count + summary.failed_count > 0
 }
 
 impl Client {
