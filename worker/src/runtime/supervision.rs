@@ -185,10 +185,31 @@ impl<'a> Supervision<'a> {
                         });
                     }
                     self.is_doomed = reads() == Reads::Interrupted;
-                    self.advance(now, saver.as_deref())?;
+                    match self.advance(now, saver.as_deref()) {
+                        Err(RunError::HelperDied)
+                            if self.stop_cause() == Some(Cause::ProcessLimit) =>
+                        {
+                            return self.end_without_helper(folder);
+                        }
+                        advanced => advanced?,
+                    }
                 }
             }
         }
+    }
+
+    /// Ends a task whose many processes have left its helper no CPU time. If the attempt were lost, the
+    /// next would do the same.
+    fn end_without_helper(&self, folder: &TaskFolder) -> Result<Ended, RunError> {
+        self.context.spawner.kill_left_over(folder.path())?;
+        Ok(Ended {
+            end: self.end(-libc::SIGKILL),
+            cpu: Duration::ZERO,
+            peak_memory_bytes: self.memory.peak_bytes,
+            left_no_processes: false,
+            was_full: self.disk.was_full,
+            has_whole_files: false,
+        })
     }
 
     fn timeout(&self) -> Duration {
