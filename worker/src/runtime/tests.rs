@@ -363,7 +363,7 @@ fn a_task_sees_nothing_of_the_previous_task() {
     let cancel = Cancel::new(std::thread::current());
     let script = "ls -A . .. $REMUDA_OUTPUTS $REMUDA_INPUTS | tr '\\n' ' '; stat -c %a .; pwd";
     let changes =
-        "case $REMUDA_TASK in 2|3) touch a ../reports/b $TMPDIR/c;; 4|5) chmod 711 .;; esac";
+        "case $REMUDA_TASK in 2|3) touch .a ../reports/b $TMPDIR/c;; 4|5) chmod 711 .;; esac";
     let mut spec = shell(&format!("{script}; ls -A ../reports $TMPDIR | wc -l; {changes}"));
     spec.description.keep_scratch = false;
     let mut printed = Vec::new();
