@@ -8,7 +8,7 @@ mod intake;
 mod live;
 mod results;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use client::Results;
 use node::clock::Clock;
@@ -252,17 +252,8 @@ impl<'a> EventLoop<'a> {
         self.progress.hide();
         // It keeps the upload from garbage collection until the job has it.
         let client = self.site.cluster.client().protecting();
-        let tree = match &mut self.site.kind {
-            Kind::Mirrored { upload, download } => {
-                let named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
-                named.iter().for_each(|named| download.allow(named));
-                tasks.iter().for_each(|task| download.appends.add_command(&task.words));
-                download.release_trees();
-                let send = || upload.tree_with(&named, &client, &|path| download.has_brought(path));
-                Some(self.upload_watch.during(self.jobs.keys().copied().collect(), send)?)
-            }
-            Kind::Local { .. } | Kind::InPlace => None,
-        };
+        let open_jobs = self.jobs.keys().copied().collect();
+        let tree = self.site.send_mirror(&tasks, &client, &self.upload_watch, open_jobs)?;
         self.site.submit(job, &tasks, tree)?;
         self.follow(job, OpenJob { tree, ..OpenJob::default() }, (0..).zip(tasks).collect());
         Ok(())

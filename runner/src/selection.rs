@@ -52,6 +52,8 @@ pub(crate) struct Selection {
     /// The entries that are left out against the user's expectation, with the reasons.
     pub(crate) left_out: BTreeSet<String>,
     walked: BTreeSet<PathBuf>,
+    /// The paths of `--include`, which each refresh reads again.
+    pub(crate) included: Vec<Named>,
     /// The hidden entries and venvs that walks have passed over.
     unnamed: BTreeSet<PathBuf>,
 }
@@ -121,6 +123,7 @@ impl Selection {
             byte_count: 0,
             left_out: BTreeSet::new(),
             walked: BTreeSet::new(),
+            included: Vec::new(),
             unnamed: BTreeSet::new(),
         };
         if selection.follow(Path::new("/"), folder, LINKS)?.is_none() {
@@ -150,8 +153,13 @@ impl Selection {
             is_result(path) || path.metadata().is_ok_and(|found| is_own_stream(&found))
         };
         self.walk_except(&self.folder.clone(), &is_passed)?;
+        self.add_included()?;
         self.forget_walks();
         Ok(())
+    }
+
+    pub(crate) fn add_included(&mut self) -> Result<(), Failure> {
+        self.included.clone().iter().try_for_each(|named| self.add(named))
     }
 
     /// Adds a path as it is now.
@@ -241,8 +249,17 @@ impl Selection {
                 || is_folder && (name == PYTHON_CACHE || is_venv(&path) || is_of_kernel(&path));
             if needs_naming {
                 self.unnamed.insert(path);
-            } else if !is_passed(&path) && self.insert(&path)? && is_folder {
+            } else if !is_passed(&path) {
+                if self.insert(&path)? && is_folder {
+                    self.walk_except(&path, is_passed)?;
+                }
+            } else if is_folder {
+                // The user may have put files beside the results. Only those bring the folder along.
+                let count_before = self.entries.len();
                 self.walk_except(&path, is_passed)?;
+                if self.entries.len() > count_before {
+                    self.insert(&path)?;
+                }
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The place where the tasks of a run are executed: this machine, or a named cluster.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use terminal::output::progress::RemoteBar;
 
 use crate::download::Download;
 use crate::flags::Run;
+use crate::interruption::UploadWatch;
 use crate::selection::{self, Named, Selection};
 use crate::tasks::Task;
 use crate::upload::Upload;
@@ -208,7 +210,8 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Reads the folder again, before anything is sent.
+    /// Reads the folder again, before anything is sent. Unlike a refresh, this takes the results of an
+    /// earlier run along, which have just arrived.
     pub(crate) fn select_again(&mut self) -> Result<(), Failure> {
         if let Kind::Mirrored { upload, .. } = &mut self.kind {
             upload.selection = selection_of(self.flags, &self.folder)?;
@@ -228,6 +231,23 @@ impl<'a> Site<'a> {
             .words()
             .iter()
             .any(|(flag, _)| flag == "mem" || flag == "resource")
+    }
+
+    /// Sends what these tasks must see of this machine, if they run in a mirror. Returns its tree.
+    pub(crate) fn send_mirror(
+        &mut self,
+        tasks: &[Task],
+        client: &client::Client,
+        watch: &UploadWatch,
+        open_jobs: Vec<JobId>,
+    ) -> Result<Option<FileId>, Failure> {
+        let Kind::Mirrored { upload, download } = &mut self.kind else { return Ok(None) };
+        let named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
+        named.iter().for_each(|named| download.allow(named));
+        tasks.iter().for_each(|task| download.appends.add_command(&task.words));
+        download.release_trees();
+        let send = || upload.tree_with(&named, client, &|path| download.has_brought(path));
+        watch.during(open_jobs, send).map(Some)
     }
 
     /// Submits a job, with the tree of its mirror if it has one.
@@ -286,7 +306,8 @@ fn mirrored(
 
 fn selection_of(flags: &Run, folder: &Path) -> Result<Selection, Failure> {
     let mut selection = Selection::of(folder, flags.allow_large)?;
-    included(flags, folder).try_for_each(|named| selection.add(&named))?;
+    selection.included = included(flags, folder).collect();
+    selection.add_included()?;
     Ok(selection)
 }
 
