@@ -11,6 +11,7 @@ mod file_patterns;
 mod flow;
 mod imports;
 mod input;
+mod kept_for_get;
 mod notes;
 mod row_files;
 mod rows;

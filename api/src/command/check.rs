@@ -23,7 +23,6 @@ use super::rows::input_placeholders;
 use crate::error::{Error, Result};
 use crate::flags::Numbers;
 use crate::front_end::{FrontEnd, local_file};
-use crate::layout::Layout;
 use crate::options::Limits;
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
@@ -391,12 +390,8 @@ impl Command {
                 Err(value) => options.byte_variables.push((name, value.into_vec())),
             }
         }
-        let patterns = Vec::from_iter(self.layouts.iter().filter_map(Layout::candidate_pattern));
-        // A job under a given UUID may be submitted again, with or without `--get`, and must then be equal.
-        if !patterns.is_empty()
-            && !matches!(self.identity, Identity::Given(_))
-            && !matches!(self.program, Program::Noop(_))
-        {
+        let patterns = super::kept_for_get::patterns(self, &job.outputs);
+        if !patterns.is_empty() {
             job.environment.push((FOR_GET_VARIABLE.to_owned(), patterns.join("\n")));
         }
         let mask = self.umask.unwrap_or_else(client::owner::umask);

@@ -26,9 +26,14 @@ struct Fetch<'a> {
     provenance: Provenance,
     layouts: &'a [Layout],
     places: Places<'a>,
-    /// The rule of each layout.
-    choices: Vec<Choice>,
-    scopes: Vec<Scope>,
+    /// One for each layout.
+    rules: Vec<Rule>,
+}
+
+/// How a layout finds its files.
+struct Rule {
+    scope: Scope,
+    choice: Choice,
 }
 
 /// The outcome of the first pass.
@@ -85,17 +90,9 @@ impl Job {
         let summary = whole.summary();
         let places = Places::of(&tasks, layouts)?;
         let provenance = Provenance::of(client, whole)?;
-        let mut fetch = Fetch {
-            client,
-            whole,
-            provenance,
-            layouts,
-            places,
-            choices: Vec::new(),
-            scopes: vec![Scope::Declared; layouts.len()],
-        };
+        let mut fetch = Fetch { client, whole, provenance, layouts, places, rules: Vec::new() };
         let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
-        fetch.choices = fetch.choose(&done)?;
+        fetch.rules = fetch.choose(&done)?;
         let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
         let _locks = record::lock(layouts, &summary.name);
         let open = |layout| Record::open(layout, &summary.name, &fetch.provenance, client);
@@ -103,13 +100,10 @@ impl Job {
         let mut plan = fetch.plan(&done, &mut records, overwrites)?;
         let is_unmet = |lacking: &Vec<u64>| done_count > 0 && lacking.len() as u64 == done_count;
         if plan.lacking.iter().any(is_unmet) {
-            let scope_of =
-                |lacking| if is_unmet(lacking) { Scope::ForGet } else { Scope::Declared };
-            fetch.scopes = plan.lacking.iter().map(scope_of).collect();
-            for (choice, scope) in fetch.choices.iter_mut().zip(&fetch.scopes) {
-                // Nobody has declared these files to be results, so an ending says too little.
-                if *scope == Scope::ForGet {
-                    *choice = Choice::NameOfPath;
+            for (rule, lacking) in fetch.rules.iter_mut().zip(&plan.lacking) {
+                if is_unmet(lacking) {
+                    // Nobody has declared these files to be results, so an ending says too little.
+                    *rule = Rule { scope: Scope::ForGet, choice: Choice::NameOfPath };
                 }
             }
             plan = fetch.plan(&done, &mut records, overwrites)?;
@@ -216,7 +210,7 @@ fn nothing_fits(layout: &Layout, example: &[String]) -> Error {
 
 impl Fetch<'_> {
     /// Decides for each layout how it chooses files.
-    fn choose(&self, done: &[Range<u64>]) -> Result<Vec<Choice>> {
+    fn choose(&self, done: &[Range<u64>]) -> Result<Vec<Rule>> {
         let mut choices = vec![Choice::default(); self.layouts.len()];
         // Other layouts have only one rule, and need no pass over the outputs.
         if self.layouts.iter().any(|layout| layout.ending().is_some()) {
@@ -228,14 +222,15 @@ impl Fetch<'_> {
                 Ok(())
             })?;
         }
-        Ok(choices)
+        Ok(choices.into_iter().map(|choice| Rule { scope: Scope::Declared, choice }).collect())
     }
 
     fn each_task(&self, tasks: &[Range<u64>], visit: &mut Visit<'_>) -> Result<()> {
         self.read_outputs(tasks, |task, values, outputs| {
             for (position, layout) in self.layouts.iter().enumerate() {
-                let selected = self.scopes[position].select(outputs);
-                let placed = layout.place((task, values), &selected, &self.choices[position])?;
+                let selected = self.rules[position].scope.select(outputs);
+                let placed =
+                    layout.place((task, values), &selected, &self.rules[position].choice)?;
                 visit(position, task, outputs, placed)?;
             }
             Ok(())
@@ -297,7 +292,7 @@ impl Fetch<'_> {
                     continue;
                 }
                 plan.claims.add(&path, task)?;
-                if matches!(self.choices[layout], Choice::Ending)
+                if matches!(self.rules[layout].choice, Choice::Ending)
                     && self.layouts[layout].ending().is_some()
                 {
                     let name = name_of(&output).display().to_string();

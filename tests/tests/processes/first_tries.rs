@@ -94,3 +94,14 @@ fn get_reuses_no_task_whose_file_was_dropped_and_guesses_no_name() {
         remuda get job:last --as other.txt=out/chosen; ls out | xargs"#,
         "2\n2\none has other.txt\n1.job 1.rows 2.job 2.rows chosen\n");
 }
+
+#[test]
+fn get_fetches_no_file_that_every_task_has_rejected() {
+    cluster("auto").prints(
+        r#"mkdir p; cd p; echo 'echo bad >0.bam; grep -q good 0.bam && cp 0.bam $REMUDA_OUTPUTS; true' >check.sh
+        try() { remuda submit --get '../out/{task}.bam' "$@" >/dev/null || echo refused; }
+        try -- sh -c "$(cat check.sh)"; try --workdir . -- sh check.sh; try -- sh $PWD/check.sh
+        try --output 'good/*.bam' -- touch 0.bam; try --output good -- touch 0.bam; test ! -e ../out
+        try --output '*.log' -- touch 0.bam 0.log; ls ../out"#,
+        &format!("{}0.bam\n", "refused\n".repeat(5)));
+}

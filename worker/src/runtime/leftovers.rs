@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, Metadata};
+use std::io;
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
@@ -14,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use node::pattern::Pattern;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::description::FOR_GET_VARIABLE;
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
@@ -39,15 +40,10 @@ pub(super) struct Leftovers {
     /// The input of which the working folder is a copy.
     original: Option<PathBuf>,
     started_at: SystemTime,
+    may_be_resumed: bool,
     patterns: String,
     /// `None` if the job has another use for such files, or names those that it wants.
     warned: Option<WarnedJobs>,
-}
-
-impl WarnedJobs {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<JobId>> {
-        self.0.lock()
-    }
 }
 
 impl Leftovers {
@@ -73,55 +69,60 @@ impl Leftovers {
             searched,
             original,
             started_at,
+            may_be_resumed: spec.options.checkpoint.is_some(),
             patterns: patterns.map(|(_, text)| text.clone()).unwrap_or_default(),
             warned: (!is_meant).then_some(warned),
         }
     }
 
     /// Returns the files for those patterns of `--get` that no output matches.
-    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> Vec<PathBuf> {
+    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> io::Result<Vec<PathBuf>> {
         let mut patterns = Vec::from_iter(self.patterns.lines().map(Pattern::new));
         patterns.retain(|pattern| !outputs.iter().any(|name| selects(pattern, name)));
         let mut wanted = Vec::new();
         if !patterns.is_empty() {
-            self.search(|path| {
-                if patterns.iter().any(|pattern| selects(pattern, path.as_os_str().as_bytes())) {
+            self.search(|path, found| {
+                if patterns.iter().any(|pattern| selects(pattern, path.as_os_str().as_bytes()))
+                    && self.is_of_task(&path, found)
+                {
                     wanted.push(path);
                 }
                 ControlFlow::Continue(())
-            });
+            })?;
         }
-        wanted
+        Ok(wanted)
     }
 
     /// Returns the notice for a task that keeps no file, if one is due.
     pub(super) fn notice(&self) -> Option<String> {
-        let warned = self.warned.as_ref().filter(|warned| !warned.lock().contains(&self.job))?;
+        let warned = self.warned.as_ref().filter(|warned| !warned.0.lock().contains(&self.job))?;
         // A link holds no work, and mostly leads to an input.
-        let example = self.search(|path| {
-            if self.searched.join(&path).is_symlink() {
+        let example = self.search(|path, found| {
+            if found.is_symlink() || !self.is_of_task(&path, found) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(path)
             }
-        })?;
-        let mut jobs = warned.lock();
+        });
+        let example = example.ok()??;
+        let mut jobs = warned.0.lock();
         jobs.push_front(self.job);
         jobs.truncate(REMEMBERED_JOBS);
         Some(format!("{DROPPED_FILES}{example:?}"))
     }
 
     /// Visits the files and links, until the visitor returns one.
-    fn search(&self, mut visit: impl FnMut(PathBuf) -> ControlFlow<PathBuf>) -> Option<PathBuf> {
-        let root = open_root(&self.searched).ok()?;
+    fn search(
+        &self,
+        mut visit: impl FnMut(PathBuf, &Metadata) -> ControlFlow<PathBuf>,
+    ) -> io::Result<Option<PathBuf>> {
+        let Some(root) = unless_closed(open_root(&self.searched))? else { return Ok(None) };
         let mut folders = vec![PathBuf::new()];
         while let Some(folder) = folders.pop() {
-            let Ok(open) =
-                open_inside(root.as_fd(), folder.as_os_str().as_bytes(), OFlags::DIRECTORY)
-            else {
-                continue;
-            };
-            for entry in fs::read_dir(path_of(&open)).into_iter().flatten().flatten() {
+            let open = open_inside(root.as_fd(), folder.as_os_str().as_bytes(), OFlags::DIRECTORY);
+            let Some(open) = unless_closed(open)? else { continue };
+            for entry in fs::read_dir(path_of(&open))? {
+                let entry = entry?;
                 let name = entry.file_name();
                 let path = folder.join(&name);
                 // Programs keep their caches under such names.
@@ -129,24 +130,43 @@ impl Leftovers {
                 if is_cache || self.original.is_none() && path.as_os_str().as_bytes() == OUTPUTS {
                     continue;
                 }
-                let Ok(found) = entry.metadata() else { continue };
+                let Some(found) = unless_closed(entry.metadata())? else { continue };
                 if found.is_dir() && path.iter().count() < TREE_DEPTH {
                     folders.push(path);
                 } else if (found.is_file() || found.is_symlink())
-                    && self.is_of_task(&path, &found)
-                    && let ControlFlow::Break(path) = visit(path)
+                    && let ControlFlow::Break(path) = visit(path, &found)
                 {
-                    return Some(path);
+                    return Ok(Some(path));
                 }
             }
         }
-        None
+        Ok(None)
     }
 
     fn is_of_task(&self, path: &Path, found: &Metadata) -> bool {
         let Some(original) = &self.original else { return true };
-        found.modified().is_ok_and(|time| time > self.started_at)
-            || !original.join(path).symlink_metadata().is_ok_and(|old| old.len() == found.len())
+        let old = original.join(path);
+        if !old.symlink_metadata().is_ok_and(|old| old.len() == found.len()) {
+            return true;
+        }
+        if found.modified().is_ok_and(|time| time > self.started_at) {
+            return true;
+        }
+        // A checkpoint brings back the edits of an earlier attempt, with their old times.
+        self.may_be_resumed
+            && found.is_file()
+            && client::local_id(&old).ok() != client::local_id(&self.searched.join(path)).ok()
+    }
+}
+
+/// Returns `None` for what the task has removed or closed. Any other error could hide a result.
+fn unless_closed<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    match result {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 

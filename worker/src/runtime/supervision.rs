@@ -203,7 +203,7 @@ impl<'a> Supervision<'a> {
     fn end_without_helper(&self, folder: &TaskFolder) -> Result<Ended, RunError> {
         self.context.spawner.kill_left_over(folder.path())?;
         Ok(Ended {
-            end: self.end(-libc::SIGKILL),
+            end: self.end(EXIT_KILLED),
             cpu: Duration::ZERO,
             peak_memory_bytes: self.memory.peak_bytes,
             left_no_processes: false,

@@ -57,7 +57,7 @@ impl Listing<'_> {
         let Some(leftovers) = &sources.leftovers else { return Ok(()) };
         let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
         let wanted =
-            leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)));
+            leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)))?;
         for path in &wanted {
             let name = [FOR_GET_FOLDER, path.as_os_str().as_bytes()].concat();
             self.add_path(&start, path, name.clone())

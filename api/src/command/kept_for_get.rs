@@ -1,0 +1,73 @@
+//! Decides which files the workers keep only because `--get` names them.
+//!
+//! A job may pass a file to its outputs only after a check. What it has rejected must not be fetched, so
+//! such a job keeps only what it chooses, and a fetch that finds nothing fails.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use super::builder::{Command, Identity, Program, Start};
+use super::input::Input;
+use crate::flags::start_of;
+use crate::layout::Layout;
+
+/// The bytes of each script that are searched.
+const SCRIPT_BYTES: u64 = 1 << 20;
+
+/// Returns the patterns of those files. `outputs` are the job's own patterns.
+pub(super) fn patterns(command: &Command, outputs: &[String]) -> Vec<String> {
+    let mut patterns = Vec::from_iter(command.layouts.iter().filter_map(Layout::candidate_pattern));
+    patterns.retain(|pattern| !outputs.iter().any(|output| may_overlap(output, pattern)));
+    // A job under a given UUID may be submitted again, with or without `--get`, and must then be equal.
+    let is_fixed = matches!(command.identity, Identity::Given(_))
+        || matches!(command.program, Program::Noop(_));
+    if patterns.is_empty() || is_fixed || names_folder_of_outputs(command) {
+        return Vec::new();
+    }
+    patterns
+}
+
+/// Returns true if a pattern of `--output` chooses among the files for `--get`.
+fn may_overlap(output: &str, for_get: &str) -> bool {
+    match (Path::new(output).extension(), Path::new(for_get).extension()) {
+        _ if for_get == "*" => true,
+        (Some(own), Some(wanted)) => own == wanted,
+        // It may be a folder for such files.
+        (None, Some(_)) => true,
+        (_, None) => false,
+    }
+}
+
+fn names_folder_of_outputs(command: &Command) -> bool {
+    let names_it = |text: &[u8]| {
+        let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+        words.any(|word| word == b"REMUDA_OUTPUTS")
+            // The path of that folder from an empty working folder.
+            || command.start == Start::Scratch && text.windows(8).any(|part| part == b"outputs/")
+    };
+    command.arguments.iter().any(|word| names_it(word.as_bytes()))
+        || matches!(&command.program, Program::Script(script) if names_it(script))
+        || possible_scripts(command)
+            .iter()
+            .any(|path| start_of(path, SCRIPT_BYTES).is_ok_and(|text| names_it(&text)))
+}
+
+/// Returns the local files that are the program, an argument or an input.
+fn possible_scripts(command: &Command) -> Vec<PathBuf> {
+    let start = match &command.start {
+        Start::CopyOf(folder) => folder,
+        _ => Path::new(""),
+    };
+    let mut paths = Vec::from_iter(command.arguments.iter().map(|word| start.join(word)));
+    if let Program::Path(program) = &command.program {
+        paths.push(start.join(program));
+    }
+    for (_, input) in &command.inputs {
+        if let Input::Local(path) = input {
+            paths.push(path.clone());
+        }
+    }
+    // A gateway reads no file that its user names.
+    paths.retain(|path| command.front_end != crate::front_end::FrontEnd::Http && path.is_file());
+    paths
+}
