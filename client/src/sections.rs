@@ -9,12 +9,13 @@
 //! replaces, so nothing is missed, and tasks that were already seen are skipped. If garbage
 //! collection has deleted a replaced segment, the list is read again for the remaining tasks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
 use node::logic::numbering::Numbering;
-use node::logic::ranges::{add, within};
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::within;
 use proto::ids::{FileId, JobId};
 use proto::limits::{SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
 use proto::segment::{
@@ -91,8 +92,8 @@ impl Client {
             tasks,
             fold,
             next_page: Some(0),
-            seen: BTreeMap::new(),
-            returned: BTreeMap::new(),
+            seen: RangeSet::default(),
+            returned: RangeSet::default(),
             listed: VecDeque::new(),
             listed_count: 0,
             ahead: Ahead::FIRST,
@@ -199,9 +200,9 @@ pub struct Sections<'a> {
     /// The position of the next page of the list.
     next_page: Option<u64>,
     /// The runs of tasks listed so far, as a map from start to end.
-    seen: BTreeMap<u64, u64>,
+    seen: RangeSet,
     /// The part of `seen` whose sections were returned.
-    returned: BTreeMap<u64, u64>,
+    returned: RangeSet,
     /// The segments to fetch, each with its accepted tasks.
     listed: VecDeque<(FileId, Vec<Range<u64>>)>,
     /// The number of segments taken from the list.
@@ -264,7 +265,7 @@ impl Sections<'_> {
         if let Some(JobSection { tasks, head, .. }) = &next {
             for run in tasks.iter() {
                 let end = run.end.min(head.last_task.saturating_add(1));
-                add(&mut self.returned, run.start.max(head.first_task).min(end)..end);
+                self.returned.insert(run.start.max(head.first_task).min(end)..end);
             }
         }
         Ok(next)
@@ -350,7 +351,7 @@ impl Sections<'_> {
         self.next_page = page.next;
         for item in page.items {
             let wanted = within(&self.tasks, item.tasks);
-            let mut new: Vec<Range<u64>> = wanted.flat_map(|it| add(&mut self.seen, it)).collect();
+            let mut new: Vec<Range<u64>> = wanted.flat_map(|it| self.seen.insert_new(it)).collect();
             // A merge counts every segment that it reads, even one without new tasks.
             if new.is_empty() && self.fold == 0 {
                 continue;

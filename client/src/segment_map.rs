@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use node::logic::ranges::add;
+use node::logic::range_set::RangeSet;
 use proto::ids::{FileId, JobId};
 use proto::segment::{Section, Segment, SegmentSection};
 
@@ -31,13 +31,13 @@ pub(crate) struct SegmentMap {
     /// The start of the last page that was read. New items are on that page or after it.
     page: u64,
     /// The runs of tasks found in the list so far, as a map from start to end.
-    seen: BTreeMap<u64, u64>,
+    seen: RangeSet,
 }
 
 impl SegmentMap {
     /// Creates a reader for a job without fetching anything.
     pub(crate) fn new(job: JobId) -> SegmentMap {
-        SegmentMap { job, page: 0, seen: BTreeMap::new() }
+        SegmentMap { job, page: 0, seen: RangeSet::default() }
     }
 
     /// Returns the new items of the list, in task order.
@@ -73,7 +73,10 @@ impl SegmentMap {
         let mut new = Vec::new();
         for SegmentTasks { segment, tasks } in listed {
             new.extend(
-                add(&mut self.seen, tasks).into_iter().map(|tasks| SegmentTasks { segment, tasks }),
+                self.seen
+                    .insert_new(tasks)
+                    .into_iter()
+                    .map(|tasks| SegmentTasks { segment, tasks }),
             );
         }
         new.sort_by_key(|it| it.tasks.start);
@@ -259,29 +262,5 @@ impl<T> SegmentCache<T> {
         let found = wanted(&[head.read(&bytes)?]);
         let tasks = first..head.last_task.saturating_add(1);
         Ok(Part { file, tasks, bytes: bytes.len(), found })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn adding_a_run_returns_its_new_parts() {
-        let mut seen = BTreeMap::new();
-        for (run, new) in [
-            ((10, 20), vec![(10, 20)]),
-            ((10, 20), vec![]),
-            ((30, 40), vec![(30, 40)]),
-            ((15, 35), vec![(20, 30)]),
-            ((5, 45), vec![(5, 10), (40, 45)]),
-            ((45, 46), vec![(45, 46)]),
-            ((0, 5), vec![(0, 5)]),
-            ((3, 3), vec![]),
-        ] {
-            let found = add(&mut seen, run.0..run.1);
-            assert!(found.iter().map(|it| (it.start, it.end)).eq(new), "{run:?}: {found:?}");
-        }
-        assert_eq!(seen, BTreeMap::from([(0, 46)]));
     }
 }

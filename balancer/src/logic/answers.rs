@@ -2,6 +2,7 @@
 
 use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
+use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
 use proto::ids::{JobId, LogIndex, NodeId, RequestId};
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, RunsUnfinished};
@@ -17,7 +18,6 @@ use super::feed;
 use super::feed::Feed;
 use super::group_role::{GroupRole, Renewed};
 use super::outcome_query::{OutcomeQuery, QueriedOutcome};
-use super::ranges::range_of;
 use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 

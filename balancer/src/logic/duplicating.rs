@@ -5,6 +5,7 @@
 //! the time from which a task counts as one.
 
 use node::logic::network::NetworkEffect;
+use node::logic::ranges::range_of;
 use proto::description::MemorySize;
 use proto::ids::{JobId, NodeId};
 use proto::messages::task::TaskRun;
@@ -15,7 +16,6 @@ use super::DispatchState;
 use super::balancer::Balancer;
 use super::job_tasks::{JobTasks, TaskStatus};
 use super::plan::Dispatch;
-use super::ranges::range_of;
 use super::tasks::run_of;
 use super::worker_queue::BATCH;
 use super::workers::RunningTask;

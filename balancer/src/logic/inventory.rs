@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::{Inbound, NetworkEffect, Sender};
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::range_of;
 use proto::ids::{Epoch, JobId, NodeId};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
@@ -22,7 +24,6 @@ use proto::wire::{bytes_of, items_of};
 use super::amounts::Amounts;
 use super::balancer::{Balancer, Replan, refuse};
 use super::locality::Locality;
-use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
 use super::trials::RunEnd;
 use super::workers::HeartbeatOrigin;
@@ -206,9 +207,9 @@ impl Balancer {
         now: Instant,
         worker: NodeId,
         (own, foreign): (&[TaskRun], &[TaskRun]),
-    ) -> (BTreeMap<(JobId, u64), Ranges>, Vec<TaskRun>) {
+    ) -> (BTreeMap<(JobId, u64), RangeSet>, Vec<TaskRun>) {
         let may_order = self.may_dispatch(now);
-        let mut listed: BTreeMap<(JobId, u64), Ranges> = BTreeMap::new();
+        let mut listed: BTreeMap<(JobId, u64), RangeSet> = BTreeMap::new();
         let mut orders = Vec::new();
         let mut others = Vec::new();
         let foreign = foreign.iter().map(|run| (run, false));
@@ -268,7 +269,7 @@ impl Balancer {
 
     /// Finds tasks that were dispatched up to sequence number `echo` but are not listed, and queues
     /// them for a query to the masters. Either the dispatch or the worker's report was lost.
-    fn miss(&mut self, worker: NodeId, echo: u64, listed: &BTreeMap<(JobId, u64), Ranges>) {
+    fn miss(&mut self, worker: NodeId, echo: u64, listed: &BTreeMap<(JobId, u64), RangeSet>) {
         for (job, tasks, dispatched) in self.tasks.held_by(worker) {
             if dispatched.dispatch > echo || matches!(dispatched.stage, DispatchState::Asked(_)) {
                 continue;

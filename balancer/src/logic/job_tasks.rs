@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::access::OwnerId;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
@@ -13,7 +14,6 @@ use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
 use super::owners::Place;
 use super::plan::{Resources, WorkerView};
-use super::ranges::Ranges;
 use super::stragglers::Stragglers;
 use super::trials::Trials;
 use super::waiting::Waiting;
@@ -83,11 +83,11 @@ pub struct JobTasks {
     /// The locations of the inputs.
     pub(super) near: InputLocality,
     /// All granted tasks. Used to ignore a repeated grant.
-    pub(super) granted: Ranges,
+    pub(super) granted: RangeSet,
     /// The tasks that wait for dispatch.
     pub(super) waiting: Waiting,
     /// The cancelled tasks. A dispatched one keeps its slot until its worker has stopped it.
-    pub(super) cancelled: Ranges,
+    pub(super) cancelled: RangeSet,
     /// The ranges that moved here from another group.
     pub(super) moves: Moves,
     /// The dispatched runs that are not settled, by first task.
@@ -106,7 +106,7 @@ pub struct JobTasks {
     pub(super) trials: Trials,
     pub(super) is_in_place: bool,
     /// The tasks in place that were taken from a silent worker.
-    pub(super) may_overlap: Ranges,
+    pub(super) may_overlap: RangeSet,
     /// Set for a job with `--duplicate-after`.
     pub(super) stragglers: Option<Stragglers>,
     /// See [`GrantedJob`] for these two.
@@ -142,9 +142,9 @@ impl JobTasks {
             // A limited task that waits at a worker would keep another from running.
             fetches_ahead: job.fetches_ahead && job.at_most.is_empty(),
             near: InputLocality::default(),
-            granted: Ranges::default(),
+            granted: RangeSet::default(),
             waiting: Waiting::default(),
-            cancelled: Ranges::default(),
+            cancelled: RangeSet::default(),
             moves: Moves::default(),
             dispatched: BTreeMap::new(),
             busy_count: 0,
@@ -153,7 +153,7 @@ impl JobTasks {
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
             is_in_place: job.is_in_place,
-            may_overlap: Ranges::default(),
+            may_overlap: RangeSet::default(),
             format: job.format,
             waits_for_format: job.waits_for_format,
             trials: Trials::default(),

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::ids::{MachineId, NodeId};
 use proto::time::{Duration, Instant};
 
-use super::ranges::Ranges;
 use super::waiting::Waiting;
 
 /// The number of tasks in one query.
@@ -62,7 +62,7 @@ struct PendingLookup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct InputLocality {
     /// The tasks by their best site. Tasks that no longer wait are removed lazily.
-    sites: BTreeMap<Site, Ranges>,
+    sites: BTreeMap<Site, RangeSet>,
     /// The index after the last task that a reply has covered.
     asked_to: u64,
     asked: Option<PendingLookup>,
@@ -143,7 +143,7 @@ impl InputLocality {
     /// Returns an upper bound on the number of waiting tasks that are best placed on `site`.
     /// Returns `None` if no locations are known.
     pub(super) fn count(&self, site: Site) -> Option<u64> {
-        self.is_known().then(|| self.sites.get(&site).map_or(0, Ranges::count))
+        self.is_known().then(|| self.sites.get(&site).map_or(0, RangeSet::count))
     }
 
     /// Takes waiting tasks that are best placed on `site`.
@@ -180,7 +180,7 @@ impl InputLocality {
 
 /// Removes the first waiting tasks of `tasks`, at most `limit`, from both sets. Also drops the
 /// earlier entries of `tasks`, which no longer wait.
-fn take_waiting(tasks: &mut Ranges, waiting: &mut Waiting, limit: u64) -> Option<Range<u64>> {
+fn take_waiting(tasks: &mut RangeSet, waiting: &mut Waiting, limit: u64) -> Option<Range<u64>> {
     while let Some(run) = tasks.first() {
         let Some(open) = waiting.first_open_within(&run) else {
             tasks.remove(run);

@@ -29,7 +29,6 @@ mod other_group;
 mod outcome_query;
 mod owners;
 pub mod plan;
-pub mod ranges;
 mod recalls;
 mod slotless;
 mod stragglers;

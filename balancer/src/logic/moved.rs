@@ -4,18 +4,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::ids::{Epoch, JobId};
 use proto::time::Instant;
-
-use super::ranges::Ranges;
 
 /// The moved ranges of a job.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moves {
     /// The ranges by move number.
-    pub(super) ranges: BTreeMap<Epoch, Ranges>,
+    pub(super) ranges: BTreeMap<Epoch, RangeSet>,
     /// The tasks that are still in their grace period.
-    pub(super) recent: Ranges,
+    pub(super) recent: RangeSet,
 }
 
 impl Moves {

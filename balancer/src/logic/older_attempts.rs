@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::range_of;
 use proto::ids::{JobId, NodeId};
 use proto::messages::task::TaskRun;
 use proto::status::Order;
 use proto::time::{Duration, Instant};
 
-use super::ranges::{Ranges, range_of};
 use super::tasks::{Tasks, run_of};
 
 /// How long the attempts of an unresponsive worker count as alive (estimated: longer than a pause of a
@@ -29,7 +30,7 @@ pub(super) struct OlderAttempts {
     /// The runs of each worker, and the time until which they count.
     runs: BTreeMap<NodeId, (Vec<TaskRun>, Instant)>,
     /// The tasks of all these runs.
-    tasks: BTreeMap<JobId, Ranges>,
+    tasks: BTreeMap<JobId, RangeSet>,
     due: Instant,
 }
 

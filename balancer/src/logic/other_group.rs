@@ -8,16 +8,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use node::logic::ranges::without;
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::{range_of, without};
 use proto::ids::JobId;
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
 
-use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
 
 /// Tasks by job and attempt.
-type Attempts = BTreeMap<(JobId, u64), Ranges>;
+type Attempts = BTreeMap<(JobId, u64), RangeSet>;
 
 fn key(run: &TaskRun) -> (JobId, u64) {
     (run.job_uuid.into(), run.attempt)

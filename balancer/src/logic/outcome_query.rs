@@ -7,14 +7,14 @@
 //! `tasks.rs` and `other_group.rs` own the lists of such tasks, so this module cannot lose any.
 //! Only the primary sends queries; an auxiliary keeps them until it is promoted.
 
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::range_of;
 use proto::ids::{Epoch, JobId, NodeId, RequestId};
 use proto::messages::node::RunsLost;
 use proto::messages::task::TaskRun;
 use proto::record::{encode, set_request_id};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
-
-use super::ranges::{Ranges, range_of};
 
 /// The maximum number of runs in one query (about 64 KiB).
 const RUNS: usize = 1_000;
@@ -114,7 +114,7 @@ impl OutcomeQuery {
     ) -> Option<(NodeId, Vec<QueriedOutcome>)> {
         let question = self.under_way.take_if(|question| question.request == request)?;
         let mut outcomes = Vec::new();
-        let mut unfinished = std::collections::BTreeMap::<(JobId, u64), Ranges>::new();
+        let mut unfinished = std::collections::BTreeMap::<(JobId, u64), RangeSet>::new();
         for run in again {
             let key = (run.job_uuid.into(), run.attempt);
             unfinished.entry(key).or_default().insert(range_of(run));

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use node::logic::pace::IN_PLACE_WAIT;
+use node::logic::range_set::RangeSet;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
 use proto::messages::task::TaskRun;
@@ -22,7 +23,6 @@ use super::makers::Makers;
 use super::moved::{MovedBatch, Recent};
 use super::owners::{Owners, Place, Shares};
 use super::plan::{Resources, WINDOW, planned_us, task_load};
-use super::ranges::Ranges;
 
 /// The placeholder worker for tasks that no worker is known to hold.
 pub(super) const NO_WORKER: NodeId = NodeId(0);
@@ -308,7 +308,7 @@ impl Tasks {
         let is_limited = !dispatching.job.at_most.is_empty();
         let mut superseded = Vec::new();
         let mut twins = Vec::new();
-        let mut unknown = Ranges::default();
+        let mut unknown = RangeSet::default();
         unknown.insert(range.clone());
         for (piece, known) in dispatching.job.overlaps(&range) {
             unknown.remove(piece.clone());
@@ -342,7 +342,7 @@ impl Tasks {
                 dispatching.job.granted.insert(taken.clone());
                 dispatching.put_joined(taken.start, DispatchedRun { end: taken.end, ..held });
             }
-            let mut settled = Ranges::default();
+            let mut settled = RangeSet::default();
             settled.insert(piece);
             waiting.into_iter().chain(foreign).for_each(|taken| settled.remove(taken));
             superseded.extend(settled.iter());

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
-
-use super::ranges::Ranges;
 
 /// The number of failures in a row from which a worker is suspect.
 pub(super) const STREAK: u64 = 5;
@@ -85,7 +84,7 @@ pub(super) struct Trials {
     /// The end of the highest run that has succeeded.
     done_end: u64,
     /// The waiting tasks, by the worker on which their last attempt failed.
-    pub(super) failed_on: BTreeMap<NodeId, Ranges>,
+    pub(super) failed_on: BTreeMap<NodeId, RangeSet>,
 }
 
 impl Trials {

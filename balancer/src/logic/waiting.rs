@@ -4,20 +4,19 @@
 
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::description::MemorySize;
-
-use super::ranges::Ranges;
 
 /// The waiting tasks of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiting {
     /// The tasks that may be dispatched with the first size of memory, and with the second.
-    open: Ranges,
-    open_large: Ranges,
+    open: RangeSet,
+    open_large: RangeSet,
     /// All tasks that need the second size, also those that do not wait.
-    large: Ranges,
+    large: RangeSet,
     /// The tasks in doubt: an earlier primary may have dispatched them.
-    in_doubt: Ranges,
+    in_doubt: RangeSet,
 }
 
 impl Waiting {
@@ -104,12 +103,12 @@ impl Waiting {
     }
 
     /// Returns how many of these tasks may be dispatched.
-    pub(super) fn open_count_in(&self, tasks: &Ranges) -> u64 {
+    pub(super) fn open_count_in(&self, tasks: &RangeSet) -> u64 {
         tasks.iter().flat_map(|it| self.open.within(&it)).map(|it| it.end - it.start).sum()
     }
 
     /// Removes and returns those of the tasks that may be dispatched.
-    pub(super) fn take_open(&mut self, tasks: &Ranges) -> Vec<Range<u64>> {
+    pub(super) fn take_open(&mut self, tasks: &RangeSet) -> Vec<Range<u64>> {
         let pieces: Vec<Range<u64>> = tasks.iter().flat_map(|it| self.open.within(&it)).collect();
         pieces.iter().for_each(|piece| self.open.remove(piece.clone()));
         pieces
@@ -131,7 +130,7 @@ impl Waiting {
     }
 
     /// Removes and returns all tasks in doubt, except those in `kept`.
-    pub(super) fn take_in_doubt_but(&mut self, kept: &Ranges) -> Vec<Range<u64>> {
+    pub(super) fn take_in_doubt_but(&mut self, kept: &RangeSet) -> Vec<Range<u64>> {
         let in_doubt: Vec<Range<u64>> = self.in_doubt.iter().collect();
         let taken: Vec<Range<u64>> = in_doubt.iter().flat_map(|it| kept.missing(it)).collect();
         taken.iter().for_each(|piece| self.in_doubt.remove(piece.clone()));

@@ -3,12 +3,12 @@
 //! A task keeps the number that it has in the first job. Its first done outcome counts. Without one,
 //! a part that may still run it counts, and else the newest.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use node::logic::numbering::Numbering;
-use node::logic::ranges::{add, gaps, joined, push, within};
+use node::logic::range_set::RangeSet;
+use node::logic::ranges::{gaps, joined, push, within};
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::part::PartEntry;
 use proto::status::{JobState, TaskState};
@@ -145,12 +145,12 @@ impl Lineage {
             // That part may be forgotten instead.
             ranks.swap(1, 2);
         }
-        let mut taken = BTreeMap::new();
+        let mut taken = RangeSet::default();
         let mut runs = Vec::new();
         for (rank, order) in ranks {
             for &at in order {
                 for run in parts[at].ranked(rank) {
-                    let free = add(&mut taken, run.tasks.clone());
+                    let free = taken.insert_new(run.tasks.clone());
                     runs.extend(free.into_iter().map(|tasks| (OutcomeRun { tasks, ..run }, at)));
                 }
             }

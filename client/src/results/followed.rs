@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use node::logic::range_set::RangeSet;
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::messages::job::{JobNews, WatchedJob};
@@ -21,15 +22,15 @@ use crate::watch::{Interest, ranges_of, watched};
 /// The maximum number of tasks in an [`Arrival`].
 const ARRIVAL_TASKS: u64 = 4_096;
 
-/// One job of a reader. Both maps are keyed by the first task of a run.
+/// One job of a reader.
 #[derive(Debug)]
 pub(super) struct Followed {
     known: WatchedJob,
     in_order: bool,
     has_ended: bool,
-    /// The ends of the runs that have no segment yet.
-    open: BTreeMap<u64, u64>,
-    /// The ends and segments of the other runs.
+    /// The tasks that have no segment yet.
+    open: RangeSet,
+    /// The ends and segments of the other runs, by their first tasks.
     found: BTreeMap<u64, (u64, FileId)>,
     /// The number of runs in `found` for each segment.
     run_counts: BTreeMap<FileId, usize>,
@@ -42,7 +43,7 @@ impl Followed {
             known: WatchedJob { ended_count: u64::MAX, ..watched(job, Interest::Segments) },
             in_order,
             has_ended: false,
-            open: tasks.iter().filter(|it| !it.is_empty()).map(|it| (it.start, it.end)).collect(),
+            open: tasks.iter().cloned().collect(),
             found: BTreeMap::new(),
             run_counts: BTreeMap::new(),
             segments: SegmentCache::new(job),
@@ -87,12 +88,9 @@ impl Followed {
 
     /// Moves the tasks of a segment from `open` to `found`.
     fn place(&mut self, SegmentTasks { segment, tasks }: &SegmentTasks) {
-        let touched = self.open.range(..tasks.end).rev().take_while(|(_, end)| **end > tasks.start);
-        for (start, end) in touched.map(|(start, end)| (*start, *end)).collect::<Vec<_>>() {
-            self.open.remove(&start);
-            let rests = [(start, tasks.start), (tasks.end, end)];
-            self.open.extend(rests.into_iter().filter(|(start, end)| start < end));
-            self.found.insert(start.max(tasks.start), (end.min(tasks.end), *segment));
+        for run in self.open.within(tasks) {
+            self.found.insert(run.start, (run.end, *segment));
+            self.open.remove(run);
             *self.run_counts.entry(*segment).or_default() += 1;
         }
     }
@@ -104,7 +102,9 @@ impl Followed {
             Err(error) if error.missing_block().is_some() => {
                 let listed = SegmentMap::new(self.id()).read_new(client)?;
                 let found = std::mem::take(&mut self.found);
-                self.open.extend(found.into_iter().map(|(start, (end, _))| (start, end)));
+                for (start, (end, _)) in found {
+                    self.open.insert(start..end);
+                }
                 self.run_counts.clear();
                 self.segments = SegmentCache::new(self.id());
                 listed.iter().for_each(|it| self.place(it));
@@ -116,15 +116,14 @@ impl Followed {
 
     fn read_listed(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
         let job = self.id();
-        let open = self.open.first_key_value().map(|(start, end)| *start..*end);
+        let open = self.open.first();
         let is_next =
             |start: u64| !self.in_order || open.as_ref().is_none_or(|it| start < it.start);
         let found = self.found.first_key_value().filter(|(start, _)| is_next(**start));
         let Some((&start, &(end, segment))) = found else {
             let Some(open) = open.filter(|_| self.has_ended) else { return Ok(None) };
             let tasks = open.start..open.end.min(open.start + ARRIVAL_TASKS);
-            self.open.remove(&open.start);
-            self.open.extend((tasks.end < open.end).then_some((tasks.end, open.end)));
+            self.open.remove(tasks.clone());
             return Ok(Some(Arrival { job, tasks, outputs: Vec::new() }));
         };
         if !self.segments.has(segment, start) {

@@ -18,6 +18,7 @@ pub mod numbering;
 mod outgoing;
 pub mod pace;
 pub mod peers;
+pub mod range_set;
 pub mod ranges;
 pub mod refusal;
 pub mod sessions;

@@ -1,7 +1,14 @@
 //! Subtracts ranges from a range, for example to find the unfinished tasks of a run.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
+
+use proto::messages::task::TaskRun;
+
+/// Returns the task indices of a run in a message.
+#[must_use]
+pub fn range_of(run: &TaskRun) -> Range<u64> {
+    run.first_task..run.first_task.saturating_add(run.task_count)
+}
 
 /// Returns the pieces of `whole` that no hole covers, in order.
 ///
@@ -53,24 +60,6 @@ pub fn joined(runs: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut joined = Vec::new();
     sorted.into_iter().for_each(|run| push(&mut joined, run));
     joined
-}
-
-/// Adds a run to a map from starts to ends, and returns the parts that are new.
-pub fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
-    let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
-    let first = before.map_or(run.start, |(start, _)| *start);
-    // Include adjacent runs, so that they merge into one.
-    let old: Vec<Range<u64>> =
-        seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
-    let new = gaps(run.clone(), old.iter().cloned());
-    if !new.is_empty() {
-        for old in &old {
-            seen.remove(&old.start);
-        }
-        let end = old.last().map_or(run.end, |old| old.end.max(run.end));
-        seen.insert(first, end);
-    }
-    new
 }
 
 /// Returns the pieces of ascending runs that lie in `bounds`.

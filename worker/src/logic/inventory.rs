@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
+use node::logic::range_set::RangeSet;
 use node::logic::ranges::without;
 use proto::ids::JobId;
 use proto::messages::task::TaskRun;
@@ -44,8 +45,8 @@ pub struct TaskInventory {
     waiting: VecDeque<WaitingRun>,
     /// The tasks of each slot.
     started: BTreeMap<u32, Started>,
-    /// Finished tasks that are not settled: (job, attempt, assignment) → first task → end.
-    ended: BTreeMap<(JobId, u64, u64), BTreeMap<u64, u64>>,
+    /// Finished tasks that are not settled, by job, attempt and assignment.
+    ended: BTreeMap<(JobId, u64, u64), RangeSet>,
     waiting_count: u64,
     ended_run_count: usize,
 }
@@ -93,9 +94,8 @@ impl TaskInventory {
         let is_held = waiting
             .chain(started)
             .any(|(id, other, of)| (id, other) == (job, attempt) && touches(of));
-        let ended = self.ended.range(under_any(job, attempt));
-        let mut ended = ended.filter_map(|(_, runs)| runs.range(..tasks.end).next_back());
-        is_held || ended.any(|(&first, &end)| touches(&(first..end)))
+        let mut ended = self.ended.range(under_any(job, attempt));
+        is_held || ended.any(|(_, runs)| runs.first_within(tasks).is_some())
     }
 
     /// Returns true if any held task was dispatched under this assignment or an earlier one. A
@@ -203,34 +203,19 @@ impl TaskInventory {
     /// run regardless of their outcomes, to keep heartbeats small.
     pub fn add_ended(&mut self, job: JobId, tasks: Range<u64>, attempt: u64, assignment: u64) {
         let runs = self.ended.entry((job, attempt, assignment)).or_default();
-        if let Some((_, end)) = runs.range_mut(..tasks.start).next_back()
-            && *end == tasks.start
-        {
-            *end = tasks.end;
-        } else if runs.insert(tasks.start, tasks.end).is_none() {
-            self.ended_run_count += 1;
-        }
+        debug_assert!(runs.first_within(&tasks).is_none(), "ended runs overlap");
+        self.ended_run_count -= runs.range_count();
+        runs.insert(tasks);
+        self.ended_run_count += runs.range_count();
     }
 
     /// Removes finished tasks whose outcome the masters have acknowledged.
     pub fn settle(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) {
         let mut emptied = Vec::new();
         for (&key, runs) in self.ended.range_mut(under_any(job, attempt)) {
-            let first = runs.range(..=tasks.start).next_back().map(|(&first, _)| first);
-            let first = first.unwrap_or(tasks.start);
-            let touched: Vec<Range<u64>> = runs
-                .range(first..tasks.end.max(first))
-                .map(|(&first, &end)| first..end)
-                .filter(|run| run.start < tasks.end && run.end > tasks.start)
-                .collect();
-            for run in touched {
-                runs.remove(&run.start);
-                self.ended_run_count -= 1;
-                for rest in without(run, std::slice::from_ref(tasks)) {
-                    runs.insert(rest.start, rest.end);
-                    self.ended_run_count += 1;
-                }
-            }
+            self.ended_run_count -= runs.range_count();
+            runs.remove(tasks.clone());
+            self.ended_run_count += runs.range_count();
             if runs.is_empty() {
                 emptied.push(key);
             }
@@ -318,9 +303,7 @@ impl TaskInventory {
             (held.assignment, task_run(held.spec.job, &held.tasks, held.attempt, running))
         });
         let ended = self.ended.iter().flat_map(move |(&(job, attempt, assignment), runs)| {
-            runs.iter().map(move |(&first, &end)| {
-                (assignment, task_run(job, &(first..end), attempt, done))
-            })
+            runs.iter().map(move |tasks| (assignment, task_run(job, &tasks, attempt, done)))
         });
         waiting.chain(started).chain(ended)
     }
@@ -331,15 +314,8 @@ impl TaskInventory {
         assert_eq!(waiting, self.waiting_count, "the count of waiting tasks");
         assert!(self.waiting.iter().all(|run| !run.tasks.is_empty()), "an empty run waits");
         assert!(self.started.values().all(|run| !run.tasks.is_empty()), "a slot without tasks");
-        let ended: usize = self.ended.values().map(BTreeMap::len).sum();
+        let ended: usize = self.ended.values().map(RangeSet::range_count).sum();
         assert_eq!(ended, self.ended_run_count, "the count of ended runs");
-        for runs in self.ended.values() {
-            let mut end_before = 0;
-            for (&first, &end) in runs {
-                assert!(first >= end_before && first < end, "ended runs overlap");
-                end_before = end;
-            }
-        }
         let mut held: Vec<(JobId, u64, u64, u64)> = self
             .inventory()
             .iter()

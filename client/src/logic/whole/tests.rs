@@ -1,5 +1,7 @@
 //! Compares the decision with a plain list of tasks.
 
+use std::collections::BTreeMap;
+
 use proto::messages::job::JobStatus;
 use proto::record::{Record, encode};
 use proto::status::Cause;

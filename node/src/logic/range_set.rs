@@ -1,27 +1,31 @@
-//! A set of task indices stored as ranges, used for granted and waiting tasks.
+//! A set of task indices stored as ranges.
 //!
-//! `rangemap` does not keep the number of indices, which every planning step reads.
+//! `rangemap` does not keep the number of indices, which every planning step of a balancer reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use node::logic::ranges::gaps;
-use proto::messages::task::TaskRun;
+use super::ranges::gaps;
 
 /// A set of indices, stored as ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ranges {
+pub struct RangeSet {
     /// A map from the start of each range to its exclusive end.
     runs: BTreeMap<u64, u64>,
     /// The number of indices.
     count: u64,
 }
 
-impl Ranges {
+impl RangeSet {
     /// Returns the number of indices in the set.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
+    }
+
+    #[must_use]
+    pub fn range_count(&self) -> usize {
+        self.runs.len()
     }
 
     /// Returns true if the set is empty.
@@ -57,6 +61,9 @@ impl Ranges {
     #[must_use]
     pub fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         let mut pieces = Vec::new();
+        if range.is_empty() {
+            return pieces;
+        }
         let before = self.runs.range(..range.start).next_back().map(|(&first, _)| first);
         for (&first, &end) in self.runs.range(before.unwrap_or(range.start)..range.end) {
             let piece = first.max(range.start)..end.min(range.end);
@@ -90,6 +97,12 @@ impl Ranges {
         if range.start >= range.end {
             return;
         }
+        // A worker adds millions of tasks a second, mostly in order.
+        if let Some(mut last) = self.runs.last_entry().filter(|last| *last.get() == range.start) {
+            self.count += range.end - range.start;
+            last.insert(range.end);
+            return;
+        }
         self.remove(range.clone());
         self.count += range.end - range.start;
         let mut first = range.start;
@@ -103,6 +116,13 @@ impl Ranges {
             end = after_end;
         }
         self.runs.insert(first, end);
+    }
+
+    /// Adds all of `range`, and returns the parts that are new.
+    pub fn insert_new(&mut self, range: Range<u64>) -> Vec<Range<u64>> {
+        let new = self.missing(&range);
+        self.insert(range);
+        new
     }
 
     /// Removes all of `range`.
@@ -132,9 +152,12 @@ impl Ranges {
     }
 }
 
-/// Returns the task indices of a run.
-pub(super) fn range_of(run: &TaskRun) -> Range<u64> {
-    run.first_task..run.first_task.saturating_add(run.task_count)
+impl FromIterator<Range<u64>> for RangeSet {
+    fn from_iter<T: IntoIterator<Item = Range<u64>>>(ranges: T) -> RangeSet {
+        let mut set = RangeSet::default();
+        ranges.into_iter().for_each(|range| set.insert(range));
+        set
+    }
 }
 
 #[cfg(test)]
@@ -142,13 +165,32 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    #[test]
+    fn adding_a_run_returns_its_new_parts() {
+        let mut seen = RangeSet::default();
+        for (run, new) in [
+            ((10, 20), vec![(10, 20)]),
+            ((10, 20), vec![]),
+            ((30, 40), vec![(30, 40)]),
+            ((15, 35), vec![(20, 30)]),
+            ((5, 45), vec![(5, 10), (40, 45)]),
+            ((45, 46), vec![(45, 46)]),
+            ((0, 5), vec![(0, 5)]),
+            ((3, 3), vec![]),
+        ] {
+            let found = seen.insert_new(run.0..run.1);
+            assert!(found.iter().map(|it| (it.start, it.end)).eq(new), "{run:?}: {found:?}");
+        }
+        assert_eq!(seen.runs, BTreeMap::from([(0, 46)]));
+    }
+
     proptest! {
         #[test]
         fn ranges_agree_with_a_plain_array(
             steps in prop::collection::vec((0u64..64, 0u64..20, any::<bool>()), 1..40),
             asked in (0u64..64, 0u64..64),
         ) {
-            let mut ranges = Ranges::default();
+            let mut ranges = RangeSet::default();
             let mut plain = [false; 96];
             for (first, count, is_insert) in steps {
                 let range = first..first + count;
@@ -175,7 +217,7 @@ mod tests {
             runs in prop::collection::vec((0u64..200, 1u64..20), 1..10),
             limit in 1u64..7,
         ) {
-            let mut ranges = Ranges::default();
+            let mut ranges = RangeSet::default();
             for (first, count) in runs {
                 ranges.insert(first..first + count);
             }
