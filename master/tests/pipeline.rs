@@ -523,11 +523,10 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
         incarnation: Incarnation(1),
         permit: None,
     };
-    let (address, version) = (String::new(), String::new());
     driven.handle(Event::Network(NetworkEvent::Joined {
         sender,
-        address,
-        version,
+        address: String::new(),
+        format: proto::FORMAT,
         introduction: Default::default(),
     }));
     let [before] = driven.register([WORKER]);

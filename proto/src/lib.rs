@@ -25,6 +25,7 @@ pub mod mirror;
 pub mod name;
 pub mod record;
 pub mod register;
+pub mod released;
 pub mod ring;
 pub mod secret;
 pub mod segment;
@@ -32,3 +33,7 @@ pub mod status;
 pub mod time;
 pub mod tree;
 pub mod wire;
+
+/// The newest data format that this version reads. Formats 1 to 4 are released, in 0.1.0 to 0.4.0,
+/// and never change. Format 5 is open until the next release.
+pub const FORMAT: u32 = 5;

@@ -56,6 +56,8 @@ pub struct Command {
     pub(crate) image: Option<Input>,
     pub(crate) conda: Option<Input>,
     pub(crate) is_transfer: bool,
+    /// True for a transfer that is so short that it runs without a slot.
+    pub(crate) is_question: bool,
     pub(crate) tasks: Tasks,
     pub(crate) has_exact_rows: bool,
     /// The patterns of files, and the parameters with their values, from which a table is made.

@@ -376,6 +376,9 @@ impl Command {
             };
         }
         options.is_transfer = self.is_transfer;
+        if self.is_question {
+            proto::released::mark_as_question(job);
+        }
         job.name = self.name.clone().unwrap_or_default();
         job.retry = self.chosen.clone().map(|tasks| Retry { job: JobId(0), tasks });
         job.owner = self.owner.clone().unwrap_or_else(client::owner::of_this_process);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{Client, NoteKind, Notes, StoredFile};
-use proto::description::QUESTION_CPU_MILLI;
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::segment::OutputContent;
@@ -299,9 +298,7 @@ impl<'a> Transfers<'a> {
         for work in all {
             let (order, files) = work?;
             command.access(order.needs_access());
-            if order.is_question() {
-                command.limits(Limits::new().cpus(f64::from(QUESTION_CPU_MILLI) / 1e3));
-            }
+            command.is_question |= order.is_question();
             let order = postcard::to_stdvec(&order)?;
             let order = (self.client.put_bytes(&order[..])?, order.len() as u64);
             let files = files.into_iter().enumerate().map(|(at, file)| (at.to_string(), file));

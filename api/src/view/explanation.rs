@@ -103,7 +103,10 @@ impl Job {
         let found = self.explain_parts(&whole, task)?;
         let roster = self.client().roster()?;
         let followed = self.client().describe_fully(self.id)?.0.options().after_each;
+        let (newest, _) = self.client().describe_fully(whole.newest().id())?;
         let sentences = Sentences {
+            needs_resources: !newest.description.resources.is_empty(),
+            has_second_size: newest.options().second_memory_bytes > 0,
             followed: followed
                 .iter()
                 .map(|it| self.cluster.job_with_id(it.to_uuid()).label())

@@ -336,8 +336,8 @@ impl Balancer {
                 // Treat a malformed record as lost in transit.
                 let _ = self.on_record(now, &sender, &record, effects);
             }
-            NetworkEvent::Joined { sender, version, .. } if sender.role == Role::Worker => {
-                self.workers.joined(sender.node, &version);
+            NetworkEvent::Joined { sender, format, .. } if sender.role == Role::Worker => {
+                self.workers.joined(sender.node, format);
             }
             NetworkEvent::Gone { sender } => self.workers.disconnected(sender.node, sender.peer),
             NetworkEvent::Overflowing { peer } => self.workers.overflowing(peer),

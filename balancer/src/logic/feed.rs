@@ -5,9 +5,7 @@
 
 use proto::access::OwnerId;
 use proto::description::Start;
-use proto::description::{
-    DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, QUESTION_CPU_MILLI, Runtime,
-};
+use proto::description::{DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -170,6 +168,10 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         tasks.walk = Some(item.job_uuid.into());
     }
     let job = full.as_ref().ok().map(|it| &it.description);
+    if submit.task_count == 1 && job.is_some_and(|job| proto::released::is_question(job, &options))
+    {
+        tasks.questions.insert(item.job_uuid.into());
+    }
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
     let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
     let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
@@ -188,12 +190,6 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         }
         Err(_) => (Resources::new(u64::from(DEFAULT_CPU_MILLI), 0), false),
     };
-    if options.is_transfer
-        && submit.task_count == 1
-        && needs.cpu_milli == u64::from(QUESTION_CPU_MILLI)
-    {
-        tasks.questions.insert(item.job_uuid.into());
-    }
     let granted = GrantedJob {
         job: item.job_uuid.into(),
         owner,

@@ -353,10 +353,13 @@ impl Workers {
         heard
     }
 
-    /// Records the version in a worker's `hello`. Release 0.2.0 also calls itself 0.1.0.
-    pub(super) fn joined(&mut self, node: NodeId, version: &str) {
-        let release = [("0.1.", 2), ("0.3.", 3)].into_iter().find(|it| version.starts_with(it.0));
-        self.old.extend(release.map(|(_, format)| (node, format)));
+    /// Records the newest data format that a worker reads.
+    pub(super) fn joined(&mut self, node: NodeId, format: u32) {
+        if format < proto::FORMAT {
+            self.old.insert(node, format);
+        } else {
+            self.old.remove(&node);
+        }
     }
 
     /// Returns the workers that cannot read the jobs of a data format.

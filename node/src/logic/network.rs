@@ -114,8 +114,8 @@ pub enum NetworkEvent<'a> {
         sender: Sender,
         /// The peer's address, or empty for a client.
         address: String,
-        /// The peer's program version, for display.
-        version: String,
+        /// The newest data format that the peer reads.
+        format: u32,
         /// The peer's introduction. It is empty for a client and for a node of release 0.2.0.
         introduction: Box<Introduction>,
     },

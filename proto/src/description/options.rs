@@ -70,10 +70,6 @@ pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 /// that `--reuse` compares them.
 pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 
-/// The request that marks a transfer as a question, which runs without a slot. It is not a setting,
-/// so that nodes of 0.3.0 run such a job too.
-pub const QUESTION_CPU_MILLI: u32 = 1;
-
 /// The variable that tells numerical libraries how many threads to start.
 pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 

@@ -454,6 +454,7 @@ impl Merge {
             state,
             exit_code,
             cause,
+            has_notice: false,
             start_unix_us: self.began.0,
             wall: now.since(self.began),
             cpu: Duration::ZERO,

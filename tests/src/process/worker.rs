@@ -207,6 +207,7 @@ impl WorkerProcess {
                     state,
                     exit_code,
                     cause,
+                    has_notice: false,
                     start_unix_us,
                     wall,
                     cpu,

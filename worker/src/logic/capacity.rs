@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription, QUESTION_CPU_MILLI};
+use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
 use proto::messages::task::ResourceAmount;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,6 @@ pub const GPU: &str = "gpu";
 
 /// The prefix of the environment variables that list a task's devices.
 pub const DEVICE_VARIABLE: &str = "REMUDA_RESOURCE_";
-
-/// The most questions of transfers that run without a slot.
-const QUESTIONS: usize = 32;
 
 /// One entry of `[worker.resources]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -129,11 +126,6 @@ impl Capacity {
             (self.cpu_milli / u64::from(self.slot_count.max(1))).clamp(1, DEFAULT_CPU_MILLI.into());
         (self.cpu_milli.saturating_sub(self.cpu_used) / each).min(self.free_slot_count().into())
             as u32
-    }
-
-    pub(super) fn takes_question(&self) -> bool {
-        self.shares.values().filter(|it| it.asked_cpu_milli == QUESTION_CPU_MILLI).count()
-            < QUESTIONS
     }
 
     /// Returns the current loans, for the heartbeat.

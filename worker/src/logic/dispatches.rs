@@ -99,6 +99,7 @@ impl Worker {
                     state,
                     exit_code: EXIT_NOT_STARTED,
                     cause: Cause::NotStarted,
+                    has_notice: false,
                     segment: FileId(0),
                     stored_round: u64::MAX,
                     replica_count: 0,

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use node::logic::network::NetworkEffect;
-use proto::description::QUESTION_CPU_MILLI;
 use proto::description::Runtime;
 use proto::ids::{FileId, JobId};
 use proto::messages::task::{TaskFree, TaskRun};
@@ -44,6 +43,9 @@ const MEAN_WEIGHT: f64 = 0.1;
 /// The job of a local run never counts as older. Its user watches the output, and its segments burden
 /// nobody else.
 const LOCAL_RUN_AGE: Duration = Duration::from_secs(1);
+
+/// The most questions of transfers that run without a slot.
+const QUESTIONS: usize = 32;
 
 impl Worker {
     pub(super) fn on_end(&mut self, now: Instant, mut end: TaskEnd) {
@@ -90,6 +92,7 @@ impl Worker {
             state: end.state,
             exit_code: end.exit_code,
             cause: if is_shutdown { Cause::Shutdown } else { end.cause },
+            has_notice: end.has_notice,
             segment: FileId(0),
             stored_round: end.stored_round,
             replica_count: description.output_replicas(),
@@ -163,6 +166,7 @@ impl Worker {
             state: TaskState::Crashed,
             exit_code: 0,
             cause: Cause::CutOff,
+            has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
             replica_count: 0,
@@ -234,11 +238,10 @@ impl Worker {
     /// Returns true for the question of a transfer, unless too many run already.
     pub(super) fn takes_as_question(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
         let job = &spec.description;
-        spec.options.is_transfer
-            && job.cpu_milli == QUESTION_CPU_MILLI
+        proto::released::is_question(job, &spec.options)
             && job.resources.is_empty()
             && *tasks == (0..1)
-            && self.capacity.takes_question()
+            && self.held.question_count() < QUESTIONS
     }
 
     /// Starts the walk of garbage collection, or a question, at once. Its slot counts as lent from the

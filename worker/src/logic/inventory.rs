@@ -107,6 +107,12 @@ impl TaskInventory {
             || self.ended.keys().any(|(_, _, of)| *of <= assignment)
     }
 
+    /// Returns the number of running questions of transfers.
+    pub(super) fn question_count(&self) -> usize {
+        let specs = self.started.values().map(|run| &run.spec);
+        specs.filter(|spec| proto::released::is_question(&spec.description, &spec.options)).count()
+    }
+
     /// Queues a dispatched run.
     pub fn wait(&mut self, run: WaitingRun) {
         self.waiting_count += run.tasks.end - run.tasks.start;

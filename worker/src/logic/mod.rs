@@ -40,6 +40,3 @@ pub use self::interruptions::Tenure;
 pub use self::results::AttemptId;
 pub use self::storing::NewSegment;
 pub use self::worker::{Effect, Event, TaskEnd, Worker, WorkerParams};
-
-/// The newest data format that this worker knows.
-const FORMAT: u32 = 4;

@@ -370,6 +370,7 @@ mod tests {
             state: TaskState::Done,
             exit_code: 0,
             cause: Cause::None,
+            has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
             replica_count: 0,

@@ -44,6 +44,8 @@ pub struct Outcome {
     pub exit_code: i32,
     /// The reason, if the state alone does not explain it.
     pub cause: Cause,
+    /// True if the worker has added a notice to the standard error of a done task.
+    pub has_notice: bool,
     /// The segment that holds the outputs; nil if there is none yet.
     pub segment: FileId,
     /// The lowest stamp of the segment and the files that it refers to; `u64::MAX` if nothing is
@@ -65,6 +67,7 @@ impl Outcome {
         before.tasks.end == self.tasks.start
             && (before.job, before.attempt, before.state) == (self.job, self.attempt, self.state)
             && (before.exit_code, before.cause) == (self.exit_code, self.cause)
+            && before.has_notice == self.has_notice
             && (before.segment, before.stored_round) == (self.segment, self.stored_round)
     }
 }
@@ -229,14 +232,19 @@ impl StatusFrame {
                 task_count: outcome.tasks.end - outcome.tasks.start,
                 attempt: outcome.attempt,
                 exit_code: outcome.exit_code,
-                cause: outcome.cause.to_wire(),
+                cause: proto::released::write_status_cause(
+                    outcome.state,
+                    outcome.cause,
+                    outcome.has_notice,
+                )
+                .to_wire(),
                 worker_incarnation: incarnation.0,
                 frame: self.number,
                 frame_position,
                 frame_count,
                 segment_uuid: outcome.segment.to_wire(),
                 stored_round: outcome.stored_round,
-                format: super::FORMAT,
+                format: proto::FORMAT,
                 ..WorkerStatus::default()
             };
             encode(&status, &[])
@@ -274,6 +282,7 @@ mod tests {
             state: if exit_code == 0 { TaskState::Done } else { TaskState::Failed },
             exit_code,
             cause: Cause::None,
+            has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
             replica_count: 0,

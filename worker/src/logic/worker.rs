@@ -88,6 +88,8 @@ pub struct TaskEnd {
     pub exit_code: i32,
     /// The reason, if the state alone does not explain it.
     pub cause: Cause,
+    /// True if the worker has added a notice to the standard error of a done task.
+    pub has_notice: bool,
     /// The start time, in microseconds since 1970.
     pub start_unix_us: u64,
     /// The run time.

@@ -88,7 +88,7 @@ pub(super) fn gather(
         if has_loss {
             ending = incomplete(ending);
         } else if is_done && folder.has_notice {
-            ending.mark_notice();
+            ending.has_notice = true;
         }
         context.uploads.deliver(ending, gathering.delivery, folder.path(), cancel)
     });

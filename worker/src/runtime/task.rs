@@ -59,6 +59,8 @@ pub struct Ending {
     pub exit_code: i32,
     /// The reason, if the state alone does not explain it.
     pub cause: Cause,
+    /// True if the worker has added a notice to the standard error of a done task.
+    pub has_notice: bool,
     /// The CPU time used.
     pub cpu: Duration,
     /// The peak resident memory, in bytes.
@@ -78,6 +80,7 @@ impl Ending {
             state,
             exit_code,
             cause: Cause::None,
+            has_notice: false,
             cpu: Duration::ZERO,
             peak_memory_bytes: 0,
             outputs: Vec::new(),
@@ -92,11 +95,6 @@ impl Ending {
         Ending { state, cause, ..Ending::exit(exit_code) }
     }
 
-    /// Makes clients look for a notice on standard error. The masters count the done tasks that have a cause.
-    pub(super) fn mark_notice(&mut self) {
-        self.cause = Cause::OutputFailed;
-    }
-
     /// Adds the slot, the task's index and its times.
     pub(crate) fn at(
         self,
@@ -109,6 +107,7 @@ impl Ending {
             state,
             exit_code,
             cause,
+            has_notice,
             cpu,
             peak_memory_bytes,
             outputs,
@@ -121,6 +120,7 @@ impl Ending {
             state,
             exit_code,
             cause,
+            has_notice,
             start_unix_us,
             wall,
             cpu,

@@ -146,7 +146,15 @@ fn shell(script: &str) -> JobSpec {
 }
 
 fn how(end: &TaskEnd) -> (TaskState, i32, Cause) {
+    assert!(!end.has_notice, "{end:?}");
     (end.state, end.exit_code, end.cause)
+}
+
+fn assert_done_with_notice(end: &TaskEnd) {
+    assert_eq!(
+        (end.state, end.exit_code, end.cause, end.has_notice),
+        (TaskState::Done, 0, Cause::None, true)
+    );
 }
 
 /// Waits until a file has a complete line, and returns it.
@@ -332,10 +340,7 @@ fn processes_left_in_the_group_die_with_the_leader() {
     let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}", child.display());
     // The child still had the streams open, so the task gets a notice.
-    assert_eq!(
-        how(&fixture.execute(&shell(&script), 0)),
-        (TaskState::Done, 0, Cause::OutputFailed)
-    );
+    assert_done_with_notice(&fixture.execute(&shell(&script), 0));
     expect_end(&line_of(&child));
 }
 
@@ -349,10 +354,7 @@ fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
         child = child.display()
     );
     // The child still had the streams open, so the task gets a notice.
-    assert_eq!(
-        how(&fixture.execute(&shell(&script), 0)),
-        (TaskState::Done, 0, Cause::OutputFailed)
-    );
+    assert_done_with_notice(&fixture.execute(&shell(&script), 0));
     expect_end(&line_of(&child));
 }
 

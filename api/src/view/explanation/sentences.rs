@@ -14,6 +14,9 @@ pub(super) struct Sentences<'a> {
     pub(super) is_of_task: bool,
     /// The names of the jobs that the job follows task by task.
     pub(super) followed: Vec<String>,
+    /// True if the job has named resources, or a second size of memory. Only balancers look at these.
+    pub(super) needs_resources: bool,
+    pub(super) has_second_size: bool,
     /// The time of day.
     pub(super) now: Duration,
 }
@@ -141,7 +144,7 @@ impl Sentences<'_> {
                 Some(drained) => format!("resume one: remuda nodes resume {drained}"),
                 None => "start one: remuda serve worker --config FILE".into(),
             },
-            Reason::TooLarge if other.contains("a task also needs") => {
+            Reason::TooLarge if self.needs_resources && it.tier == Role::Balancer => {
                 "start a worker that has all this, or submit the job with less".into()
             }
             Reason::TooLarge => {
@@ -170,9 +173,13 @@ impl Sentences<'_> {
         let TaskExplanation { cpu_milli, memory_bytes, .. } = *self.explained;
         let needs = match memory_bytes {
             0 => cpus(cpu_milli),
-            // The text has that size.
-            _ if reason.text.contains("first size") => {
-                format!("{} and its second size", cpus(cpu_milli))
+            // The balancer's text says if the first size was too small.
+            bytes if self.has_second_size && reason.tier == Role::Balancer => {
+                format!(
+                    "{} with {} of memory at first, and its second size after that",
+                    cpus(cpu_milli),
+                    format_bytes(bytes)
+                )
             }
             bytes => format!("{} and {} of memory", cpus(cpu_milli), format_bytes(bytes)),
         };

@@ -11,6 +11,7 @@ use proto::ids::{FileId, Incarnation};
 use proto::limits;
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Message, Record, RecordError};
+use proto::released::{Notices, read_status_cause};
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
@@ -135,16 +136,15 @@ fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
             | TaskState::Returned
     );
     let end = status.first_task.checked_add(status.task_count)?;
+    let (cause, notices) = read_status_cause(state, Cause::from_wire(status.cause)?, status.format);
     (is_outcome && end <= limits::TASKS_PER_JOB).then_some(ReportedRun {
         job: status.job_uuid.into(),
         tasks: status.first_task..end,
         attempt: status.attempt,
         state,
         exit_code: status.exit_code,
-        cause: match Cause::from_wire(status.cause)? {
-            Cause::None if state == TaskState::Done && status.format >= 4 => ReportedRun::PLAIN,
-            cause => cause,
-        },
+        cause,
+        notices,
         segment: status.segment_uuid.into(),
         stored_round: status.stored_round,
     })
@@ -165,6 +165,7 @@ pub(crate) fn lost_run(run: &TaskRun) -> Option<ReportedRun> {
         _ => return None,
     };
     Some(ReportedRun {
+        notices: Notices::Unknown,
         job: run.job_uuid.into(),
         tasks: range_of(run)?,
         attempt: run.attempt,

@@ -21,10 +21,12 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
+pub use proto::FORMAT;
 use proto::ids::{JobId, LogIndex};
 use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::name;
-use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
+use proto::released::Notices;
+use proto::status::{ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::access::{Access, Actor, Tokens};
@@ -62,10 +64,6 @@ use super::submissions::{Submission, digest};
 
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
-
-/// The newest data format that this version reads. Formats 1 to 4 are released, in 0.1.0 to 0.4.0,
-/// and never change. Format 5 is open until the next release.
-pub const FORMAT: u32 = 5;
 
 /// The replicated state of the masters.
 ///
@@ -635,11 +633,11 @@ impl Cluster {
                 if self.first_of(run.job) != run.job {
                     retries.insert(run.job);
                 }
-                if run.cause != Cause::None {
+                if run.notices != Notices::Unknown {
                     let added = &mut Arc::make_mut(&mut self.jobs[&run.job]).added;
                     for tasks in accepted {
                         added.current_count += tasks.end - tasks.start;
-                        if run.cause != ReportedRun::PLAIN {
+                        if run.notices == Notices::Present {
                             added.noticed.insert(tasks);
                         }
                     }

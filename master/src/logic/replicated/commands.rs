@@ -12,6 +12,7 @@ use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
 };
 use proto::messages::node::RegisterMove;
+use proto::released::{Notices, read_logged_cause, write_logged_cause};
 use proto::status::{Cause, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
@@ -348,6 +349,7 @@ pub type Digest = [u8; 32];
 
 /// A run of tasks as a worker or balancer reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "LoggedRun", into = "LoggedRun")]
 pub struct ReportedRun {
     pub job: JobId,
     pub tasks: Range<u64>,
@@ -357,9 +359,9 @@ pub struct ReportedRun {
     pub state: TaskState,
     /// The exit code, or the negated signal number if a signal ended the tasks.
     pub exit_code: i32,
-    /// The cause, if the state alone does not explain the result. Done tasks have none only if their
-    /// worker is older than format 4. Any but [`ReportedRun::PLAIN`] says that they have notices.
+    /// The cause, if the state alone does not explain the result.
     pub cause: Cause,
+    pub notices: Notices,
     /// The segment that holds the tasks' output, or nil if there is none yet.
     pub segment: FileId,
     /// The lowest garbage collection stamp of the segment and the files that it refers to, or 0 if
@@ -367,11 +369,46 @@ pub struct ReportedRun {
     pub stored_round: u64,
 }
 
-impl ReportedRun {
-    /// The cause of done tasks without notices. Released masters read these entries of the log too, so
-    /// there can be no new field, but they ignore the cause of a done task.
-    pub const PLAIN: Cause = Cause::Shutdown;
+/// A [`ReportedRun`] in the log. Released masters read it too, so it can gain no field.
+#[derive(Serialize, Deserialize)]
+struct LoggedRun {
+    job: JobId,
+    tasks: Range<u64>,
+    attempt: u64,
+    state: TaskState,
+    exit_code: i32,
+    cause: Cause,
+    segment: FileId,
+    stored_round: u64,
+}
 
+impl From<ReportedRun> for LoggedRun {
+    fn from(run: ReportedRun) -> LoggedRun {
+        let ReportedRun {
+            job,
+            tasks,
+            attempt,
+            state,
+            exit_code,
+            cause,
+            notices,
+            segment,
+            stored_round,
+        } = run;
+        let cause = write_logged_cause(cause, notices);
+        LoggedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round }
+    }
+}
+
+impl From<LoggedRun> for ReportedRun {
+    fn from(run: LoggedRun) -> ReportedRun {
+        let LoggedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round } = run;
+        let (cause, notices) = read_logged_cause(state, cause);
+        ReportedRun { job, tasks, attempt, state, exit_code, cause, notices, segment, stored_round }
+    }
+}
+
+impl ReportedRun {
     /// Returns the same run as a lost attempt, for use when its output cannot be kept.
     #[must_use]
     pub fn as_lost(&self) -> ReportedRun {
@@ -380,6 +417,7 @@ impl ReportedRun {
             state: TaskState::Lost,
             exit_code: 0,
             cause: Cause::OutputFailed,
+            notices: Notices::Unknown,
             segment: FileId(0),
             ..*self
         }

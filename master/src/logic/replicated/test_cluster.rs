@@ -100,5 +100,15 @@ pub(crate) fn reported(
     let exit_code = i32::from(state == TaskState::Failed);
     let cause = Cause::None;
     let segment = FileId(0);
-    ReportedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round: 0 }
+    ReportedRun {
+        job,
+        tasks,
+        attempt,
+        state,
+        exit_code,
+        cause,
+        notices: Default::default(),
+        segment,
+        stored_round: 0,
+    }
 }

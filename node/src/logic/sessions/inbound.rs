@@ -288,11 +288,10 @@ impl Sessions {
         let copy = introduction.copy;
         self.begin_session(inbound, Session { sender, heard, start, copy });
         self.answer_hello(inbound, record.request_id());
-        let version = read_text(version);
         deliver(NetworkEvent::Joined {
             sender,
             address,
-            version,
+            format: proto::released::format_of_peer(hello.format, version),
             introduction: Box::new(introduction),
         });
         Ok(())

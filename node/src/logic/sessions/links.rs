@@ -74,6 +74,7 @@ impl Sessions {
             copy_uuid: WireUuid::new(introduction.copy),
             place_uuid: WireUuid::new(introduction.place),
             is_temporary: introduction.is_temporary.into(),
+            format: proto::FORMAT,
             ..Default::default()
         };
         let parts = [&identity.version, &identity.address, &introduction.name];

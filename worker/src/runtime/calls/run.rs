@@ -372,7 +372,7 @@ impl<'a> Run<'a> {
                 let mut ending = Ending { outputs: vec![output], ..Ending::exit(0) };
                 if let Some(notice) = self.context.contact.notice(self.context.clock, &self.task) {
                     add_notice(&mut ending.outputs, &notice);
-                    ending.mark_notice();
+                    ending.has_notice = true;
                 }
                 return Ok(self.ended(ending, Usage { wall: usage.wall + OVERHEAD, ..usage }));
             }

@@ -87,10 +87,7 @@ fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
         child = child.display()
     );
     // The child still had the streams open, so the task gets a notice.
-    assert_eq!(
-        how(&fixture.execute(&of_limit(&script), 0)),
-        (TaskState::Done, 0, Cause::OutputFailed)
-    );
+    assert_done_with_notice(&fixture.execute(&of_limit(&script), 0));
     expect_end(&line_of(&child));
     assert!(cgroups.made().is_empty());
 }

@@ -68,7 +68,7 @@ fn patterns_choose_files_of_the_scratch_folder() {
     assert_eq!(names(&end), ["a.txt", "b.txt", "l.txt", "own.txt", "results/deep/x"]);
     spec.description.outputs = vec!["**/*.txt".into(), "no*thing".into()];
     let end = fixture.execute(&spec, 0);
-    assert_eq!(how(&end), (TaskState::Done, 0, Cause::OutputFailed), "done, with a notice");
+    assert_done_with_notice(&end);
     assert_eq!(names(&end), ["", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
     assert_eq!(stderr(&end), "remuda: nothing in the working folder matches --output no*thing\n");
 }
@@ -88,8 +88,11 @@ fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
         spec.description.outputs = vec!["x".into()];
         let end = fixture.execute(&spec, 0);
         let failed = (TaskState::Failed, 0, Cause::OutputFailed);
-        let wanted = if is_done { (TaskState::Done, 0, Cause::OutputFailed) } else { failed };
-        assert_eq!(how(&end), wanted, "{script}");
+        if is_done {
+            assert_done_with_notice(&end);
+        } else {
+            assert_eq!(how(&end), failed, "{script}");
+        }
         assert!(stderr(&end).contains(note), "{note}: {}", stderr(&end));
         assert_eq!(kept(&end)[0].3, "printed\n");
         assert!(kept(&end).iter().any(|it| it.3 == "1\n"), "{script}");

@@ -5,7 +5,8 @@ use std::ops::Range;
 use proto::ids::JobId;
 use proto::messages::job::{AttemptList, AttemptLog};
 use proto::record::encode;
-use proto::status::{Cause, TaskState};
+use proto::released::{read_logged_cause, write_logged_cause};
+use proto::status::Cause;
 use proto::wire::bytes_of;
 
 use super::Cluster;
@@ -28,7 +29,9 @@ impl Cluster {
         }
         let number = job.earlier_attempts(tasks.clone()).1.saturating_add(u32::from(!is_counted));
         let logs = self.attempt_logs.entry(run.job).or_default();
-        let ReportedRun { state, exit_code, cause, segment, .. } = *run;
+        let ReportedRun { state, exit_code, segment, .. } = *run;
+        // A master of 0.4.0 must come to the same state.
+        let cause = write_logged_cause(run.cause, run.notices);
         let key = (tasks.start, run.attempt);
         let keeps_files = self.format >= 5;
         logs.insert(
@@ -69,7 +72,7 @@ impl Cluster {
                 attempt,
                 number: log.number,
                 state: log.state.to_wire(),
-                cause: if log.state == TaskState::Done { Cause::None } else { log.cause }.to_wire(),
+                cause: read_logged_cause(log.state, log.cause).0.to_wire(),
                 exit_code: log.exit_code,
             })
             .collect();

@@ -49,6 +49,7 @@ fn an_attempt_that_reached_its_time_limit_uses_up_a_retry() {
         state: TaskState::Failed,
         exit_code: -9,
         cause: Cause::TimeLimit,
+        notices: Default::default(),
         segment: FileId(0),
         stored_round: 0,
     };
@@ -117,6 +118,7 @@ fn the_first_completion_wins_and_a_finished_task_stays_finished() {
         state: TaskState::Done,
         exit_code: 0,
         cause: Cause::None,
+        notices: Default::default(),
         segment: FileId(0),
         stored_round: 0,
     };
@@ -181,6 +183,7 @@ fn lost_attempts_are_counted_once_per_task_however_the_run_is_split() {
         state: TaskState::Lost,
         exit_code: 0,
         cause: Cause::CutOff,
+        notices: Default::default(),
         segment: FileId(0),
         stored_round: 0,
     };

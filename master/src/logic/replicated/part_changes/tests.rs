@@ -74,6 +74,7 @@ impl Masters {
             state,
             exit_code,
             cause,
+            notices: Default::default(),
             segment,
             stored_round: 0,
         };
@@ -269,6 +270,7 @@ fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_wor
             state,
             exit_code: 0,
             cause: Cause::CutOff,
+            notices: Default::default(),
             segment: FileId(0),
             stored_round: 0,
         };
