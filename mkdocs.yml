@@ -93,6 +93,7 @@ nav:
       - reference/checkpoints.md
       - reference/options.md
       - reference/variables.md
+      - reference/notes.md
       - reference/settings.md
       - reference/defaults.md
       - reference/python.md

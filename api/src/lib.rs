@@ -90,6 +90,8 @@ mod transaction;
 mod transfer;
 pub mod view;
 
+#[doc(hidden)]
+pub use client::internal::Code;
 pub use client::{NoteKind, Notes};
 pub use uuid::Uuid;
 

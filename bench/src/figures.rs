@@ -1,5 +1,6 @@
 //! Starts a cluster of the right shape for each benchmark, and runs the benchmark on it.
 
+use client::internal::Code;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -62,7 +63,7 @@ fn take(
 ) -> Result<(), Failure> {
     let shape = Shape::of(flags);
     if let Some(work) = work_of_tasks(figure) {
-        output::note(work);
+        output::note(Code::Progress, work);
     }
     match figure {
         Figure::Difficult => super::difficult::run(runner, flags, printer),

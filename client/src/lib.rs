@@ -61,6 +61,8 @@ mod error;
 mod explain;
 mod file_watch;
 pub mod find;
+#[doc(hidden)]
+pub mod internal;
 mod known_files;
 mod lacking;
 mod live;

@@ -1,67 +1,32 @@
-//! Remarks for people, each with a kind for programs.
+//! Remarks for people, each with a code for programs.
 
-/// The subject of a note.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum NoteKind {
-    /// The program, its arguments or its `#REMUDA` lines.
-    Program,
-    /// The array, the lines or the table.
-    Tasks,
-    /// The inputs, the outputs or the folder in which tasks start.
-    Files,
-    /// A limit that is probably not meant.
-    Limits,
-    /// An earlier job that was taken instead of a new one, or could not be taken.
-    Reuse,
-    /// A job that this one waits for or reads.
-    Dependency,
-    /// The job cannot start, because one that it needs has not succeeded.
-    Stuck,
-    /// The cluster is too small for the job.
-    Cluster,
-    /// An import or an export.
-    Transfer,
-    /// The version, the name or the tasks of a retry.
-    Retry,
-}
+mod catalogue;
+mod kind;
+mod stored;
 
-impl NoteKind {
-    /// Returns the name that JSON and Python use.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            NoteKind::Program => "program",
-            NoteKind::Tasks => "tasks",
-            NoteKind::Files => "files",
-            NoteKind::Limits => "limits",
-            NoteKind::Reuse => "reuse",
-            NoteKind::Dependency => "dependency",
-            NoteKind::Stuck => "stuck",
-            NoteKind::Cluster => "cluster",
-            NoteKind::Transfer => "transfer",
-            NoteKind::Retry => "retry",
-        }
-    }
-}
+pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code};
+pub use self::kind::NoteKind;
+pub(crate) use self::stored::read_notice;
+pub use self::stored::write_notice;
 
 /// Notes in the order in which they arose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notes {
     kinds: Vec<NoteKind>,
+    codes: Vec<Code>,
     texts: Vec<String>,
 }
 
 impl Notes {
     /// Adds notes of one kind.
     pub fn add(&mut self, kind: NoteKind, texts: impl IntoIterator<Item = String>) {
-        self.texts.extend(texts);
-        self.kinds.resize(self.texts.len(), kind);
+        self.push_as(kind, Code::Other, texts);
     }
 
     /// Adds all notes of another list.
     pub fn append(&mut self, other: &Notes) {
         self.kinds.extend_from_slice(&other.kinds);
+        self.codes.extend_from_slice(&other.codes);
         self.texts.extend_from_slice(&other.texts);
     }
 
@@ -81,5 +46,30 @@ impl Notes {
     /// Returns each text with its kind.
     pub fn iter(&self) -> impl Iterator<Item = (NoteKind, &str)> {
         self.kinds.iter().copied().zip(self.texts.iter().map(String::as_str))
+    }
+}
+
+#[doc(hidden)]
+impl Notes {
+    /// Adds notes of one code.
+    pub fn push(&mut self, code: Code, texts: impl IntoIterator<Item = String>) {
+        self.push_as(code.kind(), code, texts);
+    }
+
+    /// Works like [`Notes::push`], where a release has given such notes another kind.
+    pub fn push_as(&mut self, kind: NoteKind, code: Code, texts: impl IntoIterator<Item = String>) {
+        self.texts.extend(texts);
+        self.kinds.resize(self.texts.len(), kind);
+        self.codes.resize(self.texts.len(), code);
+    }
+
+    /// Returns each text with its code.
+    pub fn coded(&self) -> impl Iterator<Item = (Code, &str)> {
+        self.codes.iter().copied().zip(self.texts.iter().map(String::as_str))
+    }
+
+    #[must_use]
+    pub fn code_names(&self) -> Vec<&'static str> {
+        self.codes.iter().map(|code| code.name()).collect()
     }
 }

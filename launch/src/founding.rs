@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use client::internal::Code;
 use consensus::DiskError;
 use master::MasterError;
 use master::logic::replicated::access::LocalKeys;
@@ -37,7 +38,7 @@ pub fn initialize(config: Option<&Path>, must_close: bool) -> Result<InitResult,
     if must_close && node.insecure {
         return Err(Failure::usage("--closed contradicts `insecure = true`"));
     }
-    loopback_warning(node).iter().for_each(|warning| output::note(warning));
+    loopback_warning(node).iter().for_each(|warning| output::note(Code::NextStep, warning));
     let made = if !must_close && node::exposure::check(node.exposure(), &node.listen).is_ok() {
         master::init(&config.settings)
     } else {
@@ -70,7 +71,7 @@ fn init_result(made: Result<ClusterId, MasterError>, data: &Path) -> Result<Init
 /// Creates a closed cluster and shows the first admin's invitation.
 fn init_closed(config: &master::Config) -> Result<ClusterId, MasterError> {
     let (cluster, invitation) = master::init_closed(config)?;
-    output::note(&format!(
+    output::essential_note(&format!(
         "the cluster is closed. Start this master, then become its admin within a day:\n  remuda \
          join '{}'",
         invitation.invitation()

@@ -9,6 +9,7 @@ mod moving;
 use std::path::Path;
 
 use client::credentials::resolve;
+use client::internal::Code;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
 use node::descriptors::path_of;
 use node::logic::network::Dismissal;
@@ -148,7 +149,10 @@ fn with_retries<T>(flags: &Serve, step: impl Fn() -> Result<T, Failure>) -> Resu
         match step() {
             Err(failure) if flags.wait && failure.is_unreachable() => {
                 if !std::mem::replace(&mut is_said, true) {
-                    output::note(&format!("waiting for a master: {}", failure.text()));
+                    output::note(
+                        Code::Waiting,
+                        &format!("waiting for a master: {}", failure.text()),
+                    );
                 }
                 std::thread::sleep(JOIN_PAUSE);
             }

@@ -32,10 +32,6 @@ pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 /// The beginning of each line that a worker appends to the standard error of a task.
 pub const NOTICE_PREFIX: &str = "remuda: ";
 
-/// The notice for a task whose only files are deleted. The name of one follows it.
-pub const DROPPED_FILES: &str =
-    "files in a task's folder are deleted unless --output names them; this task left ";
-
 /// The notice of a task whose program was not that of
 /// [`PROGRAM_VARIABLE`](crate::description::PROGRAM_VARIABLE). Stored results have this text.
 pub const CHANGED_PROGRAM: &str = "the program has changed since the job was submitted";

@@ -31,4 +31,6 @@ def register(parcels: list[bytes]) -> None:
             setattr(*unpack(parcel))
         except Exception as error:
             # The call may mean another attribute of that name.
-            _notices.note_once(f"calls lack an accessor that the script has: {error!r}")
+            _notices.note_once(
+                "other_value", f"calls lack an accessor that the script has: {error!r}"
+            )

@@ -371,8 +371,8 @@ class Client:
         """Checks a job and stores nothing. Returns what `remuda submit --dry-run --json` prints."""
         request = self._request(keywords, PlanArguments).with_program(args)
         (plan,) = json.loads(self._connection().library.plan(request))
-        for note in plan["notes"]:
-            warn(note)
+        for code, note in zip(plan["note_codes"], plan["notes"]):
+            warn(code, note)
         return dict(plan)
 
     def _request(self, arguments: Mapping[str, Any], keywords: type) -> Request:
@@ -508,9 +508,9 @@ class Client:
         program, _ = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
         if not resumed and (note := connection.library.part_note(found.id)):
-            say(note)
+            say("part_of_job", note)
         if note := connection.library.owner_note(str(job)):
-            warn(note)
+            warn("other_owner", note)
         handle = Job[Any](self, resumed or parts, found.name, program is not None)
         handle.id = (
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)
@@ -547,8 +547,9 @@ def _warn_of_single_result(arguments: Arguments) -> None:
         operator.length_hint(it) > 1 or inspect.isgenerator(it) for it in iterables
     ):
         warn(
+            "map_items",
             "a job among the iterables has one result, so the map ends after one call, as zip does. To "
-            "give that result to every call, pass it as a keyword: total=job.result()"
+            "give that result to every call, pass it as a keyword: total=job.result()",
         )
 
 
@@ -576,7 +577,10 @@ def _followed(sources: Iterable[Job[Any]]) -> list[str]:
         if len(it._parts) == 1 and it._connection.jobs.describe(it._parts[0].job)[1] is None:
             followed.add(it._parts[0].job)
         elif not it.status().has_ended:
-            say(f"{it!r} has been retried or resumed, so the next stage waits for all of it")
+            say(
+                "part_of_job",
+                f"{it!r} has been retried or resumed, so the next stage waits for all of it",
+            )
     return sorted(followed)
 
 

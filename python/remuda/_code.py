@@ -140,9 +140,10 @@ class Finder:
             inner = [it for it in large if it not in files and "/" in it] or large
             folder = max(inner, key=lambda it: (it.count("/"), sizes[it]))
             warn(
+                "large_code",
                 f"{sizes[''] >> 20} MiB of local modules travel with the job, and {folder} has "
                 f"{sizes[folder] >> 20} MiB of them. If calls do not need it, leave it out with "
-                f"options(exclude=[{folder!r}])"
+                f"options(exclude=[{folder!r}])",
             )
 
     def _viewed(self) -> list[object]:
@@ -180,8 +181,9 @@ class Finder:
                 self._views += _local_state.views(sys.modules[name])
             except Exception as error:
                 warn(
+                    "other_value",
                     f"cannot tell what the script has changed in the module {name} ({error!r}), so "
-                    "calls may see it as its file defines it"
+                    "calls may see it as its file defines it",
                 )
         states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
         state = packer.wrap(states, _MODULES_BYTES, keep=True)

@@ -142,7 +142,11 @@ class Request:
         folder, program = self.options.workdir, "" if self.script else words[0]
         is_local = os.sep in program and os.path.exists(program)
         if is_local and folder and not os.path.exists(os.path.join(folder, program)):
-            warn(f"workdir has no {program}, so the program of the current folder runs", "program")
+            warn(
+                "other_program",
+                f"workdir has no {program}, so the program of the current folder runs",
+                "program",
+            )
             words[0], self.upload = os.path.abspath(program), True
         return self
 

@@ -14,14 +14,13 @@ import re
 import shutil
 import sys
 import tempfile
-import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from . import _checkpoint, _draws, _modules, _native, _runner, _scope, _script, _settings, _task
 from ._connection import Connection, local_clusters
-from ._errors import CallFailed, ClusterError, RemudaWarning
+from ._errors import CallFailed, ClusterError, warn
 from ._imports import Imports, imports
 from ._parcels import RESULT
 from ._pickler import ResultPickler
@@ -98,7 +97,7 @@ def debug(connection: Connection, job: str, task: int, fresh: bool, trust_owner:
     count = len(trees) - header["package_trees"]
     sources = _sources(trees[:count], notes)
     for note in notes:
-        warnings.warn(note, RemudaWarning, stacklevel=3)
+        warn("debugging", note)
     with _settings.lent(variables, trees[:count], trees[count:]), _as_interpreter(sources, trees):
         os.chdir(agent.scratch)
         try:

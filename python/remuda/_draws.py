@@ -128,21 +128,23 @@ class Watch:
         """Takes the global generators as they are now, after the calls of another script."""
         self._globals = [(it, pickle.dumps(it)) for it, _ in self._globals]
 
-    def check(self, warn: Callable[[str], None], sets_back: bool = True) -> None:
+    def check(self, warn: Callable[[str, str], None], sets_back: bool = True) -> None:
         """Warns if the call has drawn. Sets the copies back, so the order of calls has no effect."""
         for generator, before in self._pickles:
             if pickle.dumps(generator) != before:
                 if sets_back:
                     _set_back(generator, before)
                 warn(
+                    "copied_value",
                     "each call gets its own copy of a random generator of the script, so all calls "
-                    f"draw the same random numbers. {_RECIPE}"
+                    f"draw the same random numbers. {_RECIPE}",
                 )
         if any(pickle.dumps(generator) != before for generator, before in self._globals):
             self._globals = []
             warn(
+                "other_value",
                 "the script seeds the global random generator, but calls draw from that of their "
-                f"worker, so each run gives other numbers. {_RECIPE}"
+                f"worker, so each run gives other numbers. {_RECIPE}",
             )
         self._checks += 1
         if self._checks == _GLOBAL_CHECKS:

@@ -10,7 +10,7 @@ import warnings
 from typing import Any
 
 from ._connection import Connection
-from ._errors import RemudaWarning, say, warn
+from ._errors import RemudaWarning, print_line, say, warn
 from ._modules import local_file
 from ._output import Entry
 from ._parcels import ERROR, WARNINGS, Pointer
@@ -125,7 +125,7 @@ class Echo:
                 self._repeats[line] += 1
             elif len(self._shown) < _LINES:
                 self._shown.add(line)
-                say(line, f"[{self._label}, task {task}]")
+                print_line(f"[{self._label}, task {task}] {line}")
             else:
                 self._count = _COUNTED
             if self._count >= _COUNTED:
@@ -133,7 +133,8 @@ class Echo:
         if self._count >= _COUNTED and self.shows_output:
             self.shows_output = False
             say(
-                f"the calls of {self._label} print more than is shown here: see `remuda logs {job}`"
+                "more_entries",
+                f"the calls of {self._label} print more than is shown here: see `remuda logs {job}`",
             )
 
     def sum_up(self) -> None:
@@ -145,7 +146,7 @@ class Echo:
                 f"{line[:60]!r} ({n} more)" for line, n in repeats.most_common(_QUOTED)
             )
             others = f", and {len(repeats) - _QUOTED} other lines" if len(repeats) > _QUOTED else ""
-            say(f"the calls of {self._label} repeated {quoted}{others}")
+            say("more_entries", f"the calls of {self._label} repeated {quoted}{others}")
 
 
 def _warn_again(raised: dict[str, Any]) -> None:
@@ -156,7 +157,7 @@ def _warn_again(raised: dict[str, Any]) -> None:
     if not isinstance(warning, Warning):
         warning = UserWarning(f"{raised['type']}: {raised['text']}")
     if isinstance(warning, RemudaWarning) and not raised["line"]:
-        warn(raised["text"])
+        warn(warning.code, raised["text"])
         return
     module = raised["module"] or "remuda"
     file = local_file(module) or raised["file"]

@@ -19,9 +19,11 @@ class RemudaWarning(UserWarning):
     """Calls may give another result than the script would, or lose something.
 
     `kind` is the subject of a note about a submission, such as "program" or "files", or else "".
+    `code` is its name in the manual's catalogue of notes, with which `REMUDA_SILENCE` turns it off.
     """
 
     kind = ""
+    code = "other"
 
 
 class ClusterNotFound(RemudaError, ConnectionError):
@@ -86,14 +88,22 @@ class LockLost(RemudaError, RuntimeError):
     """A lock could not be renewed in time, so another client may hold it."""
 
 
-def warn(text: str, kind: str = "") -> None:
+def _is_silenced(code: str) -> bool:
+    """Workers run this package without its native module, so it reads the variable itself."""
+    return code in os.environ.get("REMUDA_SILENCE", "").replace("-", "_").replace(",", " ").split()
+
+
+def warn(code: str, text: str, kind: str = "") -> None:
     """Issues a `RemudaWarning` for the line of the user's code that called this package."""
+    if _is_silenced(code):
+        return
     frame: Any = sys._getframe()
     level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__, functools.__file__)
     while frame.f_back and frame.f_code.co_filename.startswith(own):
         frame, level = frame.f_back, level + 1
     warning = RemudaWarning(text)
     warning.kind = kind
+    warning.code = code
     if frame.f_globals.get("__name__") == "threading":
         # A thread of this package has no such line.
         warnings.warn_explicit(warning, RemudaWarning, "remuda", 0)
@@ -101,18 +111,24 @@ def warn(text: str, kind: str = "") -> None:
         warnings.warn(warning, stacklevel=level)
 
 
-def tell(kind: str, text: str) -> None:
+def tell(kind: str, code: str, text: str) -> None:
     """Passes on a note of the library. One that only says what happens is no warning."""
     if kind in ("reuse", "retry", "cluster"):
-        say(text)
+        say(code, text)
     else:
-        warn(text, kind)
+        warn(code, text, kind)
 
 
-def say(text: str, mark: str = "remuda:") -> None:
+def say(code: str, text: str) -> None:
+    """Prints a note that is no warning."""
+    if not _is_silenced(code):
+        print_line(f"remuda: {text}")
+
+
+def print_line(line: str) -> None:
     """Prints a line to standard error. A closed or missing one must not cost a result."""
     with contextlib.suppress(AttributeError, OSError, ValueError):
-        sys.stderr.write(f"{mark} {text}\n")
+        sys.stderr.write(f"{line}\n")
         sys.stderr.flush()
 
 

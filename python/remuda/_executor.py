@@ -55,7 +55,7 @@ class Executor(futures.Executor):
         if client is not None and not isinstance(client, Client):
             raise TypeError("the first argument is a remuda.Client, or max_workers")
         if mp_context is not None:
-            warn("mp_context has no effect: the workers start the interpreters")
+            warn("ignored_option", "mp_context has no effect: the workers start the interpreters")
         if max_workers is not None and operator.index(max_workers) <= 0:
             raise ValueError("max_workers must be greater than 0")
         if max_tasks_per_child is not None:
@@ -120,7 +120,10 @@ class Executor(futures.Executor):
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         if chunksize > 1:
-            warn("chunksize has no effect: workers take short calls in batches by themselves")
+            warn(
+                "ignored_option",
+                "chunksize has no effect: workers take short calls in batches by themselves",
+            )
         self._check_open()
         if self._limit is not None:
             if buffersize is None:

@@ -46,6 +46,7 @@ class Folder:
         names = [it for _, it in zip(range(5), self._new_files(top))]
         if names and not self._is_saved:
             _notices.note_once(
+                "dropped_files",
                 f"a call left {', '.join(names)} in its working folder, which is deleted when the "
                 "call ends. Write files into remuda.current_task().outputs to keep them, or use "
                 "options(in_place=True) if the workers see your folder",

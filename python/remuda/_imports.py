@@ -185,12 +185,13 @@ class Imports:
                 _draws.loaded.append(value)
         if different:
             _notices.note_once(
+                "other_value",
                 f"calls see another value of {', '.join(different[:5])} than the script has, because "
                 f"workers import the module {module.__name__} from its file. Pass the value as an "
-                "argument, or set it in an initializer"
+                "argument, or set it in an initializer",
             )
         for remark in state.remarks:
-            _notices.note_once(remark)
+            _notices.note_once("other_value", remark)
         _settings.check_variables(state.variables)
 
     def _replace(self, module: types.ModuleType, key: str, value: object) -> None:

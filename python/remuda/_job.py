@@ -163,10 +163,12 @@ class Job(Generic[T]):
             if only_at_end and not self.status().has_ended:
                 return
             self._has_told_all = self._is_done
-            for text in self._connection.jobs.notices(self._parts[0].job, self._has_calls):
-                if text not in self._told:
+            for _, code, text in self._connection.jobs.notices(self._parts[0].job):
+                # A map mixes versions only with resume="anyway", which asks for that.
+                is_meant = self._has_calls and code == "mixed_results"
+                if not is_meant and text not in self._told:
                     self._told.add(text)
-                    warn(f"the job {self.name or self.id}: {text}")
+                    warn(code, f"the job {self.name or self.id}: {text}")
 
     def __repr__(self) -> str:
         return f"<remuda.Job {self.name or ''}{' ' if self.name else ''}{self.id}>"
@@ -408,7 +410,7 @@ class Job(Generic[T]):
                 self.cancel()
             elif not self.status().has_ended:
                 found = f"client.job({self.name!r})"
-                say(f"the job goes on; {found} reads or cancels it")
+                say("continues", f"the job goes on; {found} reads or cancels it")
         # A job with a name goes on, and needs its arguments.
         for source in () if self.name else self._sources:
             source._on_interrupt()
@@ -510,7 +512,7 @@ class Job(Generic[T]):
         """
         lines, notes = self._connection.library.table(self._whole_id())
         for note in notes:
-            warn(note)
+            warn("incomplete", note)
         return list(map(json.loads, lines.splitlines()))
 
     def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
@@ -522,9 +524,9 @@ class Job(Generic[T]):
         if not paths:
             raise TypeError('lay_out() needs a path, such as "results/{sample}.bam"')
         texts = [os.fspath(it) for it in paths]
-        _, *notes = self._connection.library.lay_out(self._whole_id(), texts, overwrite)
-        for note in notes:
-            warn(note)
+        for _, code, text in self._connection.library.lay_out(self._whole_id(), texts, overwrite):
+            if code != "fetched":
+                warn(code, text)
 
     def description(self) -> dict[str, Any]:
         """Returns the program, the inputs, and under "options" those that differ from the defaults."""

@@ -74,8 +74,9 @@ class LocalCluster:
         others = [it for it in _by_folder.values() if it._is_temporary and it._runs()]
         if others and folder is None and _source.is_notebook():
             warn(
+                "chosen_cluster",
                 f"an earlier LocalCluster of this notebook still runs, in {others[-1].folder}. Close it "
-                "first, or give a folder: a cell that runs again then gets the same cluster"
+                "first, or give a folder: a cell that runs again then gets the same cluster",
             )
         self._counts = counts
         command = [find_program(), "dev", "--inherit-env", "--parent", str(os.getpid())]
@@ -114,7 +115,8 @@ class LocalCluster:
     def _take_up(self, counts: dict[str, int]) -> None:
         if counts != self._counts:
             warn(
-                f"the cluster in {self.folder} runs already, and keeps its size until you close it"
+                "chosen_cluster",
+                f"the cluster in {self.folder} runs already, and keeps its size until you close it",
             )
         if self.client._connector.closed:
             self.client = Client(self)

@@ -98,13 +98,18 @@ class Lookout:
             summary = self._connection.jobs.status(job)
             if job not in self._said and (trouble := self._connection.jobs.trouble(job)):
                 self._said.add(job)
-                say(f"the job {summary.name or job} has lost an attempt: {trouble}")
+                say(
+                    "lost_attempts", f"the job {summary.name or job} has lost an attempt: {trouble}"
+                )
             waits = summary.is_active and not summary.running
             if waits and (why := obstacles(self._connection, job)) and why not in self._said:
                 self._said.add(why)
-                say(f"the job {summary.name or job} cannot start: {why}")
+                say("stuck", f"the job {summary.name or job} cannot start: {why}")
             if summary.is_active and job not in self._waiting_for_storage:
                 reasons = _explanation(self._connection, job)["reasons"]
                 if waiting := [told["words"] for told in reasons if told["reason"] == "storage"]:
                     self._waiting_for_storage.add(job)
-                    say(f"the job {summary.name or job} has finished calls whose {waiting[0]}")
+                    say(
+                        "waiting",
+                        f"the job {summary.name or job} has finished calls whose {waiting[0]}",
+                    )

@@ -27,11 +27,13 @@ def begin_job() -> None:
     warnings.showwarning = _show
 
 
-def note_once(text: str, key: str = "") -> None:
+def note_once(code: str, text: str, key: str = "") -> None:
     """Sends the script a warning, past the filters here. Texts with the same `key` count as one."""
     if (key or text) not in _noted and len(_noted) < _MOST:
         _noted.add(key or text)
-        _show(RemudaWarning(text), RemudaWarning, "remuda", 0, key=key)
+        warning = RemudaWarning(text)
+        warning.code = code
+        _show(warning, RemudaWarning, "remuda", 0, key=key)
 
 
 def _show(

@@ -81,7 +81,10 @@ class TaskOutput:
     def _read(self, stream: str) -> bytes:
         content, is_cut = self._streams.get(stream, (b"", False))
         if is_cut:
-            warn(f"a task printed more than is kept, so the middle of its {stream} is missing")
+            warn(
+                "incomplete",
+                f"a task printed more than is kept, so the middle of its {stream} is missing",
+            )
         return read_whole(self._connection, content)
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -279,8 +279,9 @@ class ScatterPickler(Pickler):
     def _memmap(self, array: Any) -> None:
         if array.mode in ("r+", "w+") and array.flags.writeable:
             warn(
+                "copied_value",
                 f"calls get a copy of the memmap of {array.filename}, so what they write does not reach "
-                'the file. Return the values, or open it with mode="r" if calls only read'
+                'the file. Return the values, or open it with mode="r" if calls only read',
             )
 
     def _zarr_store(self, store: Any) -> Any:

@@ -67,9 +67,10 @@ def _own_class(key: ClassKey) -> type | None:
             return alike[0]
     if candidates:
         warn(
+            "older_class",
             f"a result has a class {qualified_name} from an earlier run. The script has "
             f"{'changed its fields' if len(candidates) == 1 else 'several with that name'}, "
-            "so the result is not an instance of the script's class"
+            "so the result is not an instance of the script's class",
         )
     return None
 

@@ -56,7 +56,7 @@ def software(connection: Connection, options: Options, *, rescan: bool) -> dict[
             source = "file:" + connection.files.name(source[5:])[0][0]
         is_recipe = kind == "conda" and os.path.isfile(source)
         if is_recipe and options.resources.get("gpu") and (note := _native.cuda_note()):
-            warn(note, "program")
+            warn("cuda", note, "program")
         if rescan:
             connection.cache.pop(("version", source), None)
         inner = cached(connection, ("version", source), functools.partial(_last_change, source))

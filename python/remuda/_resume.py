@@ -173,9 +173,10 @@ class NamedMap:
         self._has_chosen_packages = options.packages != "mine"
         if self._resume in (True, "auto") and (doubts := fingerprint.doubts()):
             warn(
+                "unstable_pickle",
                 f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each time, "
                 f"so it cannot resume {self._name!r}. Make that value inside the function; unless it is an "
-                'item, resume="anyway" also keeps the results'
+                'item, resume="anyway" also keeps the results',
             )
         mark: Mark = {"origins": [job for _, job in upstream], "after": list(calls.after)}
         if self._has_released:
@@ -258,7 +259,8 @@ class NamedMap:
         elif all(part.job != self._named for part in parts):
             if not connection.jobs.record_reuse(parts[0].job, self._name):
                 warn(
-                    f"the name {self._name!r} stays with job {self._named} until the masters are upgraded"
+                    "kept_settings",
+                    f"the name {self._name!r} stays with job {self._named} until the masters are upgraded",
                 )
         summary, _, active = whole(connection, parts[0].job)
         self.ended = [part.job for part in parts if part.job not in active]
@@ -269,7 +271,7 @@ class NamedMap:
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
         # A script of release 0.2.0 does not expect the line.
         if self._resume == "auto" or "function" not in mark:
-            say(f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
+            say("reused", f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
         earlier = [part.without_items(missing) for part in parts]
         return [*earlier, Part.of(job, missing)] if missing else parts
 
@@ -280,8 +282,9 @@ class NamedMap:
                 is_active = self._connection.jobs.status(self._namesake).is_active
                 rest = f"; the old one goes on until `remuda cancel {self._namesake}`" * is_active
                 (say if self._resume == "auto" else warn)(
+                    "not_reused",
                     f"the job {self._name!r} ({self._namesake}) has other items, another owner or "
-                    f"forgotten parts, so this map starts anew{rest}"
+                    f"forgotten parts, so this map starts anew{rest}",
                 )
             return []
         last, jobs = history.marks[-1], self._connection.jobs
@@ -297,8 +300,9 @@ class NamedMap:
         if changes and self._resume == "auto":
             self._start_anew(history, f"this has changed: {changes}")
             say(
+                "not_reused",
                 f"client.job({history.parts[0].job!r}) has the old results; "
-                'resume="anyway" would have kept them'
+                'resume="anyway" would have kept them',
             )
             return []
         if changes and self._resume != "anyway":
@@ -333,7 +337,7 @@ class NamedMap:
         return job if is_same and not self._package_changes(job).replaced else None
 
     def _start_anew(self, history: History, reason: str) -> list[Part]:
-        say(f"{self._name!r} starts anew, because {reason}")
+        say("not_reused", f"{self._name!r} starts anew, because {reason}")
         self._cancel(history)
         return []
 
@@ -355,8 +359,9 @@ class NamedMap:
                 changes += self._package_changes(part.job).all()
         if changes:
             warn(
+                "older_code",
                 f"the map {self._name!r} keeps results from before a change of: "
-                f"{listed(changes, function)}. If that matters to them, start anew with resume=False"
+                f"{listed(changes, function)}. If that matters to them, start anew with resume=False",
             )
 
 
@@ -364,7 +369,7 @@ def warn_of_newer_secrets(connection: Connection, job: str, options: Options) ->
     """Warns if `job` has results from before a change of its secrets."""
     used = options.secrets
     if used and (note := connection.jobs.note_of_newer_secrets(job, used)):
-        warn(note)
+        warn("newer_secret", note)
 
 
 def listed(changes: list[str], function: str) -> str:

@@ -93,8 +93,9 @@ class ReusingMap:
         generation.check_named_map(self._name, record, taken.fingerprint.local_files())
         if doubts := taken.fingerprint.doubts():
             warn(
+                "unstable_pickle",
                 f"the next run will not recognise {listed(doubts, '')}, whose pickle differs each "
-                f"time, so it computes {self._name!r} again. Make that value inside the function"
+                f"time, so it computes {self._name!r} again. Make that value inside the function",
             )
         if self._by == "rows" and taken.fingerprint.may_use_index():
             self._by = "tasks"
@@ -105,7 +106,8 @@ class ReusingMap:
         old, changes, edits = self._earlier(record, packages, name_of(function))
         if old and (url := taken.fingerprint.url):
             say(
-                f"{self._name}: the content behind URLs such as {url.partition('?')[0]} is not compared"
+                "not_compared",
+                f"{self._name}: the content behind URLs such as {url.partition('?')[0]} is not compared",
             )
         return self._same(old, mark) or self._submit(calls, prints, mark, old, (changes, edits))
 
@@ -149,12 +151,12 @@ class ReusingMap:
         if is_lost or not (goes_on or summary.state == "done"):
             return []
         if doubt := self._connection.jobs.doubt(job):
-            say(f"the results of the job {job} are not reused, because {doubt}")
+            say("not_reused", f"the results of the job {job} are not reused, because {doubt}")
             return []
         warn_of_newer_secrets(self._connection, job, self._options)
         self.ended = [it.job for it in parts if it.job not in active]
         rest = f"; {summary.total - summary.done} still to come" if goes_on else ""
-        say(f"{self._name}: {summary.done} of {summary.total} calls reused{rest}")
+        say("reused", f"{self._name}: {summary.done} of {summary.total} calls reused{rest}")
         return parts
 
     def _submit(
@@ -194,5 +196,5 @@ class ReusingMap:
             for it in self._namesakes[:1]
             if whole(self._connection, it)[2]
         ]
-        say("; ".join(filter(None, line)))
+        say("reused", "; ".join(filter(None, line)))
         return [Part.of(job, [(0, len(calls))])]

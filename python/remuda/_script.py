@@ -191,7 +191,8 @@ def _check_paths(patterns: list[str]) -> None:
 
         if missing := [it for it in patterns if next(glob.iglob(it), None) is None]:
             _notices.note_once(
-                f"the code names {missing[0]!r}, which the script sees and calls do not. {FILES_HINT}"
+                "unseen_file",
+                f"the code names {missing[0]!r}, which the script sees and calls do not. {FILES_HINT}",
             )
 
 

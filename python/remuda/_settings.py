@@ -227,6 +227,7 @@ def check_variables(names: Iterable[str]) -> None:
     """Warns of the script's environment variables that calls read and do not have."""
     if missing := [name for name in names if name not in os.environ]:
         _notices.note_once(
+            "other_value",
             f"the script has the environment variable {', '.join(missing)}, and calls do not. Send "
-            f"it with options(env={missing!r})"
+            f"it with options(env={missing!r})",
         )

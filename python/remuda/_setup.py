@@ -83,7 +83,7 @@ def _packed_accessors(packer: Packer, uses: list[Uses]) -> list[bytes]:
         try:
             parcels.append(packer.pack(it, role, pickler, inline=_SMALL_BYTES))
         except NotPicklable as error:
-            warn(str(error))
+            warn("other_value", str(error))
     return parcels
 
 
@@ -137,8 +137,9 @@ def _variables(uses: list[Uses], code: _code.Code, options: Options, address: st
         it for it in changed if not (it.startswith("REMUDA_") or it in dict(options.env))
     ):
         warn(
+            "other_value",
             f"the environment variable {', '.join(changed)} has changed since the LocalCluster began, "
-            f"and calls do not see that. Send it with options(env={changed!r})"
+            f"and calls do not see that. Send it with options(env={changed!r})",
         )
     return []
 

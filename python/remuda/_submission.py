@@ -152,7 +152,9 @@ class Calls:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
         if "grace" in options.plain and "checkpoint" not in options.plain:
-            warn("grace has no effect on calls: an interpreter is stopped at once")
+            warn(
+                "ignored_option", "grace has no effect on calls: an interpreter is stopped at once"
+            )
         needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         software = {name: it.pointer for name, it in self.code.software.items()}
         header = {
@@ -374,8 +376,9 @@ def _unchanged(function: Callable[..., Any], iterables: Sequence[Any]) -> Iterat
     yield
     if changed := _fingerprint.differences(_fingerprint.of_function(function), before):
         warn(
+            "map_items",
             f"reading the items has changed {changed[0]}, which calls use. map() reads all items "
-            "before the first call: pass the changing value as an item"
+            "before the first call: pass the changing value as an item",
         )
 
 
@@ -412,7 +415,7 @@ def _pack_items(
         if is_sized:
             continue
         if warn_at and time.monotonic() > warn_at:
-            warn(f"{items.count + len(parcels):,} items so far: {_ENDLESS}")
+            warn("map_items", f"{items.count + len(parcels):,} items so far: {_ENDLESS}")
             warn_at = None
         if items.count > MAX_UNSIZED_ITEMS or items.bytes + packer.stored_bytes > MAX_UNSIZED_BYTES:
             raise ValueError(

@@ -28,6 +28,7 @@ def of(variables: dict[str, Any], function: object) -> dict[str, object]:
 def compare(before: dict[str, object], after: dict[str, object]) -> None:
     if changed := [name for name, value in before.items() if after.get(name) != value]:
         _notices.note_once(
+            "copied_value",
             f"a call has changed {', '.join(changed[:5])}. It has only a copy, so the script and "
-            "calls elsewhere do not see that: return the value instead"
+            "calls elsewhere do not see that: return the value instead",
         )

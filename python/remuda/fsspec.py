@@ -50,7 +50,7 @@ def _error(code: int, path: str) -> OSError:
 def _warn_of_ignored(options: dict[str, Any]) -> None:
     for name in options.keys() - _HARMLESS:
         if options[name]:
-            warn(f"the option {name} has no effect on remuda:// files")
+            warn("ignored_option", f"the option {name} has no effect on remuda:// files")
 
 
 def _current_error() -> BaseException | None:
@@ -235,7 +235,7 @@ class RemudaFileSystem(AbstractFileSystem):
         above = kwargs.pop("_above", path.parents)
         for it in (*reversed(path.parents), path):
             if it not in above and _native.holds_keys(str(it)):
-                return warn(f"{it} holds keys or data of a cluster, and was left out")
+                return warn("upload", f"{it} holds keys or data of a cluster, and was left out")
         super().put_file(lpath, rpath, *args, **kwargs)
 
     def mv(
@@ -485,7 +485,7 @@ class _File(AbstractBufferedFile):
         self._has_failed |= bool(objection)
         super().close()
         if is_dropped:
-            warn(f"the file remuda://{self.path} is not stored: {objection}")
+            warn("upload", f"the file remuda://{self.path} is not stored: {objection}")
 
     def _initiate_upload(self) -> None:
         self._writer = self.fs._files.writer()

@@ -73,7 +73,7 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
             )
         for name, value in given.items():
             if name not in _OF_JOBLIB and value not in (None, *_HARMLESS.get(name, ())):
-                warn(f"{name}={value!r} has no effect with the backend remuda")
+                warn("ignored_option", f"{name}={value!r} has no effect with the backend remuda")
         return self.effective_n_jobs(n_jobs)
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:

@@ -1,5 +1,6 @@
 //! Turns the errors and notes of the library into exceptions and warnings.
 
+use client::internal::Code;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 use remuda::{Detail, Error, ErrorKind, FrontEnd, NoteKind, Notes};
@@ -43,11 +44,16 @@ pub(crate) fn from_kind(py: Python<'_>, kind: &str, text: &str) -> PyErr {
     made.map_or_else(|error| error, PyErr::from_value)
 }
 
-pub(crate) fn tell(py: Python<'_>, kind: NoteKind, text: &str) -> PyResult<()> {
-    py.import("remuda._errors")?.call_method1("tell", (kind.name(), text)).map(drop)
+pub(crate) fn tell(py: Python<'_>, kind: NoteKind, code: Code, text: &str) -> PyResult<()> {
+    py.import("remuda._errors")?.call_method1("tell", (kind.name(), code.name(), text)).map(drop)
 }
 
-/// Returns each note with the name of its kind.
-pub(crate) fn pairs(notes: &Notes) -> Vec<(&'static str, String)> {
-    notes.iter().map(|(kind, text)| (kind.name(), FrontEnd::Python.spell(text))).collect()
+/// A note as `_errors.tell` takes it: its kind, its code and its text.
+pub(crate) type PythonNote = (&'static str, &'static str, String);
+
+pub(crate) fn python_notes(notes: &Notes) -> Vec<PythonNote> {
+    let with_codes = notes.iter().zip(notes.code_names());
+    with_codes
+        .map(|((kind, text), code)| (kind.name(), code, FrontEnd::Python.spell(text)))
+        .collect()
 }

@@ -160,12 +160,10 @@ impl Jobs {
         Ok((summary(whole.summary()), parts))
     }
 
-    /// A map that resumes says by itself that its function has changed.
-    fn notices(&self, py: Python<'_>, job: &str, has_calls: bool) -> PyResult<Vec<String>> {
+    fn notices(&self, py: Python<'_>, job: &str) -> PyResult<Vec<crate::errors::PythonNote>> {
         let job = id(job)?;
-        let notices = if has_calls { Client::notices_of_workers } else { Client::notices };
-        let notices = self.0.run(py, move |client| notices(client, &client.whole(job)?))?;
-        Ok(notices.iter().map(|it| remuda::FrontEnd::Python.spell(it)).collect())
+        let notices = self.0.run(py, move |client| client.coded_notices(&client.whole(job)?))?;
+        Ok(crate::errors::python_notes(&notices))
     }
 
     fn first_listed(&self, py: Python<'_>, jobs: Vec<String>) -> PyResult<Option<usize>> {

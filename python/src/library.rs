@@ -5,24 +5,25 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use client::internal::Code;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use remuda::blocking::{Cluster, Job};
 use remuda::remote::Watcher;
 use remuda::view::{EventFilter, TableFormat};
-use remuda::{Flow, Layout, NoteKind, Source, Transaction, Upload};
+use remuda::{Flow, Layout, Source, Transaction, Upload};
 use serde::Serialize;
 
 use crate::commands::{Request, RetryRequest};
-use crate::errors::{pairs, transfer_exception};
+use crate::errors::{PythonNote, python_notes, transfer_exception};
 use crate::link::{Connection, Link, id};
 use crate::records::DebuggedCall;
 
 /// A job's UUID, and the kind and text of each note.
-type Receipt = (String, Vec<(&'static str, String)>);
+type Receipt = (String, Vec<PythonNote>);
 
 fn receipt(job: &Job) -> Receipt {
-    (job.id().to_string(), pairs(job.notes_with_kinds()))
+    (job.id().to_string(), python_notes(job.notes_with_kinds()))
 }
 
 fn json(view: &impl Serialize) -> PyResult<String> {
@@ -145,13 +146,14 @@ impl Library {
         job: &str,
         paths: Vec<OsString>,
         overwrite: bool,
-    ) -> PyResult<Vec<String>> {
+    ) -> PyResult<Vec<PythonNote>> {
         let job = id(job)?;
         self.transfer(py, move |cluster, watcher| {
             let layouts = paths.iter().map(Layout::parse).collect::<remuda::Result<Vec<_>>>()?;
             cluster
                 .job_with_id(job)
                 .lay_out_with(&layouts, overwrite, &mut |_| stop_if_left(watcher))
+                .map(|notes| python_notes(&notes))
         })
     }
 
@@ -268,10 +270,10 @@ impl Library {
         self.transfer(py, move |cluster, watcher| {
             let watcher = RefCell::new(watcher);
             let progress = |_| stop_if_left(*watcher.borrow());
-            cluster.fetch(&Source::parse(source)?, Some(&to), progress, &mut |kind, text| {
+            cluster.fetch(&Source::parse(source)?, Some(&to), progress, &mut |code, text| {
                 // A script may well want only what the tasks have printed.
-                if kind != NoteKind::Files {
-                    watcher.borrow_mut().note(text);
+                if code != Code::NoFiles {
+                    watcher.borrow_mut().note(code, text);
                 }
             })
         })

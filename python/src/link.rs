@@ -5,6 +5,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use client::find::ClusterLookup;
+use client::internal::Code;
 use client::{Client, ClientError};
 use proto::time::Duration;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
@@ -44,7 +45,7 @@ impl Drop for Owned {
 pub(crate) struct Link(Arc<Owned>);
 
 enum Message<T> {
-    Note(String),
+    Note(Code, String),
     End(T),
 }
 
@@ -55,9 +56,9 @@ struct Listener<T> {
 }
 
 impl<T> Watcher for Listener<T> {
-    fn note(&mut self, text: &str) {
+    fn note(&mut self, code: Code, text: &str) {
         // The receiver is gone after Ctrl-C.
-        let _ = self.sender.send(Message::Note(FrontEnd::Python.spell(text)));
+        let _ = self.sender.send(Message::Note(code, FrontEnd::Python.spell(text)));
     }
 
     fn has_left(&self) -> bool {
@@ -141,7 +142,7 @@ impl Link {
         loop {
             let heard = match next(SIGNAL_CHECK) {
                 Ok(Message::End(result)) => return Ok(result),
-                Ok(Message::Note(text)) => tell(py, NoteKind::Transfer, &text),
+                Ok(Message::Note(code, text)) => tell(py, NoteKind::Transfer, code, &text),
                 Err(RecvTimeoutError::Timeout) => py.check_signals(),
                 Err(_) => Err(PyRuntimeError::new_err("the client's thread panicked")),
             };
@@ -182,7 +183,7 @@ impl Connection {
             .find()
             .map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
         if let Some(note) = lookup.note(&found) {
-            tell(py, NoteKind::Cluster, &FrontEnd::Python.spell(&note))?;
+            tell(py, NoteKind::Cluster, Code::ChosenCluster, &FrontEnd::Python.spell(&note))?;
         }
         let address = found.addresses.join(",");
         let mut client =

@@ -11,6 +11,7 @@ mod results;
 use std::collections::{BTreeMap, VecDeque};
 
 use client::Results;
+use client::internal::Code;
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::ids::{FileId, JobId};
@@ -18,7 +19,7 @@ use proto::segment::Output;
 use proto::time::{Duration, Instant};
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
-use terminal::lookout::{Lookout, Subject};
+use terminal::lookout::Lookout;
 use terminal::output::{self, progress::RunBar};
 
 use self::intake::{BATCH_TASKS, Intake};
@@ -140,6 +141,7 @@ impl<'a> EventLoop<'a> {
             ended = ended.and(self.cancel());
         } else if !self.jobs.is_empty() && !self.is_cancelled {
             output::note(
+                Code::Continues,
                 "the submitted tasks go on in the cluster; --resume fetches their results",
             );
         }
@@ -152,10 +154,13 @@ impl<'a> EventLoop<'a> {
         let mut failures = self.tally.conclude(self.flags.halt);
         failures.extend(ended.err());
         if self.stop.is_requested() {
-            output::note(&format!(
-                "stopped after {} done tasks; --resume runs the others",
-                self.tally.done_count
-            ));
+            output::note(
+                Code::Continues,
+                &format!(
+                    "stopped after {} done tasks; --resume runs the others",
+                    self.tally.done_count
+                ),
+            );
             failures.push(Failure::interrupted(&self.stop));
         }
         Failure::last_of(failures)
@@ -316,7 +321,7 @@ impl<'a> EventLoop<'a> {
         }
         for finding in self.lookout.look(self.clock.now(), &self.site.cluster, oldest.job) {
             // No other worker will come.
-            if finding.subject == Subject::Stuck
+            if finding.code == Code::Stuck
                 && self.site.is_local()
                 && self.site.has_demands()
                 && !self.has_started(oldest.job)?
@@ -326,7 +331,7 @@ impl<'a> EventLoop<'a> {
                 ));
             }
             self.progress.hide();
-            output::note(&finding.text);
+            output::note(finding.code, &finding.text);
         }
         Ok(())
     }

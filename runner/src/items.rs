@@ -7,6 +7,7 @@ use std::io::IsTerminal;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
+use client::internal::Code;
 use client::{JobTasks, LinesFrom};
 use regex::bytes::{Regex, RegexBuilder};
 use remuda::Command;
@@ -84,7 +85,9 @@ impl Sources {
     /// Makes standard input the first source.
     fn add_stdin(&mut self) -> Result<(), Failure> {
         if std::io::stdin().is_terminal() {
-            output::note("type one item on each line, and end with Ctrl-D; or name them after :::");
+            output::essential_note(
+                "type one item on each line, and end with Ctrl-D; or name them after :::",
+            );
         }
         self.add_lines(Path::new("-"))?;
         self.all.rotate_right(1);
@@ -285,6 +288,7 @@ fn link(mut left: Items, mut right: Items) -> Items {
             (None, None) => None,
             _ => {
                 output::note(
+                    Code::UnequalLists,
                     "the lists of :::+ differ in length, so the rest of the longer one is left out",
                 );
                 None
@@ -303,7 +307,7 @@ fn separator(text: &str) -> Result<Regex, Failure> {
 /// Returns the tasks that `remuda submit` would make.
 fn tasks_of(command: &mut Command) -> remuda::Result<JobTasks> {
     let mut checked = command.written_by(remuda::FrontEnd::Flags, None).check()?;
-    output::notes(checked.notes());
+    output::all_notes(checked.coded_notes());
     Ok(checked.draft().tasks()?)
 }
 

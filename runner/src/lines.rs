@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
+use client::internal::Code;
 use node::text;
 use terminal::failure::{Context, Failure};
 
@@ -88,9 +89,10 @@ impl Lines {
         if line.as_ref().is_some_and(|line| line.ends_with(b" "))
             && std::mem::take(&mut self.warns_of_blanks)
         {
-            terminal::output::note(&format!(
-                "a line of {name} ends with a blank, which its task gets"
-            ));
+            terminal::output::note(
+                Code::ListText,
+                &format!("a line of {name} ends with a blank, which its task gets"),
+            );
         }
         Ok(line)
     }

@@ -1,5 +1,6 @@
 //! Counts how the tasks of a run have ended, and says at the end what has gone wrong.
 
+use client::internal::Code;
 use remuda::view::plain_text;
 use terminal::failure::Failure;
 use terminal::output;
@@ -60,13 +61,17 @@ impl Tally {
 
     /// Prints the notes, and returns the failures.
     pub(crate) fn conclude(&self, halt: Option<Halt>) -> Vec<Failure> {
-        output::notes(self.deletions.first.first().map(|names| {
-            format!(
-                "{} of the tasks deleted files, such as {names}; nothing is deleted here",
-                self.deletions.count
-            )
-        }));
         output::notes(
+            Code::DeletedFiles,
+            self.deletions.first.first().map(|names| {
+                format!(
+                    "{} of the tasks deleted files, such as {names}; nothing is deleted here",
+                    self.deletions.count
+                )
+            }),
+        );
+        output::notes(
+            Code::HiddenFiles,
             self.hidden.under("hidden files stay in the cluster, unless --include names them"),
         );
         let unwritten = self

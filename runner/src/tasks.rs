@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
+use client::internal::Code;
 use proto::limits::ARGUMENT_BYTES;
 use terminal::failure::Failure;
 use terminal::output;
@@ -132,6 +133,7 @@ impl Tasks {
             }
             Ok(filled) => {
                 output::notes(
+                    Code::PlaceholderInCode,
                     filled.warning.filter(|_| !std::mem::replace(&mut self.has_warned, true)),
                 );
                 task.words.extend(filled.words);

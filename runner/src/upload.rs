@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::Client;
+use client::internal::Code;
 use node::display::format_bytes;
 use node::text::first_few;
 use proto::ids::FileId;
@@ -85,15 +86,21 @@ impl Upload {
         if self.tree.is_none() {
             let files = if paths.len() == 1 { "file" } else { "files" };
             let size = format_bytes(self.selection.byte_count);
-            output::note(&format!(
-                "sending {} {files} ({size}) to the cluster {}, whose members can read them",
-                paths.len(),
-                self.cluster_name
-            ));
+            output::note(
+                Code::Sending,
+                &format!(
+                    "sending {} {files} ({size}) to the cluster {}, whose members can read them",
+                    paths.len(),
+                    self.cluster_name
+                ),
+            );
         }
         let mut left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
         left_out.retain(|entry| self.noted.insert(entry.clone()));
-        output::notes((!left_out.is_empty()).then(|| format!("not sent: {}", first_few(left_out))));
+        output::notes(
+            Code::Upload,
+            (!left_out.is_empty()).then(|| format!("not sent: {}", first_few(left_out))),
+        );
         if let Some(tree) = self.tree.filter(|_| unsent.is_empty()) {
             return Ok(tree);
         }
@@ -104,12 +111,15 @@ impl Upload {
             })
             .or_fail()?;
         drop(bar);
-        output::notes((!changed.is_empty()).then(|| {
-            format!(
-                "changed during the upload, so tasks may see only a part: {}",
-                first_few(changed)
-            )
-        }));
+        output::notes(
+            Code::Upload,
+            (!changed.is_empty()).then(|| {
+                format!(
+                    "changed during the upload, so tasks may see only a part: {}",
+                    first_few(changed)
+                )
+            }),
+        );
         self.files.extend(paths.into_iter().map(Path::to_owned).zip(nodes));
         let tree = client.put_folder(&self.root()?).or_fail()?.file;
         Ok(*self.tree.insert(tree))

@@ -1,6 +1,7 @@
 //! Connects to the cluster that the user selected.
 
 use client::find::{ClusterAddresses, ClusterLookup};
+use client::internal::Code;
 use client::{Client, ClientError};
 use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
@@ -12,7 +13,7 @@ use crate::output;
 
 /// Connects to the selected cluster.
 pub fn cluster(place: &ClusterArgs) -> remuda::Result<Cluster> {
-    node::log::show_notes(output::note);
+    node::log::show_notes(|text| output::note(Code::Waiting, text));
     Ok(Cluster::at(find(place)?.addresses)?.with_timeout(TIMEOUT.to_std()))
 }
 
@@ -25,7 +26,7 @@ pub fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
 pub fn find(place: &ClusterArgs) -> remuda::Result<ClusterAddresses> {
     let lookup = ClusterLookup::of_process(place.cluster.clone());
     let found = lookup.find()?;
-    output::notes(lookup.note(&found));
+    output::notes(Code::ChosenCluster, lookup.note(&found));
     Ok(found)
 }
 
@@ -44,13 +45,13 @@ impl<T> OrFail<T> for Result<T, ClientError> {
 /// Finds a job to change or wait for, and says so if it is somebody else's namesake.
 pub fn job_to_change(cluster: &Cluster, text: &str) -> remuda::Result<Job> {
     let job = cluster.job(text)?;
-    crate::output::notes(job.owner_note()?);
+    crate::output::notes(Code::OtherOwner, job.owner_note()?);
     Ok(job)
 }
 
 /// Finds a job whose tasks are to be shown, and says so if it is only a retry.
 pub fn job_to_read(cluster: &Cluster, text: &str) -> Result<Job, Failure> {
     let job = cluster.job(text)?;
-    crate::output::notes(job.part_note()?);
+    crate::output::notes(Code::PartOfJob, job.part_note()?);
     Ok(job)
 }

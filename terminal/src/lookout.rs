@@ -2,6 +2,7 @@
 
 use std::thread::JoinHandle;
 
+use client::internal::Code;
 use proto::ids::JobId;
 use proto::time::{Duration, Instant};
 use remuda::blocking::Cluster;
@@ -15,16 +16,9 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The reasons that last until another worker comes.
 const STUCK: [&str; 4] = ["no_worker", "too_large", "no_folder", "no_time"];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
-    Loss,
-    Storage,
-    Stuck,
-}
-
 #[derive(Debug)]
 pub struct Finding {
-    pub subject: Subject,
+    pub code: Code,
     pub text: String,
 }
 
@@ -33,7 +27,7 @@ pub struct Lookout {
     due: Instant,
     /// A thread asks, so that a silent node delays neither Ctrl-C nor the end of the wait.
     asking: Option<JoinHandle<Vec<Finding>>>,
-    told: Vec<Subject>,
+    told: Vec<Code>,
 }
 
 impl Lookout {
@@ -46,8 +40,8 @@ impl Lookout {
     pub fn look(&mut self, now: Instant, cluster: &Cluster, job: JobId) -> Vec<Finding> {
         let answered = self.asking.take_if(|thread| thread.is_finished());
         let mut found = answered.and_then(|thread| thread.join().ok()).unwrap_or_default();
-        found.retain(|finding| !self.told.contains(&finding.subject));
-        self.told.extend(found.iter().map(|finding| finding.subject));
+        found.retain(|finding| !self.told.contains(&finding.code));
+        self.told.extend(found.iter().map(|finding| finding.code));
         if self.asking.is_none() && self.due <= now {
             self.due = now + INTERVAL;
             let cluster = cluster.with_timeout(MASTER_TIMEOUT.to_std());
@@ -59,23 +53,22 @@ impl Lookout {
 
 fn findings(cluster: &Cluster, job: JobId) -> Vec<Finding> {
     let loss = cluster.client().trouble(job).unwrap_or_default();
-    let loss = loss
-        .map(|why| Finding { subject: Subject::Loss, text: format!("an attempt was lost: {why}") });
+    let loss = loss.map(|why| Finding {
+        code: Code::LostAttempts,
+        text: format!("an attempt was lost: {why}"),
+    });
     let reasons = cluster
         .job_with_id(job.to_uuid())
         .explain(None)
         .map(|explained| explained.reasons)
         .unwrap_or_default();
     let storage = reasons.iter().find(|found| found.reason == "storage").map(|found| Finding {
-        subject: Subject::Storage,
+        code: Code::Waiting,
         text: format!("outputs of finished tasks wait for storage: {}", found.text),
     });
     let stuck = reasons.iter().find(|found| STUCK.contains(&found.reason)).map(|found| {
         let advice = found.advice.as_ref().map(|advice| format!("; {advice}")).unwrap_or_default();
-        Finding {
-            subject: Subject::Stuck,
-            text: format!("the tasks wait: {}{advice}", found.words),
-        }
+        Finding { code: Code::Stuck, text: format!("the tasks wait: {}{advice}", found.words) }
     });
     [loss, storage, stuck].into_iter().flatten().collect()
 }

@@ -3,8 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use client::internal::Code;
 use client::logic::transfer::{PutReport, TransferError};
-use client::{Client, ClientError, FolderOptions, Links, NoteKind, Notes, Resolved};
+use client::{Client, ClientError, FolderOptions, Links, Notes, Resolved};
 use node::display::format_bytes;
 use proto::name::Pointer;
 use uuid::Uuid;
@@ -115,7 +116,7 @@ impl Cluster {
         source: &Source,
         to: Option<&Path>,
         progress: impl FnMut(Transferred),
-        note: &mut dyn FnMut(NoteKind, &str),
+        note: &mut dyn FnMut(Code, &str),
     ) -> Result<()> {
         let folder = to.filter(|it| it.is_dir());
         let target = match to.filter(|_| folder.is_none()) {
@@ -126,16 +127,16 @@ impl Cluster {
         for path in client::remove_leftovers(parent.unwrap_or(Path::new("."))) {
             let path = path.display();
             note(
-                NoteKind::Transfer,
+                Code::Leftovers,
                 &format!("removed {path}, the leftover of a download that was killed"),
             );
         }
         let notes = self.download_with_kinds(source, &target, progress)?;
-        notes.iter().for_each(|(kind, text)| note(kind, text));
+        notes.coded().for_each(|(code, text)| note(code, text));
         if let Some(folder) = folder.filter(|_| target.is_dir()) {
             let folder = folder.display();
             let target = target.display();
-            note(NoteKind::Transfer, &format!("{folder} exists, so the files are in {target}"));
+            note(Code::TransferProgress, &format!("{folder} exists, so the files are in {target}"));
         }
         Ok(())
     }

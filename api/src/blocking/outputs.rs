@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use client::internal::Code;
 use client::logic::answers::JobSummary;
-use client::{CutStreams, NoteKind, Notes, OutputAt, output_path};
+use client::{CutStreams, Notes, OutputAt, output_path};
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
@@ -151,8 +152,8 @@ impl Job {
 /// Returns the notes of a download: what it lacks, and where tasks must write their files.
 fn remarks(gaps: impl IntoIterator<Item = String>, no_files: Option<String>) -> Notes {
     let mut notes = Notes::default();
-    notes.add(NoteKind::Tasks, gaps);
-    notes.add(NoteKind::Files, no_files);
+    notes.push(Code::Incomplete, gaps);
+    notes.push(Code::NoFiles, no_files);
     notes
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use client::internal::Code;
 use client::logic::answers::JobSummary;
-use client::{CheckedDraft, Client, ClientError, EarlierJobs, NoteKind, Notes};
+use client::{CheckedDraft, Client, ClientError, EarlierJobs, Notes};
 use node::display::format_bytes;
 use node::display::span;
 use proto::description::{DEFAULT_CPU_MILLI, DEFAULT_GRACE, Options, Start, THREADS_VARIABLE};
@@ -99,8 +100,8 @@ impl Cluster {
                         Some(equal) => of_reuse.extend(self.notes_of_equal(&equal, draft)),
                         None => earlier.add_new(job),
                     }
-                    notes.add(NoteKind::Files, remarks);
-                    notes.add(NoteKind::Reuse, of_reuse);
+                    notes.push(Code::Upload, remarks);
+                    notes.push(Code::Reused, of_reuse);
                     return Ok(job);
                 }
                 Err(error) if error.code() == Some(ErrorCode::UnknownType) => {
@@ -171,27 +172,28 @@ impl Cluster {
         if options.is_transfer {
             return;
         }
-        notes.add(NoteKind::Dependency, self.part_notes(options));
+        notes.push(Code::PartOfJob, self.part_notes(options));
         let mut unfollowed = options.results.clone();
         unfollowed.retain(|it| !options.after_each.contains(&it.job));
-        notes.add(NoteKind::Dependency, client.pairing_notes(job, &unfollowed));
+        notes.push(Code::Pairing, client.pairing_notes(job, &unfollowed));
         if !options.after.is_empty()
             && let Err(stuck) = self.job_with_id(job.to_uuid()).check_dependencies()
             && stuck.kind() == ErrorKind::Unsuccessful
         {
-            notes.add(NoteKind::Stuck, [format!("{stuck}; {}", stuck.hint().unwrap_or_default())]);
+            notes.push(Code::Stuck, [format!("{stuck}; {}", stuck.hint().unwrap_or_default())]);
         }
         if settings.replica_count > 0
             && let Ok(answer) = client.ring()
         {
             let node_count = answer.ring.members().iter().filter(|it| it.weight > 0).count();
-            notes.add(NoteKind::Cluster, client::too_few_nodes(settings.replica_count, node_count));
+            notes
+                .push(Code::TooFewNodes, client::too_few_nodes(settings.replica_count, node_count));
         }
         if settings.cpu_milli > DEFAULT_CPU_MILLI || settings.memory_bytes > 0 {
             let note = self
                 .size_note(job)
                 .or_else(|| self.second_size_note(job, options.second_memory_bytes));
-            notes.add(NoteKind::Cluster, note);
+            notes.push(Code::TooLarge, note);
         }
     }
 
@@ -307,7 +309,7 @@ impl Job {
             format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)
         }));
         let mut kinds = Notes::default();
-        kinds.add(NoteKind::Retry, notes.iter().map(|it| retry.front_end.spell(it)));
+        kinds.push(Code::Retry, notes.iter().map(|it| retry.front_end.spell(it)));
         Ok(Some(self.cluster.noted_job(job, kinds)))
     }
 

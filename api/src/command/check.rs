@@ -5,9 +5,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use client::internal::Code;
 use client::{
-    CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, NoteKind, Notes,
-    ReuseBy, Work,
+    CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Notes, ReuseBy,
+    Work,
 };
 use node::text::{is_url, tidy_path};
 use proto::description::{
@@ -56,6 +57,12 @@ impl CheckedCommand {
     #[must_use]
     pub fn notes(&self) -> &[String] {
         self.notes.texts()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn coded_notes(&self) -> &Notes {
+        &self.notes
     }
 
     /// Returns the job in the form of package `client`.
@@ -130,7 +137,7 @@ impl Command {
             draft.watch_program();
             let text = "with --in-place, --reuse compares a program that is given by its path, but no \
                         other file of this folder; --workdir . compares all";
-            notes.add(NoteKind::Reuse, [text.to_owned()]);
+            notes.push(Code::NotCompared, [text.to_owned()]);
         }
         if matches!(self.identity, Identity::OfContent | Identity::OfTasks(_))
             && self.front_end != FrontEnd::Http
@@ -229,7 +236,7 @@ impl Command {
                 "the copy of --workdir lacks {}, so that tasks can be reused",
                 list.display()
             );
-            notes.add(NoteKind::Reuse, [text]);
+            notes.push(Code::ListLeftOut, [text]);
         }
         Ok(())
     }
@@ -296,8 +303,10 @@ impl Command {
         let numbers = Numbers::parse(&text)?;
         match numbers.at_most {
             Some(most) if self.settings.has_own_cap() => {
-                self.notes
-                    .add(NoteKind::Limits, [format!("--at-most replaces the %{most} of --array")]);
+                self.notes.push(
+                    Code::IgnoredOption,
+                    [format!("--at-most replaces the %{most} of --array")],
+                );
             }
             Some(most) => _ = self.limits(Limits::new().at_most(most)),
             None => {}
@@ -356,7 +365,7 @@ impl Command {
         }
         // A job that this one waits for may still create the program in a shared folder.
         if path.exists() || !is_in_place || self.after.is_empty() {
-            notes.add(NoteKind::Program, client::check_program(&path)?);
+            notes.push(Code::ScriptText, client::check_program(&path)?);
         }
         Ok(DraftProgram::Installed([IN_START_FOLDER, &tidy_path(bytes)].concat()))
     }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use client::internal::Code;
 use client::{Client, EarlierJobs, InputFrom, JobTasks, NoteKind, Notes};
 use proto::ids::JobId;
 use uuid::Uuid;
@@ -92,7 +93,7 @@ impl Flow {
         for text in std::mem::take(&mut command.named_after_each) {
             let needed = self.find(&text, connect)?;
             needed.refuse_orphan(&text)?;
-            command.notes.add(NoteKind::Dependency, needed.owner_note);
+            command.notes.push(Code::OtherOwner, needed.owner_note);
             let job = JobId(needed.original.as_u128());
             let mut waiting = self.waiting.iter().enumerate();
             let tasks = match waiting.find(|it| stand_in(it.0) == job) {
@@ -121,7 +122,7 @@ impl Flow {
         for (text, is_any_end) in std::mem::take(&mut command.named_after) {
             let Needed { job, original, newest_retry, owner_note, .. } =
                 self.find(&text, connect)?;
-            command.notes.add(NoteKind::Dependency, owner_note);
+            command.notes.push(Code::OtherOwner, owner_note);
             if is_any_end {
                 command.read_partly(original);
                 // Masters before 0.4.0 do not wait for retries by themselves.
@@ -142,7 +143,7 @@ impl Flow {
             };
             let needed = self.find(text, connect)?;
             needed.refuse_orphan(text)?;
-            command.notes.add(NoteKind::Dependency, needed.owner_note);
+            command.notes.push(Code::OtherOwner, needed.owner_note);
             let job = Source::job(needed.original);
             *input = Source { path: path.to_vec(), ..job }.into();
         }
@@ -211,6 +212,7 @@ impl Flow {
             let client = cluster.client().rehearsing();
             for plan in &mut plans {
                 plan.notes.extend(flow.rehearse_next(&cluster, &client)?);
+                plan.note_codes.resize(plan.notes.len(), Code::Reused.name());
             }
         }
         Ok(plans)
@@ -224,7 +226,7 @@ impl Flow {
         if command.needs_workers() {
             let text = "a dry run imports nothing, so it cannot tell which tasks would be reused";
             let is_compared = matches!(command.identity, Identity::OfTasks(_));
-            notes.add(NoteKind::Reuse, is_compared.then(|| text.to_owned()));
+            notes.push(Code::NotCompared, is_compared.then(|| text.to_owned()));
             self.earlier.add_new(job);
         } else if let Identity::Random | Identity::Given(_) = command.identity {
             self.earlier.add_new(job);

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::{CheckedDraft, NoteKind, Notes, Tasks};
+use client::internal::Code;
+use client::{CheckedDraft, Notes, Tasks};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 
@@ -37,7 +38,7 @@ impl Command {
                 "{{index}} drops the zeros of {padded}; to keep them: seq -w FIRST LAST | remuda submit --each-line - …"
             )
         });
-        self.notes.add(NoteKind::Tasks, single.into_iter().chain(padded));
+        self.notes.push(Code::ArrayText, single.into_iter().chain(padded));
     }
 
     /// Warns of a command that is written as for `remuda run`.
@@ -69,30 +70,30 @@ impl Command {
         let words: Vec<String> = words.map(|it| it.to_string_lossy().into_owned()).collect();
         let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
         if !has_lines && words.iter().any(|it| it.contains("{line}")) {
-            notes.add(
-                NoteKind::Tasks,
+            notes.push(
+                Code::UnfilledPlaceholder,
                 ["{line} is not replaced: that needs --each-line FILE".into()],
             );
         }
         let code = program_text(&words).filter(|_| program.is_some());
         if let Some((language, code)) = code {
             let is_single = matches!(self.tasks, builder::Tasks::One);
-            notes.add(NoteKind::Program, about_code(language, code, is_single, draft)?);
+            notes.push(Code::PlaceholderInCode, about_code(language, code, is_single, draft)?);
         }
         if has_lines && code.is_none_or(|(language, _)| language == "sh") {
-            notes.add(NoteKind::Program, about_parallel(&words.join(" "), draft));
+            notes.push(Code::HabitOfRun, about_parallel(&words.join(" "), draft));
         }
-        notes.add(NoteKind::Program, self.about_habits(&words));
+        notes.push(Code::HabitOfRun, self.about_habits(&words));
         if self.front_end != FrontEnd::Flags && !self.layouts.is_empty() {
             let text =
                 "only the command line fetches outputs for `get`: fetch them when the job is done";
-            notes.add(NoteKind::Files, [text.to_owned()]);
+            notes.push(Code::NotFetched, [text.to_owned()]);
         }
         // The remaining notes look at this machine.
         if self.front_end == FrontEnd::Http || self.is_transfer {
             return Ok(());
         }
-        notes.add(NoteKind::Files, missing_entries(draft)?);
+        notes.push(Code::MissingEntry, missing_entries(draft)?);
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
         let first_line = draft.first_line().filter(|_| words.iter().any(|it| it == "{line}"));
@@ -102,14 +103,14 @@ impl Command {
             .chain(first_line.as_deref());
         let workdir = if let Start::CopyOf(folder) = &self.start { Some(&**folder) } else { None };
         if !matches!(self.start, Start::InPlace(_)) {
-            notes.add(NoteKind::Files, paths.find_map(|path| about_path(path, workdir, draft)));
+            notes.push(Code::UnseenFile, paths.find_map(|path| about_path(path, workdir, draft)));
         }
-        notes.add(NoteKind::Program, about_line_ends(&words, workdir));
-        notes.add(NoteKind::Files, about_workdir(draft)?);
+        notes.push(Code::ScriptText, about_line_ends(&words, workdir));
+        notes.push(Code::LargeWorkdir, about_workdir(draft)?);
         if matches!(self.conda, Some(Input::Local(_)))
             && draft.settings().resources.contains_key("gpu")
         {
-            notes.add(NoteKind::Program, crate::remote::cuda_note());
+            notes.push(Code::Cuda, crate::remote::cuda_note());
         }
         Ok(())
     }

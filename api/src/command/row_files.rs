@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use client::internal::Code;
 use client::{CheckedDraft, Client, Extent, Resolved, RowFile};
 use node::text::is_url;
 use proto::description::{PATH_BYTES, STDIN_INPUT};
@@ -163,7 +164,7 @@ impl RowInput {
         let mut report = |so_far| watcher.stored(Transferred::of_folder(so_far));
         let (Pointer { file, .. }, notes) =
             client.put_row_files(rows.into_iter(), draft.keeps_links(), &mut report)?;
-        notes.iter().take(10).for_each(|it| watcher.note(it));
+        notes.iter().take(10).for_each(|it| watcher.note(Code::Upload, it));
         Ok(file)
     }
 }

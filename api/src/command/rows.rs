@@ -5,7 +5,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{JobTasks, NoteKind, RetryDraft, TaskList};
+use client::internal::Code;
+use client::{JobTasks, RetryDraft, TaskList};
 use proto::description::input_placeholder;
 
 use super::builder::{Command, Tasks};
@@ -116,11 +117,11 @@ impl Command {
         let mut files = Vec::new();
         for pattern in &self.file_patterns {
             files.extend(super::file_patterns::matches(pattern)?);
-            self.notes.add(NoteKind::Files, super::file_patterns::note_of_namesake(pattern));
+            self.notes.push(Code::FilePattern, super::file_patterns::note_of_namesake(pattern));
         }
         files.sort();
         files.dedup();
-        self.notes.add(NoteKind::Files, unmatched_names(&files));
+        self.notes.push(Code::FilePattern, unmatched_names(&files));
         Ok(files)
     }
 

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::ffi::OsString;
 
-use client::{NoteKind, Notes};
+use client::Notes;
+use client::internal::Code;
 use node::text;
 
 use super::reading::start_of;
@@ -57,7 +58,7 @@ fn directives(
     reader: FrontEnd,
     notes: &mut Notes,
 ) -> Result<Vec<Submit>> {
-    let mut note = |text| notes.add(NoteKind::Program, [text]);
+    let mut note = |text| notes.push(Code::Directives, [text]);
     let mut all = Vec::new();
     let mut is_head = true;
     let mut has_slurm = false;

@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::NoteKind;
+use client::internal::Code;
 use proto::description::Noop;
 use proto::time::Duration;
 
@@ -45,7 +45,7 @@ impl Command {
             Directives::Read => {}
             Directives::Wanted => drop(command.fill(Vec::new())?),
             Directives::Ignored => {
-                command.notes.add(NoteKind::Program, self.note_of_unread_directives());
+                command.notes.push(Code::Directives, self.note_of_unread_directives());
                 command.directives = Directives::Read;
             }
         }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use client::{Client, Lineage, content_id, local_id, output_length};
+use client::internal::Code;
+use client::{Client, Lineage, Notes, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
 use proto::description::PlaceholderValues;
@@ -73,7 +74,7 @@ impl Job {
     /// replaces only files that it has written itself for an earlier job of this name from the same
     /// folder, unless `overwrites` is true.
     pub fn lay_out(&self, layouts: &[Layout], overwrites: bool) -> Result<Vec<String>> {
-        self.lay_out_with(layouts, overwrites, &mut |_| {})
+        Ok(self.lay_out_with(layouts, overwrites, &mut |_| {})?.texts().to_vec())
     }
 
     /// Works like [`Job::lay_out`], and reports the progress.
@@ -83,7 +84,7 @@ impl Job {
         layouts: &[Layout],
         overwrites: bool,
         progress: &mut dyn FnMut(Transferred),
-    ) -> Result<Vec<String>> {
+    ) -> Result<Notes> {
         let client = &self.cluster.with_umask();
         let whole = &self.whole()?;
         let tasks = client.tasks_of(whole)?;
@@ -126,45 +127,19 @@ impl Job {
         let leftovers = Vec::from_iter(leftovers.filter(|_| summary.retry_of.is_none()));
         save(&records);
         written?;
-        let new = plan.wanted.len();
-        let all = plan.claims.0.len();
-        let replaced = match plan.replaced_count {
-            0 => String::new(),
-            count => format!(", {count} in place of older ones"),
-        };
-        let rest = if new < all { "; the others were there already" } else { "" };
-        let chosen =
-            Vec::from_iter(plan.chosen.values().filter_map(|kinds| kinds.values().next().cloned()));
-        let by_ending = if chosen.is_empty() {
-            String::new()
-        } else {
-            format!("; by their ending, such as {}", first_few(chosen))
-        };
-        let mut notes = vec![format!("{new} of {all} files fetched{replaced}{rest}{by_ending}")];
+        let mut notes = Notes::default();
+        notes.push(Code::Fetched, [plan.counts()]);
         if done_count < summary.task_count {
-            notes.push(format!(
-                "only {done_count} of {} tasks are done; the others have no files",
-                summary.task_count
-            ));
+            let task_count = summary.task_count;
+            notes.push(
+                Code::Incomplete,
+                [format!(
+                    "only {done_count} of {task_count} tasks are done; the others have no files"
+                )],
+            );
         }
-        for (layout, lacking) in layouts.iter().zip(plan.lacking) {
-            let what = format!("done tasks have no output for {}", layout.pattern().display());
-            notes.extend(counted(lacking.iter().map(u64::to_string).collect(), &what));
-        }
-        notes.extend(counted(
-            leftovers,
-            "files are from an earlier fetch, and belong to no done task now",
-        ));
-        for kinds in plan.chosen.into_values().filter(|kinds| kinds.len() > 1) {
-            let names = first_few(kinds.into_values().collect());
-            notes.push(format!("the ending has chosen files with different names: {names}; if one is meant, write OUTPUT=PATH"));
-        }
-        notes.extend(counted(plan.links, "symbolic links are left out"));
-        notes.extend(counted(
-            plan.cut,
-            "files lack their middle, because their task printed more than is kept",
-        ));
-        notes.extend(self.part_note()?);
+        plan.add_gaps(layouts, leftovers, &mut notes);
+        notes.push(Code::PartOfJob, self.part_note()?);
         Ok(notes)
     }
 
@@ -176,6 +151,57 @@ impl Job {
         let text = format!("the name {name:?} now means job {} of another project", self.id);
         Err(Error::invalid(text)
             .with_hint(format!("name the job by its UUID; this folder has fetched job:{own}")))
+    }
+}
+
+impl Plan {
+    /// Says how many files were written.
+    fn counts(&self) -> String {
+        let new_count = self.wanted.len();
+        let all_count = self.claims.0.len();
+        let mut line = format!("{new_count} of {all_count} files fetched");
+        if self.replaced_count > 0 {
+            line += &format!(", {} in place of older ones", self.replaced_count);
+        }
+        if new_count < all_count {
+            line += "; the others were there already";
+        }
+        let chosen =
+            Vec::from_iter(self.chosen.values().filter_map(|kinds| kinds.values().next().cloned()));
+        if !chosen.is_empty() {
+            line += &format!("; by their ending, such as {}", first_few(chosen));
+        }
+        line
+    }
+
+    /// Says in which ways the local files are not simply the job's results.
+    fn add_gaps(self, layouts: &[Layout], leftovers: Vec<String>, notes: &mut Notes) {
+        for (layout, lacking) in layouts.iter().zip(self.lacking) {
+            let what = format!("done tasks have no output for {}", layout.pattern().display());
+            notes.push(
+                Code::Incomplete,
+                counted(lacking.iter().map(u64::to_string).collect(), &what),
+            );
+        }
+        notes.push(
+            Code::StaleFiles,
+            counted(leftovers, "files are from an earlier fetch, and belong to no done task now"),
+        );
+        for kinds in self.chosen.into_values().filter(|kinds| kinds.len() > 1) {
+            let names = first_few(kinds.into_values().collect());
+            let text = format!(
+                "the ending has chosen files with different names: {names}; if one is meant, write OUTPUT=PATH"
+            );
+            notes.push(Code::ChosenByEnding, [text]);
+        }
+        notes.push(Code::TransferLeftOut, counted(self.links, "symbolic links are left out"));
+        notes.push(
+            Code::Incomplete,
+            counted(
+                self.cut,
+                "files lack their middle, because their task printed more than is kept",
+            ),
+        );
     }
 }
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use client::internal::Code;
 use proto::description::{CONDA_STARTER, VARIABLES_FILE};
 use proto::name::Pointer;
 use serde::Deserialize;
@@ -75,11 +76,10 @@ impl Transfers<'_> {
         }
         // Another process may have built it meanwhile.
         if !folder.exists() {
-            self.watcher.note(&format!(
-                "micromamba builds {} in {}",
-                file.display(),
-                folder.display()
-            ));
+            self.watcher.note(
+                Code::TransferProgress,
+                &format!("micromamba builds {} in {}", file.display(), folder.display()),
+            );
             let new = cache.canonicalize()?.join("unfinished");
             build(&recipe, &new)?;
             fs::rename(new, &folder)?;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::internal::Code;
 use client::{Client, CutStreams, Resolved, StoredFile};
 use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
@@ -69,13 +70,17 @@ impl Transfers<'_> {
         {
             let parts =
                 if uploads.is_empty() { "" } else { "; until then, its multipart uploads remain" };
-            self.watcher.note(&format!("the same command goes on with this export{parts}"));
+            self.watcher.note(
+                Code::Continues,
+                &format!("the same command goes on with this export{parts}"),
+            );
             return result.map_err(|error| error.at(to));
         }
         if result.is_err() && !uploads.is_empty() {
             let abort = Order::Abort(to.clone(), uploads.into_values().collect());
             if self.ask::<Vec<()>>(remote, &abort).is_err() {
-                self.watcher.note(&format!("unfinished multipart uploads remain in {to}"));
+                self.watcher
+                    .note(Code::Leftovers, &format!("unfinished multipart uploads remain in {to}"));
             }
         }
         // The next export must not take these results.
@@ -99,7 +104,7 @@ impl Transfers<'_> {
                 None => gather(&self.client, job, path),
             }
         })?;
-        notes.iter().for_each(|it| self.watcher.note(it));
+        notes.iter().for_each(|it| self.watcher.note(Code::Incomplete, it));
         let mut files = BTreeMap::new();
         let mut skipped = Vec::new();
         let to = match found {
@@ -119,7 +124,10 @@ impl Transfers<'_> {
         };
         if !skipped.is_empty() {
             let names = node::text::first_few(skipped);
-            self.watcher.note(&format!("S3 has no links and no empty folders; left out: {names}"));
+            self.watcher.note(
+                Code::TransferLeftOut,
+                &format!("S3 has no links and no empty folders; left out: {names}"),
+            );
         }
         if files.is_empty() {
             fail!("{source} has no file");
@@ -182,7 +190,7 @@ impl Export<'_> {
         let mut texts = Vec::new();
         for outputs in transfers.finish(&mut started)? {
             if let Some(note) = outputs.note(&transfers.client)? {
-                transfers.watcher.note(&note);
+                transfers.watcher.note(Code::RemoteServer, &note);
                 self.can_verify = false;
             }
             texts.extend(outputs.answer::<Vec<String>>(&transfers.client)?);

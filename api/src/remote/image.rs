@@ -12,6 +12,7 @@ mod stack;
 
 use std::path::Path;
 
+use client::internal::Code;
 use client::{FolderOptions, Links};
 use proto::description::VARIABLES_FILE;
 use proto::name::Pointer;
@@ -103,7 +104,10 @@ impl Transfers<'_> {
         }
         if !stack.dropped.is_empty() {
             let names = node::text::first_few(stack.dropped);
-            self.watcher.note(&format!("devices and pipes of the image are left out: {names}"));
+            self.watcher.note(
+                Code::TransferLeftOut,
+                &format!("devices and pipes of the image are left out: {names}"),
+            );
         }
         let variables = image.variables.join("\0");
         let file = (self.client.put_bytes(variables.as_bytes())?, variables.len() as u64);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::StoredFile;
+use client::internal::Code;
 use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 use proto::tree::Node;
@@ -40,7 +41,10 @@ impl Transfers<'_> {
             return Ok(Pointer { is_tree: false, file, length });
         }
         let mut listing: Listing = self.ask(&remote, &Order::List(from.clone()))?;
-        listing.note.iter().for_each(|it| self.watcher.note(&format!("{from}: {it}")));
+        listing
+            .note
+            .iter()
+            .for_each(|it| self.watcher.note(Code::RemoteServer, &format!("{from}: {it}")));
         self.is_server_known = true;
         check(from, &mut listing)?;
         let mut files =
@@ -102,7 +106,9 @@ impl Transfers<'_> {
         let mut listings = Vec::from_iter(answers.into_iter().flatten());
         let noted =
             urls.keys().zip(&listings).find_map(|(from, it)| Some((from, it.note.as_ref()?)));
-        noted.inspect(|(from, note)| self.watcher.note(&format!("{from}: {note}")));
+        noted.inspect(|(from, note)| {
+            self.watcher.note(Code::RemoteServer, &format!("{from}: {note}"))
+        });
         for ((from, at), listing) in urls.iter().zip(&mut listings) {
             check(from, listing).map_err(|it| it.at(from).at(place(*at)))?;
         }
@@ -162,7 +168,7 @@ impl Transfers<'_> {
         let mut started = self.start(step, |at| Ok((order(at), Vec::new())))?;
         let outputs = self.finish(&mut started)?;
         let note = outputs.iter().find_map(|it| it.note(&self.client).transpose()).transpose()?;
-        note.inspect(|it| self.watcher.note(&format!("{}: {it}", remote.url)));
+        note.inspect(|it| self.watcher.note(Code::RemoteServer, &format!("{}: {it}", remote.url)));
         let files =
             tasks.iter().zip(&outputs).flat_map(|(task, it)| (0..task.len()).map(|at| it.file(at)));
         Ok(files.collect())

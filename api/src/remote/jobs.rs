@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use client::internal::Code;
 use client::{Client, NoteKind, Notes, StoredFile};
 use proto::digest::Digest;
 use proto::ids::JobId;
@@ -33,7 +34,7 @@ const WEB_TASKS: u64 = 2;
 
 /// The front end that waits for a transfer or an upload, and hears of its progress.
 pub trait Watcher {
-    fn note(&mut self, text: &str);
+    fn note(&mut self, code: Code, text: &str);
 
     /// Reports on a job. Calling `bytes` asks the workers.
     fn advance(&mut self, _job: &str, _bytes: &dyn Fn() -> u64, _total_bytes: u64) {}
@@ -53,8 +54,8 @@ pub trait Watcher {
 }
 
 impl Watcher for Notes {
-    fn note(&mut self, text: &str) {
-        self.add(NoteKind::Transfer, [text.to_owned()]);
+    fn note(&mut self, code: Code, text: &str) {
+        self.push_as(NoteKind::Transfer, code, [text.to_owned()]);
     }
 }
 
@@ -181,9 +182,12 @@ impl<'a> Transfers<'a> {
             if credentials::variables().contains_key(ENDPOINT) {
                 return Err(Error::Invalid(format!("workers do not see your {ENDPOINT}{advice}")));
             } else if credentials::has_endpoint_in_profile() {
-                self.watcher.note(&format!(
-                    "workers do not see the endpoint of your profile, and ask Amazon{advice}"
-                ));
+                self.watcher.note(
+                    Code::RemoteServer,
+                    &format!(
+                        "workers do not see the endpoint of your profile, and ask Amazon{advice}"
+                    ),
+                );
             }
         }
         Ok(remote)
@@ -357,13 +361,16 @@ impl<'a> Transfers<'a> {
             let JobStatus { tasks, done, running, .. } = job.status()?;
             look_count += 1;
             if look_count == QUIET_LOOKS && done + running == 0 {
-                self.watcher.note(&format!("the transfer waits for a worker: remuda explain {id}"));
+                self.watcher.note(
+                    Code::Waiting,
+                    &format!("the transfer waits for a worker: remuda explain {id}"),
+                );
             }
             if look_count % ASKING_LOOKS == 0 {
                 for it in
                     activities().filter(|it| !it.text.is_empty() && said.insert(it.text.clone()))
                 {
-                    self.watcher.note(&format!("{}: {}", step.name(), it.text));
+                    self.watcher.note(Code::Waiting, &format!("{}: {}", step.name(), it.text));
                 }
             }
             let bytes = || {

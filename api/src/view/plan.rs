@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Survey, Tasks, Work};
+use client::internal::Code;
+use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Notes, Survey, Tasks, Work};
 use proto::description::{
     ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
     STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
@@ -126,6 +127,8 @@ pub struct Plan {
     pub first_commands: Vec<String>,
     /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
     pub notes: Vec<String>,
+    /// The code of each note.
+    pub note_codes: Vec<&'static str>,
 }
 
 /// An input of a planned job.
@@ -158,9 +161,9 @@ impl CheckedCommand {
                 *extent = Some(rows.extent);
             }
         }
-        let remarks = remarks.iter().map(|it| self.front_end.spell(it));
-        let plan =
-            plan(self, &survey, self.notes().iter().cloned().chain(remarks).collect(), name_of);
+        let mut notes = self.notes.clone();
+        notes.push(Code::Upload, remarks.iter().map(|text| self.front_end.spell(text)));
+        let plan = plan(self, &survey, &notes, name_of);
         Ok(Plan { first_commands: self.first_commands()?, ..plan })
     }
 
@@ -193,12 +196,7 @@ impl CheckedCommand {
 
 type NameOf<'a> = &'a dyn Fn(JobId) -> String;
 
-fn plan(
-    command: &CheckedCommand,
-    survey: &Survey,
-    notes: Vec<String>,
-    name_of: NameOf<'_>,
-) -> Plan {
+fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameOf<'_>) -> Plan {
     let draft = &command.draft;
     let options = command.draft.options();
     let after = |is_any_end| {
@@ -284,7 +282,8 @@ fn plan(
         program_bytes: survey.program.map(|it| it.bytes),
         lines_file,
         first_commands: Vec::new(),
-        notes,
+        notes: notes.texts().to_vec(),
+        note_codes: notes.code_names(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! `remuda access` and `remuda revoke`: list and change the access list of a closed cluster.
 
+use client::internal::Code;
 use node::display::span;
 use proto::messages::owner::OwnerSet;
 use proto::time::Duration;
@@ -22,7 +23,10 @@ const ENDLESS_S: u64 = 100 * 365 * 86_400;
 fn keys(cluster: &Cluster) -> Result<Vec<AccessKey>, Failure> {
     let keys = cluster.access_keys()?;
     if keys.is_empty() {
-        output::note("this cluster is open and has no keys; see remuda cluster secure");
+        output::note(
+            Code::Security,
+            "this cluster is open and has no keys; see remuda cluster secure",
+        );
     }
     Ok(keys)
 }
@@ -91,9 +95,12 @@ pub(super) fn new_token(flags: &NewToken) -> Result<(), Failure> {
     let name = token.name;
     let key = token.key;
     let time = span(flags.lifetime);
-    output::note(&format!(
-        "this {role} token of {name} is a secret, and works for {time}; to end it: remuda revoke {key:.12}"
-    ));
+    output::note(
+        Code::Security,
+        &format!(
+            "this {role} token of {name} is a secret, and works for {time}; to end it: remuda revoke {key:.12}"
+        ),
+    );
     output::print(&(token.token.unwrap_or_default() + "\n"))
 }
 

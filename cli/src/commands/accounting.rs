@@ -5,6 +5,7 @@
 
 use std::time::UNIX_EPOCH;
 
+use client::internal::Code;
 use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
 use remuda::view::{TaskUsage, UsageSummary, csv_text};
@@ -50,10 +51,10 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
         false => text + &table(&summary),
     })?;
     if status.reused > 0 && !is_json {
-        output::note(&format!(
-            "{} tasks are reused and used nothing; see `remuda results`",
-            status.reused
-        ));
+        output::note(
+            Code::Reused,
+            &format!("{} tasks are reused and used nothing; see `remuda results`", status.reused),
+        );
     }
     if let count @ 1.. = summary.without_accounting
         && !is_json
@@ -63,7 +64,10 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
             false => "it arrives within two seconds of the outcome, unless the worker dies",
         };
         let tasks = if count == 1 { "task" } else { "tasks" };
-        output::note(&format!("no accounting for {count} finished {tasks} of job {id}: {why}"));
+        output::note(
+            Code::Incomplete,
+            &format!("no accounting for {count} finished {tasks} of job {id}: {why}"),
+        );
     }
     Ok(())
 }

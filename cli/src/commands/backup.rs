@@ -1,5 +1,6 @@
 //! `remuda cluster backup`, `restore`, `refill` and `resume-deletion`.
 
+use client::internal::Code;
 use master::{RestoreKind, Restored};
 use node::display::{date, format_bytes};
 use node::stop::Stop;
@@ -20,7 +21,10 @@ fn address(place: &BackupPlace) -> Address<'_> {
 /// Runs `remuda cluster backup`.
 pub(super) fn save(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
     let saved = SavedState::open(address(place))?;
-    print_written(place, saved.save(&connect(cluster)?, &mut output::note)?)
+    print_written(
+        place,
+        saved.save(&connect(cluster)?, &mut |text| output::note(Code::Progress, text))?,
+    )
 }
 
 /// Runs `remuda cluster backup --files`.
@@ -34,7 +38,9 @@ pub(super) fn save_with_files(
     let mut stop = None;
     // Until the copying begins, a signal may simply end the process.
     let begin = || Ok(bar(stop.insert(Stop::on_signals()?).clone()));
-    let result = saved.save_with_files(&client, verifies, begin, &mut output::note);
+    let result = saved.save_with_files(&client, verifies, begin, &mut |text| {
+        output::note(Code::DataAtRisk, text)
+    });
     let (written, tally) = result.map_err(|error| match stop.filter(Stop::is_requested) {
         Some(stop) => Failure::interrupted(&stop),
         None => error.into(),
@@ -46,7 +52,9 @@ pub(super) fn save_with_files(
 /// Runs `remuda cluster refill`.
 pub(super) fn refill(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
     let (tally, is_whole) =
-        backup::refill(address(place), &connect(cluster)?, bar(Stop::new()), &mut output::note)?;
+        backup::refill(address(place), &connect(cluster)?, bar(Stop::new()), &mut |text| {
+            output::note(Code::DataAtRisk, text)
+        })?;
     output::print(&format!("{} are back\n", described(tally)))?;
     Ok(is_whole?)
 }
@@ -84,36 +92,58 @@ pub(super) fn restore(
         master::restore(config, &backup, old.clone().map(|it| it.key), kind)
             .context(|| "restore into an empty data folder".into())?;
     let taken = date(Duration::from_secs(backup.taken_s));
-    output::note(&format!("the cluster is as it was at {taken}; start it: remuda serve master"));
+    output::note(
+        Code::NextStep,
+        &format!("the cluster is as it was at {taken}; start it: remuda serve master"),
+    );
     if key_of(&address).is_some() {
-        output::note("keys that were revoked since then are valid again: check `remuda access`");
+        output::note(
+            Code::Security,
+            "keys that were revoked since then are valid again: check `remuda access`",
+        );
     }
     if kind == RestoreKind::Copy {
         // People's cluster files do not know the new key, but the master's own file does.
         let folder = node::text::quoted(&config.node.data.to_string_lossy());
         let selector = if key_of(&address).is_some() { &folder } else { &address };
-        output::note(&format!("the copy is at {address}; choose it with --cluster {selector}"));
+        output::note(
+            Code::NextStep,
+            &format!("the copy is at {address}; choose it with --cluster {selector}"),
+        );
     } else if old.is_none_or(|old| !old.masters.contains(&address)) {
-        output::note(&format!(
-            "unless they know it, add \"{address}\" to `masters` of every node and to `addresses` \
+        output::note(
+            Code::NextStep,
+            &format!(
+                "unless they know it, add \"{address}\" to `masters` of every node and to `addresses` \
              in people's cluster files"
-        ));
+            ),
+        );
     }
     if saved.has_files() {
         output::note(
+            Code::NextStep,
             "once the storage nodes run, bring the files back: remuda cluster refill BACKUP",
         );
     } else if kind != RestoreKind::NewMasters {
-        output::note("this backup holds no files, so `remuda check` will list them all as lost");
+        output::note(
+            Code::DataAtRisk,
+            "this backup holds no files, so `remuda check` will list them all as lost",
+        );
     }
     match kind {
         RestoreKind::NewMasters => {}
-        RestoreKind::NewMachines => {
-            output::note("unfinished jobs are held until the files are back or given up")
+        RestoreKind::NewMachines => output::note(
+            Code::NextStep,
+            "unfinished jobs are held until the files are back or given up",
+        ),
+        RestoreKind::Copy => {
+            output::note(Code::NextStep, "unfinished jobs are held until you release them")
         }
-        RestoreKind::Copy => output::note("unfinished jobs are held until you release them"),
     }
-    output::note("no file is deleted until you run: remuda cluster resume-deletion");
+    output::note(
+        Code::NextStep,
+        "no file is deleted until you run: remuda cluster resume-deletion",
+    );
     output::print(&format!("{cluster}\n"))
 }
 

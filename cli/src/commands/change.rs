@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use client::internal::Code;
 use node::text::first_few;
 use proto::messages::owner::JobRank;
 use remuda::ErrorKind;
@@ -55,11 +56,17 @@ pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
     if let Some(JobStatus { job, done, tasks, .. }) = left.first() {
         let rest = first_few(left.iter().skip(1).map(|it| it.job.to_string()).collect::<Vec<_>>());
         let rest = if rest.is_empty() { rest } else { format!(", and so are the retries {rest}") };
-        output::note(&format!("job {job} is left, with {done} of {tasks} tasks done{rest}"));
+        output::note(
+            Code::PartOfJob,
+            &format!("job {job} is left, with {done} of {tasks} tasks done{rest}"),
+        );
     } else if *text == before.name
         && let Ok(older) = cluster.job(text)
     {
-        output::note(&format!("the older job {} is left, and has the name now", older.id()));
+        output::note(
+            Code::PartOfJob,
+            &format!("the older job {} is left, and has the name now", older.id()),
+        );
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `remuda check`: lists the names and jobs whose data is missing or has too few replicas.
 
+use client::internal::Code;
 use node::display::format_bytes;
 use remuda::view::{CheckOptions, DataCheck, DataState};
 use terminal::connect::cluster;
@@ -51,22 +52,30 @@ fn print(found: &DataCheck) -> Result<(), Failure> {
 
 fn advise(found: &DataCheck) {
     for node in &found.unresponsive {
-        output::note(&format!(
-            "storage node {node} does not answer: start it, or if its disk is lost: remuda ring remove {node}"
-        ));
+        output::note(
+            Code::NodeTrouble,
+            &format!(
+                "storage node {node} does not answer: start it, or if its disk is lost: remuda ring remove {node}"
+            ),
+        );
     }
     let has = |state| found.findings.iter().any(|it| it.state == state);
     if has(DataState::Lost) {
         output::note(
+            Code::DataAtRisk,
             "store lost data again, run `remuda cluster refill BACKUP`, remove it with `remuda rm` or \
              `remuda forget`, or keep the rest with `remuda check --give-up`",
         );
     }
     if found.unresponsive.is_empty() && (has(DataState::Lacking) || has(DataState::Away)) {
-        output::note("to put all replicas in their places now: remuda ring rebalance --wait");
+        output::note(
+            Code::NextStep,
+            "to put all replicas in their places now: remuda ring rebalance --wait",
+        );
     }
     if found.reset_shards > 0 {
         output::note(
+            Code::DataAtRisk,
             "registers may have lost values: set them again, and run `remuda check --give-up`",
         );
     }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use client::internal::Code;
 use launch::identity::identity_of;
 use node::config::{self, ConfigError, NodeConfig, Override};
 use serde::de::DeserializeOwned;
@@ -36,7 +37,7 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
     };
     output::print(&format!("{}: valid configuration of a {}\n", file.display(), kind.name()))?;
     for address in exposed {
-        output::note(&address);
+        output::note(Code::Security, &address);
     }
     Ok(())
 }

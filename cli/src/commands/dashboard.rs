@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, IsTerminal};
 
+use client::internal::Code;
 use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
 use remuda::Uuid;
@@ -30,16 +31,21 @@ pub(super) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     let ends_with_input = flags.until_end_of_input;
     print_link(&links, job)?;
     let port = dashboard.port().context(|| "find the port".into())?;
-    output::note(&format!(
-        "listening on 127.0.0.1:{port}; the link works once, within five minutes; Enter prints another"
-    ));
+    output::note(
+        Code::NextStep,
+        &format!(
+            "listening on 127.0.0.1:{port}; the link works once, within five minutes; Enter prints another"
+        ),
+    );
     if flags.url.is_none() && std::env::var_os("SSH_CONNECTION").is_some() {
-        output::note(&format!(
-            "on your own machine, first run: ssh -N -L {port}:127.0.0.1:{port} HOST"
-        ));
+        output::note(
+            Code::NextStep,
+            &format!("on your own machine, first run: ssh -N -L {port}:127.0.0.1:{port} HOST"),
+        );
     }
     if is_read_only {
         output::note(
+            Code::Security,
             "it is read-only, because other pages of this host can read the login; see --write",
         );
     }

@@ -7,6 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
 
+use client::internal::Code;
 use node::text::quoted;
 use proto::description::Runtime;
 use remuda::blocking::Debugged;
@@ -37,7 +38,7 @@ pub(super) fn run(flags: &DebugTask) -> Result<(), Failure> {
         }
         _ => return Err(Failure::usage("this task runs no program of yours")),
     }
-    output::notes(notes);
+    output::notes(Code::Debugging, notes);
     options.checkpoint.take_if(|_| flags.fresh);
     let variables =
         options.secrets.iter().filter_map(|it| Some((it.into(), std::env::var_os(it)?))).collect();
@@ -70,7 +71,7 @@ pub(super) fn run(flags: &DebugTask) -> Result<(), Failure> {
         .keep();
     let status = rebuilding.visit(cluster.client().with_replicas(0), &data, |it| visit(it, flags));
     if let Err(error) = worker::remove_data(&data) {
-        output::note(&format!("cannot remove {}: {error}", data.display()));
+        output::note(Code::Leftovers, &format!("cannot remove {}: {error}", data.display()));
     }
     match status.context(|| format!("debug {}", flags.task))? {
         status if status.success() => Ok(()),
@@ -87,14 +88,16 @@ fn refuse_used(folder: &Path) -> Result<(), Failure> {
 }
 
 fn visit(task: &RebuiltTask<'_>, flags: &DebugTask) -> io::Result<ExitStatus> {
-    output::notes(&task.notes);
+    output::notes(Code::Debugging, &task.notes);
     let status = if flags.run {
         task.run()?
     } else {
         let mut words = Vec::from_iter(task.words().map(|it| quoted(&String::from_utf8_lossy(it))));
         words.extend(task.stdin().map(|it| format!("<{}", quoted(&it.to_string_lossy()))));
         let end = if flags.dir.is_some() { "leaves it" } else { "leaves it and removes its files" };
-        output::note(&format!("this shell is in the task's folder; `exit` {end}. The task runs:"));
+        output::essential_note(&format!(
+            "this shell is in the task's folder; `exit` {end}. The task runs:"
+        ));
         eprintln!("{}", words.join(" "));
         task.open_shell()?
     };

@@ -1,5 +1,6 @@
 //! `remuda df`: shows the used and free space of the storage nodes, and the use of owners.
 
+use client::internal::Code;
 use node::display::format_bytes;
 use remuda::flags::OutputArgs;
 use remuda::view::{Owner, RingState, Storage};
@@ -16,10 +17,16 @@ pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
     }
     output::print(&(nodes(&space) + &owners(&space.owners)))?;
     if let count @ 1.. = space.lacking {
-        output::note(&format!("{count} blocks have too few replicas; see remuda ring status"));
+        output::note(
+            Code::DataAtRisk,
+            &format!("{count} blocks have too few replicas; see remuda ring status"),
+        );
     }
     if let count @ 1.. = space.nodes.iter().filter(|it| !it.answers).count() {
-        output::note(&format!("{count} storage nodes do not respond; see remuda health"));
+        output::note(
+            Code::NodeTrouble,
+            &format!("{count} storage nodes do not respond; see remuda health"),
+        );
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `remuda nodes drain` and `remuda nodes resume`.
 
+use client::internal::Code;
 use client::logic::answers::NodeSummary;
 use client::{Client, Roster};
 use node::stop::Stop;
@@ -26,7 +27,7 @@ pub(super) fn drain(flags: &DrainNodes) -> Result<(), Failure> {
     if let Some(text) = doubt.as_ref().filter(|_| flags.wait) {
         return Err(Failure::failed(text));
     }
-    output::notes(doubt);
+    output::notes(Code::NodeTrouble, doubt);
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use client::internal::Code;
 use node::display::utc;
 use node::stop::Stop;
 use remuda::ErrorKind;
@@ -31,7 +32,9 @@ pub(super) fn run(flags: &Events) -> Result<(), Failure> {
     if !flags.follow && flags.after.is_none() && flags.cursor.is_none() {
         let found = cluster.events_before(None, &filter, flags.limit.unwrap_or(50))?;
         found.events.iter().rev().try_for_each(|it| print(it, flags))?;
-        found.has_more.then(|| output::note("for older events, raise --limit or use --after 0"));
+        found.has_more.then(|| {
+            output::note(Code::MoreEntries, "for older events, raise --limit or use --after 0")
+        });
         return Ok(());
     }
     let file = flags.cursor.as_deref().map(CursorFile::open).transpose()?;
@@ -49,13 +52,14 @@ pub(super) fn run(flags: &Events) -> Result<(), Failure> {
         let found = match cluster.events_after(cursor.id, &filter, u32::MAX) {
             Err(error) if flags.follow && error.kind() == ErrorKind::Unreachable => {
                 (!std::mem::replace(&mut is_waiting, true))
-                    .then(|| output::note(&format!("{error}; still trying")));
+                    .then(|| output::note(Code::Waiting, &format!("{error}; still trying")));
                 std::thread::park_timeout(POLL_INTERVAL);
                 continue;
             }
             found => found?,
         };
-        std::mem::take(&mut is_waiting).then(|| output::note("the masters answer again"));
+        std::mem::take(&mut is_waiting)
+            .then(|| output::note(Code::Waiting, "the masters answer again"));
         cursor.save()?;
         for event in &found.events {
             match &flags.exec {
@@ -94,7 +98,7 @@ fn deliver(command: &str, event: &Event, may_repeat: bool, stop: &Stop) -> Resul
         } else if !may_repeat {
             return Err(Failure::failed(text).hint("the next run begins with this event"));
         }
-        output::note(&format!("{text}; it runs again in {} s", pause.as_secs()));
+        output::note(Code::Waiting, &format!("{text}; it runs again in {} s", pause.as_secs()));
         std::thread::park_timeout(pause);
         pause = (pause * 2).min(LONGEST_PAUSE);
     }

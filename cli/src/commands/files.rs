@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::path::Path;
 
+use client::internal::Code;
 use node::stop::Stop;
 use remuda::blocking::Job;
 use remuda::remote::S3Location;
@@ -67,9 +68,10 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
             .map(|it| (it.file, it.notes))?
     };
     output::print(&format!("{}\n", Source::file(file)))?;
-    output::notes(notes);
+    output::notes(Code::Upload, notes);
     if name.is_none() {
         output::note(
+            Code::UnnamedUpload,
             "no name or job uses it yet; it may be deleted after an hour, unless you \
                 name it (remuda put PATH NAME) or use it as the input of a job",
         );
@@ -102,10 +104,11 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let mut bar = TransferBar::default();
     guard_download()?;
     let show = move |so_far| bar.show(so_far);
-    cluster.fetch(&source, flags.to.as_deref(), show, &mut |_, text| output::note(text))?;
+    cluster.fetch(&source, flags.to.as_deref(), show, &mut output::note)?;
     // The download succeeded, so ignore it if the masters have stopped responding since.
     let job = job_of(&source).and_then(|job| cluster.job(&job).and_then(|it| it.status()).ok());
     output::notes(
+        Code::Retention,
         job.as_ref().and_then(kept_text).map(|it| format!("the cluster keeps this job {it}")),
     );
     Ok(())
@@ -114,7 +117,7 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
 pub(super) fn lay_out(job: &Job, layouts: &[Layout], overwrites: bool) -> Result<(), Failure> {
     let mut bar = TransferBar::default();
     let notes = job.lay_out_with(layouts, overwrites, &mut move |so_far| bar.show(so_far))?;
-    output::notes(notes);
+    output::all_notes(&notes);
     Ok(())
 }
 
@@ -125,7 +128,7 @@ pub(crate) fn results(flags: &Results) -> Result<(), Failure> {
     let written = job
         .write_table(if flags.json { TableFormat::Jsonl } else { TableFormat::Csv }, &mut printer);
     printer.0?;
-    output::notes(written?);
+    output::notes(Code::Incomplete, written?);
     Ok(())
 }
 
@@ -150,7 +153,7 @@ pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     job_of(&source).map(|job| job_to_read(&cluster, &job)).transpose()?;
     let read = cluster.read_into(&source, &mut printer);
     printer.0?;
-    output::notes(read?);
+    output::notes(Code::Incomplete, read?);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! `remuda cluster keys`: draws the keys of a cluster that the Helm chart founds.
 
+use client::internal::Code;
 use master::founding::Founders;
 use node::keys::{Credentials, KeyFile, KeyPair};
 use proto::status::Role;
@@ -51,7 +52,10 @@ pub(super) fn print_secret(release: &str) -> Result<(), Failure> {
         entries[tier.name()] =
             Credentials { key, masters: masters.clone(), file: None }.invitation().into();
     }
-    output::note("this Secret is the cluster's only root of trust: keep it as long as the volumes");
+    output::note(
+        Code::Security,
+        "this Secret is the cluster's only root of trust: keep it as long as the volumes",
+    );
     // Kubernetes refuses to replace an immutable Secret, so a second run cannot lock the nodes out.
     json::print(&json!({
         "apiVersion": "v1",

@@ -1,5 +1,6 @@
 //! `remuda health`: prints one line per tier, and names the nodes that have trouble.
 
+use client::internal::Code;
 use remuda::flags::OutputArgs;
 use remuda::view::{Health, HealthState};
 use terminal::connect::cluster;
@@ -25,11 +26,14 @@ fn print(health: &Health) -> Result<(), Failure> {
         table.row(vec![it.tier.to_string(), it.state.to_string(), answer, it.text.clone()]);
     }
     output::print(&table.render())?;
-    output::notes(health.warnings.iter().take(NAMED));
+    output::notes(Code::NodeTrouble, health.warnings.iter().take(NAMED));
     for tier in &health.tiers {
-        output::notes(tier.notes.iter().take(NAMED));
+        output::notes(Code::NodeTrouble, tier.notes.iter().take(NAMED));
         if let more @ 1.. = tier.notes.len().saturating_sub(NAMED) {
-            output::note(&format!("{more} more {} nodes have trouble; see --json", tier.tier));
+            output::note(
+                Code::NodeTrouble,
+                &format!("{more} more {} nodes have trouble; see --json", tier.tier),
+            );
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use client::internal::Code;
 use launch::hosts::tasks_can_read_a_master;
 use node::display::span;
 use node::keys::Credentials;
@@ -47,22 +48,30 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
             .hint("remove `insecure` from their configuration and restart them"));
     }
     let text = Credentials { key, masters, file: None }.invitation();
-    output::note(&format!("this command is a secret, and works for {}", span(lifetime)));
+    output::note(
+        Code::Security,
+        &format!("this command is a secret, and works for {}", span(lifetime)),
+    );
     let file = client.credentials().and_then(|it| it.file.clone());
     if role == KeyRole::Person && file.is_some_and(|it| tasks_can_read_a_master(&it)) {
         output::note(
+            Code::Security,
             "this person can become an admin: tasks run as the user of the masters, and can read \
              their keys",
         );
     }
     if tier.is_none() && client.secrets().is_ok_and(|it| !it.is_empty()) {
         output::note(
+            Code::Security,
             "among several people, jobs with secrets start only on personal workers, and on those with \
              user = \"owner\"",
         );
     }
     if tier.is_some() {
-        output::note("for a service that starts at boot, add --install and run it as root");
+        output::note(
+            Code::NextStep,
+            "for a service that starts at boot, add --install and run it as root",
+        );
     }
     output::print(&match tier {
         Some(tier) => format!("REMUDA_NODE_JOIN='{text}' remuda serve {tier}\n"),
@@ -102,7 +111,7 @@ pub(super) fn join(flags: &Join) -> Result<(), Failure> {
         bytes
             .and_then(|it| node::keys::write_private(&kept, &it))
             .context(|| "keep your earlier key".into())?;
-        output::note(&format!("your earlier key is now in {}", kept.display()));
+        output::note(Code::Security, &format!("your earlier key is now in {}", kept.display()));
     }
     output::print(&format!("joined as {name} ({role}); your key is in {}\n", path.display()))
 }
@@ -114,7 +123,7 @@ fn read_invitation(flags: &Join) -> Result<String, Failure> {
     let mut input = std::io::stdin().lock().take(1 << 16);
     let mut bytes = Vec::new();
     let read = if std::io::stdin().is_terminal() {
-        output::note("paste the invitation");
+        output::essential_note("paste the invitation");
         input.read_until(b'\n', &mut bytes)
     } else {
         input.read_to_end(&mut bytes)

@@ -1,5 +1,6 @@
 //! The basic job commands: `wait`, `status`, `jobs` and `cancel`.
 
+use client::internal::Code;
 use node::clock::time_of_day;
 use node::display::{date, span};
 use proto::time::Duration;
@@ -62,11 +63,12 @@ fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
     let asked = tasks.iter().map(|run| run.end - run.start).sum::<u64>();
     let first = tasks.first().map_or(0, |run| run.start);
     let after = job.cancel_tasks(tasks)?;
-    output::notes(job.row(first).map(|row| format!("task {first} is {row}")));
+    output::notes(Code::TaskState, job.row(first).map(|row| format!("task {first} is {row}")));
     if let ended @ 1.. = (before.cancelled + asked).saturating_sub(after.cancelled) {
-        output::note(&format!(
-            "{ended} of these {asked} tasks had ended already, and stay as they are"
-        ));
+        output::note(
+            Code::TaskState,
+            &format!("{ended} of these {asked} tasks had ended already, and stay as they are"),
+        );
     }
     Ok(after)
 }
@@ -123,9 +125,10 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
     let mut list = cluster.jobs(filter, limit as usize)?;
     if list.is_cut {
-        output::note(&format!(
-            "only the newest {limit} jobs are listed; see --limit and --unfinished"
-        ));
+        output::note(
+            Code::MoreEntries,
+            &format!("only the newest {limit} jobs are listed; see --limit and --unfinished"),
+        );
     }
     if flags.listing.json {
         return json::print(&list.jobs);

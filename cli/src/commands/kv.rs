@@ -1,5 +1,6 @@
 //! `remuda kv`: reads and changes the values that the masters keep for users.
 
+use client::internal::Code;
 use remuda::Transaction;
 use terminal::connect::cluster;
 use terminal::failure::Failure;
@@ -20,6 +21,7 @@ pub(super) fn run(flags: &Kv) -> Result<(), Failure> {
         Kv::Put(flags) => {
             if flags.key.starts_with("setting/") {
                 output::note(
+                    Code::IgnoredOption,
                     "this key has no effect on the cluster; see: remuda cluster setting --help",
                 );
             }

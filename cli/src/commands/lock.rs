@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus};
 
+use client::internal::Code;
 use client::{Lock, LockMode, LockStatus};
 use node::clock::Clock;
 use node::stop::Stop;
@@ -55,7 +56,7 @@ fn acquire(lock: &Lock, flags: &flags::Lock, stop: &Stop) -> Result<u64, Failure
                 return Err(Failure::failed(text).hint("wait longer with --wait"));
             }
             LockStatus::Waiting if !std::mem::replace(&mut is_announced, true) => {
-                output::note(&format!("waiting for the lock {name:?}"));
+                output::note(Code::Waiting, &format!("waiting for the lock {name:?}"));
             }
             LockStatus::Waiting | LockStatus::Requested => {}
         }

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use client::StoredAttempt;
+use client::internal::Code;
 use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
@@ -136,15 +137,18 @@ fn show_attempts(
 ) -> Result<(), Failure> {
     let (job, position) = whole.locate(task.0);
     if job != whole.id() {
-        note(&format!("these are the attempts in the retry {job}"));
+        note(Code::Attempts, &format!("these are the attempts in the retry {job}"));
     }
     let stored = client.stored_attempts(whole, task).or_fail()?;
     let hidden = stored.iter().filter(|stored| stored.part != job);
     for StoredAttempt { label, .. } in hidden {
-        note(&format!(
-            "another run has left its files and logs: remuda ls job:{}/{task}@{label}",
-            whole.id()
-        ));
+        note(
+            Code::Attempts,
+            &format!(
+                "another run has left its files and logs: remuda ls job:{}/{task}@{label}",
+                whole.id()
+            ),
+        );
     }
     let run = client.outcomes(job, position.0, 1).or_fail()?.items.pop();
     let attempts = client.other_attempts(job, position.0..position.0 + 1).or_fail()?;
@@ -152,12 +156,15 @@ fn show_attempts(
     let missing = (earlier as usize)
         .saturating_sub(attempts.iter().filter(|it| it.number <= earlier).count());
     if missing > 0 {
-        note(&format!(
-            "{missing} of {earlier} earlier attempts left no output: they printed nothing, died with their worker, or came before the last five"
-        ));
+        note(
+            Code::Attempts,
+            &format!(
+                "{missing} of {earlier} earlier attempts left no output: they printed nothing, died with their worker, or came before the last five"
+            ),
+        );
     }
     for attempt in &attempts {
-        note(&format!("attempt {}: {}", attempt.number, end_text(attempt.ended)));
+        note(Code::Attempts, &format!("attempt {}: {}", attempt.number, end_text(attempt.ended)));
         printer.attempt(client, task, attempt)?;
     }
     let Some(OutcomeRun { state, exit_code, cause, .. }) =
@@ -170,7 +177,7 @@ fn show_attempts(
     } else {
         end_text(TaskEnded { state, exit_code, cause })
     };
-    note(&format!("attempt {}: {end}", earlier.saturating_add(1)));
+    note(Code::Attempts, &format!("attempt {}: {end}", earlier.saturating_add(1)));
     let mut follow = client.follow_task(job, position).or_fail()?;
     while let Some(event) = follow.next_so_far().or_fail()? {
         if !matches!(event, FollowEvent::Ended(_)) {
@@ -209,21 +216,29 @@ fn show_task(
     }
     match follow.worker() {
         _ if has_ended => {}
-        Some(worker) => note(&format!(
-            "task {task} is still running on worker {}; use --follow to wait for it",
-            client.roster().or_fail()?.name(worker.node)
-        )),
-        None => note(&match follow.unreachable_workers().first() {
-            Some(worker) if client.status(JobSelector::Id(job)).or_fail()?.running_count > 0 => {
-                format!(
-                    "task {task} may be running on worker {}: cannot reach {} from here; use --follow \
+        Some(worker) => note(
+            Code::TaskState,
+            &format!(
+                "task {task} is still running on worker {}; use --follow to wait for it",
+                client.roster().or_fail()?.name(worker.node)
+            ),
+        ),
+        None => note(
+            Code::TaskState,
+            &match follow.unreachable_workers().first() {
+                Some(worker)
+                    if client.status(JobSelector::Id(job)).or_fail()?.running_count > 0 =>
+                {
+                    format!(
+                        "task {task} may be running on worker {}: cannot reach {} from here; use --follow \
                  to get its output when it ends",
-                    client.roster().or_fail()?.name(worker.node),
-                    proto::access::without_key(&worker.address)
-                )
-            }
-            _ => format!("task {task} has not started yet; use --follow to wait for it"),
-        }),
+                        client.roster().or_fail()?.name(worker.node),
+                        proto::access::without_key(&worker.address)
+                    )
+                }
+                _ => format!("task {task} has not started yet; use --follow to wait for it"),
+            },
+        ),
     }
     Ok(())
 }
@@ -247,19 +262,22 @@ fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Resu
     }
     stopped.try_for_each(|(task, attempt)| printer.attempt(client, task, attempt))?;
     if cancelled > 0 {
-        note(&format!("{cancelled} of {} tasks were cancelled", job.task_count));
+        note(Code::FailedTasks, &format!("{cancelled} of {} tasks were cancelled", job.task_count));
     }
     if let left @ 1.. = job.task_count - job.done_count - job.failed_count - cancelled {
-        note(&format!(
-            "{left} of {} tasks are not finished; use --follow to wait for them",
-            job.task_count
-        ));
+        note(
+            Code::Incomplete,
+            &format!(
+                "{left} of {} tasks are not finished; use --follow to wait for them",
+                job.task_count
+            ),
+        );
     }
     if job.failed_count > 0 {
         let failed = job.failed_count;
         let all = job.task_count;
         let which = format!("remuda tasks {} --state failed", job.job);
-        note(&format!("{failed} of {all} tasks failed; which: {which}"));
+        note(Code::FailedTasks, &format!("{failed} of {all} tasks failed; which: {which}"));
     }
     Ok(())
 }
@@ -290,11 +308,17 @@ fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Re
     let now = client.whole(whole.id()).or_fail()?;
     let job = now.summary();
     if now.parts().len() > whole.parts().len() {
-        note("the job was retried meanwhile; run this again for the outputs that count now");
+        note(
+            Code::Incomplete,
+            "the job was retried meanwhile; run this again for the outputs that count now",
+        );
     } else if job.state != JobState::Done {
         let failed = job.failed_count;
         let all = job.task_count;
-        note(&format!("the job is {}: {failed} of {all} tasks failed", job.state));
+        note(
+            Code::FailedTasks,
+            &format!("the job is {}: {failed} of {all} tasks failed", job.state),
+        );
     }
     Ok(())
 }
@@ -362,9 +386,10 @@ impl<'a> Printer<'a> {
     fn event(&mut self, task: TaskIndex, event: FollowEvent) -> Result<(), Failure> {
         match event {
             FollowEvent::Shown(OutputEvent::Attempt { instead_of: None, .. }) => {}
-            FollowEvent::Shown(OutputEvent::Attempt { instead_of: Some(_), .. }) => {
-                note(&format!("task {task} was restarted; the output of the new attempt follows"))
-            }
+            FollowEvent::Shown(OutputEvent::Attempt { instead_of: Some(_), .. }) => note(
+                Code::Attempts,
+                &format!("task {task} was restarted; the output of the new attempt follows"),
+            ),
             FollowEvent::Shown(OutputEvent::Printed { kind, content }) => {
                 self.print(task, kind, &content)?;
             }
@@ -375,10 +400,10 @@ impl<'a> Printer<'a> {
                     Cause::None | Cause::Signal => format!(" with {}", reason(exit_code, cause)),
                     cause => format!(" ({cause})"),
                 };
-                note(&format!("task {task} failed{how}"));
+                note(Code::FailedTasks, &format!("task {task} failed{how}"));
             }
             FollowEvent::Ended(TaskEnded { state, .. }) => {
-                note(&format!("task {task} is {state}"));
+                note(Code::TaskState, &format!("task {task} is {state}"));
             }
         }
         Ok(())
@@ -418,9 +443,12 @@ impl<'a> Printer<'a> {
 
     fn cut(&self, task: TaskIndex, kind: OutputKind) {
         if self.only.is_none_or(|only| only == kind) {
-            note(&format!(
-                "task {task} printed more than is kept: the middle of its {kind} is missing"
-            ));
+            note(
+                Code::Incomplete,
+                &format!(
+                    "task {task} printed more than is kept: the middle of its {kind} is missing"
+                ),
+            );
         }
     }
 

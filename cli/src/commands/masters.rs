@@ -1,5 +1,6 @@
 //! `remuda cluster masters` and `remuda cluster remove`: list and remove members of the Raft group.
 
+use client::internal::Code;
 use remuda::admin::masters::{self, members, summaries};
 use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};
@@ -33,7 +34,10 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
 pub(super) fn remove(text: &str, cluster: &ClusterArgs) -> Result<(), Failure> {
     let (meant, voter_count) = masters::remove(&connect(cluster)?, text)?;
     if voter_count % 2 == 0 {
-        output::note("an even number of masters survives no more failures than one fewer");
+        output::note(
+            Code::TooFewNodes,
+            "an even number of masters survives no more failures than one fewer",
+        );
     }
     let address = meant.plain_address();
     output::print(&format!("{address} is no master any more: stop it and delete its data folder\n"))

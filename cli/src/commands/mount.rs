@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ::mount::{CacheError, MountConfig, MountError, MountingError, THREADS, Watchdog};
 use client::Client;
+use client::internal::Code;
 use node::stop::Stop;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::{Context, Failure};
@@ -46,7 +47,7 @@ pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
     mount.on_end(move || ended.request());
     let at = mount.at().display().to_string();
     eprintln!("mounted at {at}; interrupt this (Ctrl-C) to unmount it");
-    output::note("files/UUID and jobs/UUID can be opened but are not listed");
+    output::note(Code::NextStep, "files/UUID and jobs/UUID can be opened but are not listed");
     stop.wait();
     let was_taken = !mount.is_alive();
     drop(mount);

@@ -1,5 +1,6 @@
 //! `remuda ls` and `remuda rm`: list names, stored folders and outputs, and remove names.
 
+use client::internal::Code;
 use remuda::Source;
 use remuda::blocking::Job;
 use remuda::view::{Entry, Name, NameKind};
@@ -72,7 +73,7 @@ fn list_tasks(job: &Job, as_json: bool) -> Result<(), Failure> {
         }
         output::print(&table.render())?;
     }
-    output::notes(status.unfinished_note());
+    output::notes(Code::Incomplete, status.unfinished_note());
     Ok(())
 }
 

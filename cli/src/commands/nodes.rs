@@ -1,6 +1,7 @@
 //! `remuda nodes`: lists the roster with each node's responsiveness, and forgets nodes that are
 //! permanently gone.
 
+use client::internal::Code;
 use proto::status::Role;
 use remuda::admin::nodes::{described, gone, named};
 use remuda::flags::OutputArgs;
@@ -68,10 +69,13 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
         && let Ok((state, examples)) = cluster.client().loss_state()
         && state.away_count > 0
     {
-        output::note(&format!(
-            "data of {} was away, and may now count as lost: keep the disk, and see `remuda check`",
-            super::values::line(examples.as_bytes())
-        ));
+        output::note(
+            Code::DataAtRisk,
+            &format!(
+                "data of {} was away, and may now count as lost: keep the disk, and see `remuda check`",
+                super::values::line(examples.as_bytes())
+            ),
+        );
     }
     if !flags.listing.json {
         let lines = forgotten.iter().map(|it| format!("{} is forgotten\n", described(&roster, it)));

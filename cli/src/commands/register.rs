@@ -1,5 +1,6 @@
 //! `remuda register`: reads, writes and watches the registers that tasks and clients share.
 
+use client::internal::Code;
 use proto::limits::REGISTER_VALUE_BYTES;
 use proto::status::Role;
 use remuda::admin::nodes::named;
@@ -59,7 +60,7 @@ fn watch(flags: &WatchRegister) -> Result<(), Failure> {
             Ok(found) => {
                 found.bytes.iter().try_for_each(|it| output::print(&(values::line(it) + "\n")))?
             }
-            Err(error) => output::note(&error.to_string()),
+            Err(error) => output::note(Code::NodeTrouble, &error.to_string()),
         }
         std::thread::sleep(flags.interval.to_std());
     }

@@ -45,6 +45,6 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
         true => json::print(&Retried::from(job.status()?))?,
         false => output::print(&format!("{}\n", job.id()))?,
     }
-    output::notes(job.notes());
+    output::all_notes(job.notes_with_kinds());
     if flags.wait { wait_for(&cluster, &[job]) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
 //! `remuda ring status` and `remuda ring lacking`.
 
+use client::internal::Code;
 use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::Uuid;
@@ -49,7 +50,10 @@ pub(super) fn status(flags: &OutputArgs) -> Result<(), Failure> {
 pub(super) fn note_missing(client: &client::Client) -> Result<bool, Failure> {
     let (_, examples) = client.loss_state().or_fail()?;
     if !examples.is_empty() {
-        output::note(&format!("the last check has missed data of {examples}; see: remuda check"));
+        output::note(
+            Code::DataAtRisk,
+            &format!("the last check has missed data of {examples}; see: remuda check"),
+        );
     }
     Ok(!examples.is_empty())
 }

@@ -2,6 +2,7 @@
 //! and optionally wait for it.
 
 use client::Client;
+use client::internal::Code;
 use client::logic::jobs::RingOrder;
 use client::logic::rings::RingReport;
 use node::display::format_bytes;
@@ -141,10 +142,14 @@ fn wait_for(client: &Client, change: &RingChange) -> Result<RingReport, Failure>
         let moved = moved(report).saturating_sub(moved(&change.before));
         bar.show_blocks(blocks.done, blocks.total, &format_bytes(moved));
     };
-    let ended = change.wait(client, &stop, &mut show, &mut output::note);
+    let ended =
+        change.wait(client, &stop, &mut show, &mut |text| output::note(Code::Waiting, text));
     drop(bar);
     if ended.is_err() && stop.is_requested() {
-        output::note("it continues in the background; to see the progress: remuda ring status");
+        output::note(
+            Code::Continues,
+            "it continues in the background; to see the progress: remuda ring status",
+        );
         return Err(Failure::interrupted(&stop));
     }
     Ok(ended?)

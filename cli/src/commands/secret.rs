@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Read};
 
+use client::internal::Code;
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::terminal::disable_raw_mode;
 use node::display::span;
@@ -50,7 +51,7 @@ fn set(
     remuda::remote::credentials::check(name, &value)?;
     cluster.set_secret(name, &value)?;
     if value.trim_ascii().len() < MASKED_BYTES {
-        output::note("this value is too short to be hidden in the output of tasks");
+        output::note(Code::Security, "this value is too short to be hidden in the output of tasks");
     }
     Ok(())
 }

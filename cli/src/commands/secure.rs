@@ -22,7 +22,7 @@ pub(super) fn run(is_confirmed: bool, cluster: &ClusterArgs) -> Result<(), Failu
         confirm()?;
     }
     let invitation = offers.accept(&client)?;
-    output::note(
+    output::essential_note(
         "remove `insecure` and restart the nodes, masters first; then run this within a day:",
     );
     output::print(&format!("remuda join '{invitation}'\n"))
@@ -34,7 +34,7 @@ fn confirm() -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(refused);
     }
-    output::note("until now anybody could add a node. Are all of these yours? [yes/no]");
+    output::essential_note("until now anybody could add a node. Are all of these yours? [yes/no]");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context(|| "read the answer".into())?;
     if matches!(answer.trim(), "y" | "yes") { Ok(()) } else { Err(refused) }

@@ -3,11 +3,12 @@
 use std::cell::OnceCell;
 
 use client::find::ClusterLookup;
+use client::internal::Code;
 use node::text::quoted;
 use remuda::blocking::Job;
 use remuda::flags::Submit;
 use remuda::view::Submitted;
-use remuda::{Command, Flow, NoteKind};
+use remuda::{Command, Flow};
 use rustix::fs::FileType;
 use terminal::connect;
 use terminal::failure::Failure;
@@ -19,10 +20,12 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
     let found = OnceCell::new();
     let connect = &|| found.get_or_init(|| connect::cluster(&flags.listing.cluster_args)).clone();
     let mut flow = Flow::check(&commands, connect)?;
-    output::notes(notes_of_shell(&flags, &commands));
+    note_shell(&flags, &commands);
     if flags.dry_run {
         for (at, plan) in flow.plans(connect)?.iter().enumerate() {
-            output::notes(&plan.notes);
+            for (name, text) in plan.note_codes.iter().zip(&plan.notes) {
+                output::note(Code::from_name(name).unwrap_or(Code::Other), text);
+            }
             output::print(if at > 0 && !flags.listing.json { "\n" } else { "" })?;
             super::dry_run::print(plan, flags.listing.json)?;
         }
@@ -38,23 +41,31 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
             true => json::print(&Submitted::from(job.status()?))?,
             false => output::print(&format!("{}\n", job.id()))?,
         }
-        // The wait fails with the same words.
-        let notes =
-            job.notes_with_kinds().iter().filter(|it| it.0 != NoteKind::Stuck || !flags.wait);
-        output::notes(notes.map(|it| it.1));
+        for (code, text) in job.notes_with_kinds().coded() {
+            // The wait fails with the same words.
+            if code != Code::Stuck || !flags.wait {
+                output::note(code, text);
+            }
+        }
         submitted.push(job);
     }
     let fetches = submitted.iter().zip(&commands).filter(|it| !it.1.layouts().is_empty());
     let has_downloads = commands.iter().any(|command| !command.layouts().is_empty());
     if !flags.wait {
-        output::notes(has_downloads.then_some("`get` fetches outputs only with --wait"));
+        output::notes(
+            Code::NotFetched,
+            has_downloads.then_some("`get` fetches outputs only with --wait"),
+        );
         return Ok(());
     }
     // The results of the done tasks are wanted although others have failed.
     let outcome = super::waiting::wait_for_outcome(&cluster, &submitted).inspect_err(|_| {
-        output::notes(fetches.clone().map(|(job, command)| {
-            format!("then fetch its results with: {}", get_command(job, command))
-        }));
+        output::notes(
+            Code::NotFetched,
+            fetches.clone().map(|(job, command)| {
+                format!("then fetch its results with: {}", get_command(job, command))
+            }),
+        );
     })?;
     let mut failures = Vec::from_iter(outcome.err());
     if has_downloads {
@@ -62,10 +73,13 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
     }
     for (job, command) in fetches {
         if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {
-            output::note(&format!(
-                "the job need not run again; mend the cause, and fetch with: {}",
-                get_command(job, command)
-            ));
+            output::note(
+                Code::NotFetched,
+                &format!(
+                    "the job need not run again; mend the cause, and fetch with: {}",
+                    get_command(job, command)
+                ),
+            );
             failures.push(failure);
         }
     }
@@ -79,17 +93,21 @@ fn get_command(job: &Job, command: &Command) -> String {
 }
 
 /// Says what the tasks do not get of this shell: its programs, and its pipe.
-fn notes_of_shell(flags: &Submit, commands: &[Command]) -> Vec<String> {
-    let mut notes = Vec::new();
+fn note_shell(flags: &Submit, commands: &[Command]) {
     if let Ok(found) = ClusterLookup::of_process(flags.listing.cluster_args.cluster.clone()).find()
         && let Some(path) = found.folder.as_deref().and_then(launch::dev::path_of_tasks)
     {
-        notes.extend(commands.iter().find_map(|command| command.note_of_path(path.as_ref())));
+        output::notes(
+            Code::OtherProgram,
+            commands.iter().find_map(|command| command.note_of_path(path.as_ref())),
+        );
     }
     if commands.iter().all(Command::awaits_an_item) && has_unread_pipe() {
-        notes.push("submit does not read this pipe: `remuda run` runs a task for each line, and --stdin - passes it on".to_owned());
+        output::note(
+            Code::HabitOfRun,
+            "submit does not read this pipe: `remuda run` runs a task for each line, and --stdin - passes it on",
+        );
     }
-    notes
 }
 
 fn has_unread_pipe() -> bool {

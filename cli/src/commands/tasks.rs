@@ -2,6 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
+use client::internal::Code;
 use node::clock::time_of_day;
 use node::display::{format_bytes, span};
 use node::text::first_few;
@@ -52,10 +53,13 @@ pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
     if state.is_none_or(|it| it == TaskState::Queued)
         && let count @ 1.. = job.status()?.running
     {
-        output::note(&format!(
-            "{count} of the queued tasks are running now: remuda tasks {} --running",
-            flags.job
-        ));
+        output::note(
+            Code::TaskState,
+            &format!(
+                "{count} of the queued tasks are running now: remuda tasks {} --running",
+                flags.job
+            ),
+        );
     }
     Ok(())
 }
@@ -133,9 +137,10 @@ fn list_running(job: &Job, as_json: bool) -> Result<(), Failure> {
     let running = job.running()?;
     if let count @ 1.. = running.unresponsive.len() {
         let names = first_few(running.unresponsive);
-        output::note(&format!(
-            "{count} workers do not respond; their tasks are not listed: {names}"
-        ));
+        output::note(
+            Code::NodeTrouble,
+            &format!("{count} workers do not respond; their tasks are not listed: {names}"),
+        );
     }
     if as_json {
         return json::print(&running.tasks);

@@ -1,5 +1,6 @@
 //! Waits for jobs to finish, with a progress bar and an eye on Ctrl-C.
 
+use client::internal::Code;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
 use client::{Client, Interest, JobUpdate, Lineage};
@@ -59,14 +60,17 @@ pub(super) fn wait_for_outcome(
         }
         let summary = whole.summary();
         let of_job = if jobs.len() > 1 { format!("{}: ", summary.name) } else { String::new() };
-        match client.notices(&whole) {
-            Ok(notices) => output::notes(notices.iter().map(|it| format!("{of_job}{it}"))),
-            Err(error) => {
-                output::note(&format!("{of_job}cannot read the workers' notices: {error}"))
-            }
+        match client.coded_notices(&whole) {
+            Ok(notices) => notices
+                .coded()
+                .for_each(|(code, text)| output::note(code, &format!("{of_job}{text}"))),
+            Err(error) => output::note(
+                Code::Incomplete,
+                &format!("{of_job}cannot read the workers' notices: {error}"),
+            ),
         }
         if summary.retry_of.is_some() {
-            output::notes(job.part_note()?);
+            output::notes(Code::PartOfJob, job.part_note()?);
         }
         if summary.state != proto::status::JobState::Done {
             outcome = outcome.and_then(|()| {
@@ -120,9 +124,12 @@ fn await_end(
         progress.show_tasks(count, shown.failed_count, shown.running_count);
         if stop.is_requested() {
             drop(progress);
-            output::note(&format!(
-                "job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
-            ));
+            output::note(
+                Code::Continues,
+                &format!(
+                    "job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
+                ),
+            );
             return Err(Failure::interrupted(stop));
         }
         // Keep waiting if the query fails, as during an outage of the masters.
@@ -135,9 +142,9 @@ fn await_end(
                 Err(_) => {}
             }
         }
-        output::notes(
-            lookout.look(clock.now(), cluster, shown.job).into_iter().map(|finding| finding.text),
-        );
+        for finding in lookout.look(clock.now(), cluster, shown.job) {
+            output::note(finding.code, &finding.text);
+        }
         if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &update)?;
             if !update.is_last && shown.done_count + shown.failed_count > count {

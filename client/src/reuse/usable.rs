@@ -2,12 +2,12 @@
 
 use proto::description::{FOR_GET_VARIABLE, FullDescription, Options, Start};
 use proto::ids::JobId;
-use proto::segment::{CHANGED_PROGRAM, DROPPED_FILES};
 use proto::status::JobState;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::{Lineage, Part, end_or_now};
+use crate::notes::Code;
 
 impl Client {
     /// Returns true if an earlier job has deleted files, and only the new one has a `--get` that may want them.
@@ -22,7 +22,7 @@ impl Client {
         };
         let wanted = patterns_of(new)?;
         Ok(wanted.is_some()
-            && self.has_notice(earlier, DROPPED_FILES)?
+            && self.has_notice(earlier, Code::DroppedFiles)?
             && patterns_of(&self.describe_fully(earlier.id())?.0)? != wanted)
     }
 
@@ -49,7 +49,9 @@ impl Client {
             }
         }
         let options = new.options();
-        if matches!(options.start, Start::InPlace(_)) && self.has_notice(equal, CHANGED_PROGRAM)? {
+        if matches!(options.start, Start::InPlace(_))
+            && self.has_notice(equal, Code::ChangedProgram)?
+        {
             return Ok(Err("its program was changed before all tasks had run"));
         }
         if self.has_dropped_wanted_files(equal, new)? {

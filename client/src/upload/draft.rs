@@ -19,7 +19,7 @@ use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
 use super::{list, old_outputs, placeholders, table};
 use crate::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
-use crate::notes::{NoteKind, Notes};
+use crate::notes::{Code, Notes};
 use crate::reuse::ReuseBy;
 use crate::tree::{FolderOptions, Links};
 use crate::whole::program_in_place;
@@ -372,7 +372,7 @@ impl Draft {
         trial.validate()?;
         extras.options.validate(&trial)?;
         let mut notes = Notes::default();
-        notes.add(NoteKind::Program, check_work(&self.work, &extras.labels.program)?);
+        notes.push(Code::ScriptText, check_work(&self.work, &extras.labels.program)?);
         for input in &self.inputs {
             if input.entry.contains("{line}") && !matches!(self.tasks, Tasks::EachLine(_)) {
                 return Err(DraftError::NoLineForInput { name: input.name.clone() });
@@ -390,12 +390,15 @@ impl Draft {
         let mut names = vec!["index".to_owned()];
         let lines = self.read_lines(&trial, &mut extras, &mut names, &mut notes)?;
         extras.options.fills_outputs = placeholders::are_in_outputs(&trial, &names);
-        notes.add(NoteKind::Tasks, placeholders::unfilled(&trial, &extras.options, &names));
+        notes.push(
+            Code::UnfilledPlaceholder,
+            placeholders::unfilled(&trial, &extras.options, &names),
+        );
         let workdir = self.inputs.iter().find_map(|it| match &it.from {
             InputFrom::Local(folder) if it.name == WORKDIR_INPUT => Some(folder.as_path()),
             _ => None,
         });
-        notes.add(NoteKind::Files, old_outputs::note(&trial.outputs, &extras.options, workdir));
+        notes.push(Code::OldOutputs, old_outputs::note(&trial.outputs, &extras.options, workdir));
         extras.labels.workdir = workdir.and_then(full_path);
         if !extras.options.results.is_empty() {
             let script = self.script(local_start(&extras.options, &extras.labels));
@@ -411,7 +414,7 @@ impl Draft {
                 "the memory limit is {bytes} bytes, in which hardly any program starts; a number \
                  without a unit means bytes, and megabytes are written as {bytes}M"
             );
-            notes.add(NoteKind::Limits, [text]);
+            notes.push(Code::TinyMemory, [text]);
         }
         let mut task_count = match (&self.tasks, &lines) {
             (Tasks::Array { count, .. }, _) => *count,
@@ -480,7 +483,7 @@ impl Draft {
             (extras.labels.header, extras.options.columns) = (header, Some(used));
         }
         *from = list.from;
-        notes.add(NoteKind::Tasks, list.notes);
+        notes.push(Code::ListText, list.notes);
         Ok(Some(list.index))
     }
 

@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::limits::BLOCK_BYTES;
-use proto::segment::{DROPPED_FILES, NOTICE_PREFIX};
+use proto::segment::NOTICE_PREFIX;
 use proto::status::{OutputKind, TaskState};
 
 use super::details::Details;
+use super::old_workers::Doubt;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
+use crate::notes::{Code, Notes, read_notice};
 use crate::outputs::output_length;
 
 /// The number of different notices that are shown.
@@ -23,19 +25,39 @@ const SHOWN: usize = 5;
 const END_BYTES: u64 = 16 << 10;
 const READ_BYTES: u64 = 256 << 20;
 
-/// The tasks with each notice.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Notice {
+    text: String,
+    code: Code,
+}
+
+/// The tasks that have one notice.
+struct Noticed {
+    task_count: u64,
+    first_task: u64,
+}
+
 #[derive(Default)]
 struct Tally {
-    /// Their number, and the first of them.
-    by_text: BTreeMap<String, (u64, u64)>,
+    notices: BTreeMap<Notice, Noticed>,
     is_estimate: bool,
+    /// The last reason of a lost attempt.
+    trouble: Option<String>,
 }
 
 impl Client {
     /// Returns the sentences that the user of a job must know although its tasks are done, or will
     /// be. Each says how many tasks it concerns.
     pub fn notices(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
-        Ok(self.notices_of_workers(whole)?.into_iter().chain(self.mixture(whole)?).collect())
+        Ok(self.coded_notices(whole)?.texts().to_vec())
+    }
+
+    /// Works like [`Client::notices`], with their codes.
+    #[doc(hidden)]
+    pub fn coded_notices(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+        let mut notes = self.notices_without_repairs(whole)?;
+        notes.push(Code::MixedResults, self.mixture(whole)?);
+        Ok(notes)
     }
 
     /// Returns the last reason that a worker has given for losing an attempt of a job.
@@ -45,50 +67,54 @@ impl Client {
 
     /// Works like [`Client::notices`], but says nothing of repairs.
     pub fn notices_of_workers(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
-        let (tally, trouble) = self.tally(whole)?;
-        let lost = count_of(whole.summary().lost_attempts, "lost attempt");
-        let trouble = trouble.map(|reason| format!("{lost}; the last reason: {reason}"));
-        let doubt = match self.doubt(whole)? {
-            Some(own) => Some((String::new(), own)),
-            None => {
-                self.doubted_source(whole)?.map(|(job, it)| (format!(" of its source {job}"), it))
-            }
+        Ok(self.notices_without_repairs(whole)?.texts().to_vec())
+    }
+
+    fn notices_without_repairs(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+        let tally = self.tally(whole)?;
+        let mut notes = tally.sentences();
+        if let Some(reason) = tally.trouble {
+            let lost = count_of(whole.summary().lost_attempts, "lost attempt");
+            notes.push(Code::LostAttempts, [format!("{lost}; the last reason: {reason}")]);
+        }
+        let sentence = |doubt: Doubt, whose: &str| {
+            let tasks = count_of(doubt.task_count, "task");
+            format!("{tasks}{whose}: {}; upgrade all nodes, and run that job again", doubt.reason)
         };
-        let doubt = doubt.map(|(whose, it)| {
-            let tasks = count_of(it.task_count, "task");
-            format!("{tasks}{whose}: {}; upgrade all nodes, and run that job again", it.reason)
-        });
-        Ok(tally.sentences().chain(trouble).chain(doubt).collect())
+        if let Some(doubt) = self.doubt(whole)? {
+            notes.push(Code::OldWorker, [sentence(doubt, "")]);
+        } else if let Some((source, doubt)) = self.doubted_source(whole)? {
+            notes.push(Code::OldWorker, [sentence(doubt, &format!(" of its source {source}"))]);
+        }
+        Ok(notes)
     }
 
-    pub(crate) fn has_notice(&self, whole: &Lineage, text: &str) -> Result<bool, ClientError> {
-        Ok(self.tally(whole)?.0.by_text.keys().any(|notice| notice.starts_with(text)))
+    pub(crate) fn has_notice(&self, whole: &Lineage, code: Code) -> Result<bool, ClientError> {
+        Ok(self.tally(whole)?.notices.keys().any(|notice| notice.code == code))
     }
 
-    /// Returns the notices, and the last reason of a lost attempt.
-    fn tally(&self, whole: &Lineage) -> Result<(Tally, Option<String>), ClientError> {
+    fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {
         let mut tally = Tally::default();
-        let mut trouble = None;
-        for (at, part) in whole.counted_parts() {
+        for (position, part) in whole.counted_parts() {
             let noticed_count = part.entry.noticed_count;
             let lost_count = part.summary.lost_attempts;
             if noticed_count + lost_count == 0 {
                 continue;
             }
-            let Details { trouble: reason, noticed: tasks, .. } = self.details(part.id())?;
-            trouble = (lost_count > 0 && !reason.is_empty()).then(|| plain(&reason)).or(trouble);
-            let counted = tasks.iter().filter_map(|it| whole.counted_number(at, it.start));
-            let counted: Vec<_> = counted.map(|task| task..task + 1).collect();
-            let sampled = tasks.len() as u64;
-            let all = noticed_count.max(tasks.len() as u64);
-            self.add_notices(
-                whole,
-                &counted,
-                all * counted.len() as u64 / sampled.max(1),
-                &mut tally,
-            )?;
+            // The masters name only a sample of the marked tasks.
+            let Details { trouble, noticed: sample, .. } = self.details(part.id())?;
+            if lost_count > 0 && !trouble.is_empty() {
+                tally.trouble = Some(plain(&trouble));
+            }
+            // A retry may have replaced some of them. We take the sample's share for that of all.
+            let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));
+            let counted = Vec::from_iter(counted.map(|task| task..task + 1));
+            let sample_size = sample.len() as u64;
+            let task_count =
+                noticed_count.max(sample_size) * counted.len() as u64 / sample_size.max(1);
+            self.add_notices(whole, &counted, task_count, &mut tally)?;
         }
-        Ok((tally, trouble))
+        Ok(tally)
     }
 
     /// Reads the notices of tasks that stand for `task_count` tasks.
@@ -102,7 +128,7 @@ impl Client {
         let mut sections = self.sections_in(whole, tasks);
         let mut byte_count = 0;
         let mut read_count = 0;
-        let mut found = BTreeMap::<String, BTreeSet<u64>>::new();
+        let mut found = BTreeMap::<Notice, BTreeSet<u64>>::new();
         while byte_count < READ_BYTES
             && let Some(section) = sections.next_section()?
         {
@@ -112,18 +138,23 @@ impl Client {
                 let length = output_length(stderr);
                 let end = self.read_output_piece(stderr, length.saturating_sub(END_BYTES))?;
                 let lines = end.trim_ascii_end().rsplit(|it| *it == b'\n');
-                for text in lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())) {
-                    found.entry(plain(text)).or_default().insert(task.task_index);
+                for line in lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())) {
+                    let line = String::from_utf8_lossy(line);
+                    let (code, text) = read_notice(&line);
+                    let notice = Notice { text: plain(text.as_bytes()), code };
+                    found.entry(notice).or_default().insert(task.task_index);
                 }
-                (read_count, byte_count) =
-                    (read_count + 1, byte_count + length.min(BLOCK_BYTES as u64));
+                read_count += 1;
+                byte_count += length.min(BLOCK_BYTES as u64);
             }
             byte_count += section.byte_count();
         }
-        for (text, tasks) in found {
-            let (count, first) = tally.by_text.entry(text).or_insert((0, u64::MAX));
-            *count += task_count * tasks.len() as u64 / read_count;
-            *first = tasks.first().map_or(*first, |it| (*first).min(*it));
+        for (notice, tasks) in found {
+            let first_task = tasks.first().copied().unwrap_or_default();
+            let noticed =
+                tally.notices.entry(notice).or_insert(Noticed { task_count: 0, first_task });
+            noticed.task_count += task_count * tasks.len() as u64 / read_count;
+            noticed.first_task = noticed.first_task.min(first_task);
             tally.is_estimate |= read_count < task_count && (tasks.len() as u64) < read_count;
         }
         Ok(())
@@ -146,24 +177,33 @@ impl Client {
 }
 
 impl Tally {
-    fn sentences(self) -> impl Iterator<Item = String> {
-        let mut all: Vec<_> = self.by_text.into_iter().collect();
-        all.sort_by_key(|(_, (count, first))| (std::cmp::Reverse(*count), *first));
+    /// Returns the commonest notices, and the number of the others.
+    fn sentences(&self) -> Notes {
+        let mut all = Vec::from_iter(&self.notices);
+        all.sort_by_key(|(_, tasks)| (std::cmp::Reverse(tasks.task_count), tasks.first_task));
         // Each worker says this once, with its own example.
         let mut has_example = false;
-        all.retain(|(text, _)| {
-            !text.starts_with(DROPPED_FILES) || !std::mem::replace(&mut has_example, true)
+        all.retain(|(notice, _)| {
+            notice.code != Code::DroppedFiles || !std::mem::replace(&mut has_example, true)
         });
         let about = if self.is_estimate { "about " } else { "" };
-        let more: u64 = all.iter().skip(SHOWN).map(|(_, (count, _))| count).sum();
-        let more = (more > 0)
-            .then(|| format!("{about}{} in `remuda logs --stderr`", count_of(more, "more notice")));
-        let shown = all.into_iter().take(SHOWN).map(move |(text, (count, first))| match count {
-            _ if text.starts_with(DROPPED_FILES) => format!("task {first}: {text}"),
-            1 => format!("1 task (task {first}): {text}"),
-            _ => format!("{about}{count} tasks, such as task {first}: {text}"),
-        });
-        shown.chain(more)
+        let mut notes = Notes::default();
+        for (Notice { text, code }, Noticed { task_count, first_task }) in all.iter().take(SHOWN) {
+            let tasks = match task_count {
+                _ if *code == Code::DroppedFiles => format!("task {first_task}"),
+                1 => format!("1 task (task {first_task})"),
+                _ => format!("{about}{task_count} tasks, such as task {first_task}"),
+            };
+            notes.push(*code, [format!("{tasks}: {text}")]);
+        }
+        let more: u64 = all.iter().skip(SHOWN).map(|(_, tasks)| tasks.task_count).sum();
+        if more > 0 {
+            notes.push(
+                Code::MoreEntries,
+                [format!("{about}{} in `remuda logs --stderr`", count_of(more, "more notice"))],
+            );
+        }
+        notes
     }
 }
 

@@ -133,6 +133,8 @@ struct Accepted {
     notes: Vec<String>,
     /// The kind of each note, such as `program` or `reuse`.
     note_kinds: Vec<&'static str>,
+    /// The code of each note, such as `unseen_file`.
+    note_codes: Vec<&'static str>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -203,7 +205,13 @@ fn submit(call: &Call, body: &Body, id: Option<Uuid>) -> Result<Accepted> {
     let mut notes = waiter.notes;
     notes.append(job.notes_with_kinds());
     let note_kinds = notes.iter().map(|it| it.0.name()).collect();
-    Ok(Accepted { job: job.id(), tasks, notes: notes.texts().to_vec(), note_kinds })
+    Ok(Accepted {
+        job: job.id(),
+        tasks,
+        notes: notes.texts().to_vec(),
+        note_kinds,
+        note_codes: notes.code_names(),
+    })
 }
 
 fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {

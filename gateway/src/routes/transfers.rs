@@ -80,8 +80,8 @@ impl Waiter {
 }
 
 impl Watcher for Waiter {
-    fn note(&mut self, text: &str) {
-        self.notes.add(NoteKind::Transfer, [FrontEnd::Http.spell(text)]);
+    fn note(&mut self, code: remuda::Code, text: &str) {
+        self.notes.push_as(NoteKind::Transfer, code, [FrontEnd::Http.spell(text)]);
     }
 
     fn has_left(&self) -> bool {

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use client::internal::Code;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -39,7 +40,7 @@ pub(crate) fn detach(flags: &DevStart) -> Result<(), Failure> {
 /// Scripts get no note, because those of earlier releases may expect silence.
 pub(super) fn suggest_dashboard() {
     if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-        output::note("to see the cluster in a browser: remuda dashboard");
+        output::note(Code::NextStep, "to see the cluster in a browser: remuda dashboard");
     }
 }
 

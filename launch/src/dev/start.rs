@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use client::internal::Code;
 use node::clock::Clock;
 use node::stop::Stop;
 use parking_lot::Mutex;
@@ -447,7 +448,10 @@ fn announce(
             .and_then(|cluster| cluster.jobs(JobFilter::Unfinished, 1))
         && !unfinished.jobs.is_empty()
     {
-        output::note(&format!("unfinished jobs go on {change}, so their results may be mixed"));
+        output::note(
+            Code::MixedResults,
+            &format!("unfinished jobs go on {change}, so their results may be mixed"),
+        );
     }
     let addresses = format!("{}\n", addresses.join(","));
     match reported {

@@ -3,6 +3,7 @@
 //! A host may lie. So it tells only of itself, only if the user has named it, and its word alone neither
 //! gets it a key nor removes a node.
 
+use client::internal::Code;
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
@@ -58,6 +59,7 @@ pub(super) fn adopt(
         unknown.iter().zip(for_all(&unknown, |it| ssh.script(it, &variables, SCRIPT)))
     {
         output::notes(
+            Code::NodeTrouble,
             facts.as_ref().err().filter(|_| is_first).map(|error| format!("{name}: {error}")),
         );
         found.extend(facts.ok().and_then(|it| described(name, &it)));
@@ -101,9 +103,12 @@ pub(super) fn adopt(
 /// Names the hosts that the cluster has and the record lacks.
 pub(super) fn note_others(record: &Record, nodes: &[NodeSummary]) {
     let others = nodes.iter().filter(|it| it.role == Role::Storage && !is_known(record, it));
-    output::notes(others.map(|it| {
-        format!("the host of {} is left as it is, until you name it", it.plain_address())
-    }));
+    output::notes(
+        Code::NextStep,
+        others.map(|it| {
+            format!("the host of {} is left as it is, until you name it", it.plain_address())
+        }),
+    );
 }
 
 fn is_known(record: &Record, node: &NodeSummary) -> bool {

@@ -1,5 +1,6 @@
 //! `remuda down`: stops the hosts of a cluster, and deletes their folders.
 
+use client::internal::Code;
 use node::stop::Stop;
 use terminal::failure::{Context, Failure};
 use terminal::output;
@@ -53,7 +54,10 @@ pub fn run(flags: &Down) -> Result<(), Failure> {
     let hosts = if named.is_empty() { record.hosts.clone() } else { named };
     if flags.purge {
         let names = node::text::first_few(Vec::from_iter(hosts.iter().map(|it| it.name.clone())));
-        output::note(&format!("deleting the cluster {} with all its data, on {names}", files.name));
+        output::note(
+            Code::Progress,
+            &format!("deleting the cluster {} with all its data, on {names}", files.name),
+        );
     }
     let errors = end(&ssh, &files, &mut record, &hosts, flags.purge)?;
     let count = hosts.len() - errors.len();
@@ -94,10 +98,13 @@ pub(super) fn end(
             Ok(said) if purge => {
                 let Host { name, folder, .. } = host;
                 if said.contains_key("absent") {
-                    output::note(&format!(
-                        "{name} has nothing of this cluster in {folder}; if a disk is not mounted \
+                    output::note(
+                        Code::Leftovers,
+                        &format!(
+                            "{name} has nothing of this cluster in {folder}; if a disk is not mounted \
                          there, its data stays"
-                    ));
+                        ),
+                    );
                 }
                 record.hosts.retain(|it| it.name != *name);
             }

@@ -60,7 +60,10 @@ pub fn run(flags: &Serve) -> Result<(), Failure> {
     let names: Vec<String> = programs.iter().map(|it| it.name.clone()).collect();
     let report = move |position: usize, change: &Change| {
         if let Change::Ended { how, wanted: false } = change {
-            output::note(&format!("the {} ended ({how}), and starts again", names[position]));
+            output::essential_note(&format!(
+                "the {} ended ({how}), and starts again",
+                names[position]
+            ));
         }
     };
     Supervisor::new(programs, Restart::AfterASecond, STOP_TIMEOUT, Box::new(report)).run(&stop);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use client::internal::Code;
 use client::logic::answers::NodeSummary;
 use client::logic::jobs::RingOrder;
 use node::clock::Clock;
@@ -164,7 +165,7 @@ impl Admin {
         if self.cluster.client().answering(std::slice::from_ref(worker)).or_fail()? != [true] {
             return Ok(());
         }
-        output::note(&format!("{}: its running tasks finish first", host.name));
+        output::note(Code::Progress, &format!("{}: its running tasks finish first", host.name));
         let reason = roster.profile(worker.node).drain.as_deref().unwrap_or(DRAIN_REASON);
         let client = self.cluster.client();
         let workers = std::slice::from_ref(worker);
@@ -211,7 +212,7 @@ impl Admin {
     ) -> Result<(), Failure> {
         self.await_host(ssh, &Host { tiers: [Role::Storage].into(), ..host.clone() }, state)?;
         self.drain(host, state)?;
-        output::note(&format!("{}: its files move to the other hosts", host.name));
+        output::note(Code::Progress, &format!("{}: its files move to the other hosts", host.name));
         if self.ring_state(node)? != Some(RingState::Drained) {
             self.repeat(|| self.change_ring(RingAction::Drain, node))?;
         }
@@ -254,10 +255,10 @@ impl Admin {
                 }
                 Role::Storage if self.ring_state(node.node)? != Some(RingState::Drained) => {
                     self.refuse_second_loss(&node)?;
-                    output::note(&format!(
-                        "{}: its files are copied from other replicas",
-                        host.name
-                    ));
+                    output::note(
+                        Code::Progress,
+                        &format!("{}: its files are copied from other replicas", host.name),
+                    );
                     let remove = || self.change_ring(RingAction::Remove, node.node);
                     // The masters refuse to remove a node twice. Forgetting it gives it up too.
                     match self.ring_state(node.node)? {
@@ -292,7 +293,9 @@ impl Admin {
         let order = RingOrder { is_forced: true, ..RingOrder::new(action, Some(node)) };
         let client = self.cluster.client();
         let change = RingChange::request(client, order)?;
-        change.wait(client, &self.stop, &mut |_| (), &mut output::note).map(drop)
+        change
+            .wait(client, &self.stop, &mut |_| (), &mut |text| output::note(Code::Waiting, text))
+            .map(drop)
     }
 
     /// Forgets a node that does not answer, unless the roster has dropped it.

@@ -3,6 +3,7 @@
 //! A new cluster is made whole or not at all. In an existing one, a host that fails its checks is left
 //! as it is, and the others go on. Each step can be repeated, so another run completes a killed one.
 
+use client::internal::Code;
 use node::keys::{Credentials, KeyFile};
 use node::stop::Stop;
 use proto::access::with_key;
@@ -50,9 +51,12 @@ pub fn run(flags: &Up) -> Result<(), Failure> {
     if result.is_err() {
         // A new host of an existing cluster may be a member once it has keys.
         run.take_back(|it| is_founding || it.is_new && it.state.keys.is_empty())?;
-        output::notes(&run.errors);
+        output::notes(Code::NodeTrouble, &run.errors);
         if run.stop.is_requested() && !is_founding {
-            output::note("the changes so far stay; the same command completes them");
+            output::note(
+                Code::Continues,
+                "the changes so far stay; the same command completes them",
+            );
         }
     }
     result?;
@@ -211,6 +215,7 @@ impl Run {
         let command = if is_all { "down --purge" } else { "up --remove HOST" };
         let name = &self.files.name;
         output::notes(
+            Code::Leftovers,
             errors.iter().map(|it| format!("{it}; to clean up: remuda {command} --cluster {name}")),
         );
         Ok(())
@@ -243,11 +248,14 @@ impl Run {
         }
         for Surveyed { host, state, .. } in &self.hosts {
             if let Some(node) = admin.drained_storage(host, state)? {
-                output::note(&format!(
-                    "{0}: its storage node is drained, and gets no files; finish its removal with \
+                output::note(
+                    Code::NextStep,
+                    &format!(
+                        "{0}: its storage node is drained, and gets no files; finish its removal with \
                      `remuda up --remove {0}`, or keep it: remuda ring add {node}",
-                    host.name
-                ));
+                        host.name
+                    ),
+                );
             }
         }
         // After an interrupted removal, the fourth master is a successor that waits.
@@ -317,6 +325,7 @@ impl Run {
         let storage = admin.storage_of(host, &state)?;
         if let Some(node) = storage {
             output::notes(
+                Code::NodeTrouble,
                 self.errors.iter().map(|it| format!("{it}; moving files may wait for it")),
             );
             let started = if state.is_running { Ok(()) } else { ask(Request::Start).map(drop) };
@@ -334,12 +343,18 @@ impl Run {
         if storage.is_some() {
             let hosts = std::slice::from_ref(host);
             let errors = down::end(&self.ssh, &self.files, &mut self.record, hosts, true)?;
-            output::notes(errors.iter().map(|it| format!("{it}; delete {folder} there")));
+            output::notes(
+                Code::Leftovers,
+                errors.iter().map(|it| format!("{it}; delete {folder} there")),
+            );
         } else {
-            output::note(&format!(
-                "{name} has not handed its files over: keep {folder} of the old machine until \
+            output::note(
+                Code::DataAtRisk,
+                &format!(
+                    "{name} has not handed its files over: keep {folder} of the old machine until \
                  `remuda check` finds nothing missing"
-            ));
+                ),
+            );
         }
         self.record.hosts.retain(|it| it.name != *name);
         self.files.write(&self.record)
@@ -424,7 +439,7 @@ impl Run {
         self.start_all(|other| other.host.name == it.host.name)?;
         admin.await_host(&self.ssh, &it.host, &it.state)?;
         admin.resume()?;
-        output::note(&format!("{}: it runs this program now", it.host.name));
+        output::note(Code::Progress, &format!("{}: it runs this program now", it.host.name));
         // A cluster with another fault never gets healthy, and its upgrade may be the repair.
         admin.await_health(HEALTH_TIMEOUT).map(drop)
     }
@@ -436,39 +451,46 @@ impl Run {
             .map_err(Failure::from)
             .and_then(|it| terminal::diagnosis::print(&it.diagnose()?, false));
         let first = self.record.hosts.first().map_or("", |it| &it.name);
-        output::notes(match self.record.hosts.len() {
-            _ if self.record.is_partial => None,
-            1 if self.record.hosts[0].place.ip.is_loopback() => Some(format!(
-                "the cluster does not survive the loss of {first}, and no host can join it at a \
+        output::notes(
+            Code::TooFewNodes,
+            match self.record.hosts.len() {
+                _ if self.record.is_partial => None,
+                1 if self.record.hosts[0].place.ip.is_loopback() => Some(format!(
+                    "the cluster does not survive the loss of {first}, and no host can join it at a \
                  loopback address: to grow, make one with --network"
-            )),
-            1 => Some(format!(
-                "with one host, the cluster does not survive the loss of {first}: add two"
-            )),
-            2 => Some(format!(
-                "with two hosts, the cluster does not survive the loss of {first}, which has its \
+                )),
+                1 => Some(format!(
+                    "with one host, the cluster does not survive the loss of {first}: add two"
+                )),
+                2 => Some(format!(
+                    "with two hosts, the cluster does not survive the loss of {first}, which has its \
                  only master: add a third"
-            )),
-            _ => None,
-        });
+                )),
+                _ => None,
+            },
+        );
         let fleeting = Vec::from_iter(
             self.hosts.iter().filter(|it| !it.state.starts_at_boot).map(|it| it.host.name.clone()),
         );
         if !fleeting.is_empty() {
-            output::note(&format!(
-                "after a reboot of {}, run `remuda up` again; to avoid that, run `loginctl \
+            output::note(
+                Code::NextStep,
+                &format!(
+                    "after a reboot of {}, run `remuda up` again; to avoid that, run `loginctl \
                  enable-linger` there, and then `remuda up`",
-                node::text::first_few(fleeting)
-            ));
+                    node::text::first_few(fleeting)
+                ),
+            );
         }
         let lacking: Vec<String> =
             self.hosts.iter().filter(|it| !it.has_python).map(|it| it.host.name.clone()).collect();
         if !lacking.is_empty() && !python.version.is_empty() {
             let version = &python.version;
             let hosts = node::text::first_few(lacking);
-            output::note(&format!(
-                "Python calls from here need python{version} on the PATH of {hosts}"
-            ));
+            output::note(
+                Code::NextStep,
+                &format!("Python calls from here need python{version} on the PATH of {hosts}"),
+            );
         }
         if !self.errors.is_empty() {
             return Err(Failure::failed(self.errors.join("\n")).hint(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use client::internal::Code;
 use client::logic::demand::Demand;
 use client::logic::jobs::Write;
 use client::{Client, ClientError, Lock, LockMode, LockStatus};
@@ -64,6 +65,7 @@ fn list(flags: &OutputArgs) -> Result<(), Failure> {
     }
     output::print(&table.render())?;
     output::notes(
+        Code::NodeTrouble,
         pools.iter().filter_map(|it| Some(format!("{}: {}", it.name, it.error.as_ref()?))),
     );
     Ok(())
@@ -187,7 +189,7 @@ impl Service {
                 format!("nothing changes until a master answers: {}", node::log::chain(&error))
             });
             if note != last_note {
-                output::note(&note);
+                output::note(Code::Progress, &note);
                 last_note = note;
             }
             std::thread::park_timeout(INTERVAL.to_std());
@@ -266,7 +268,7 @@ impl Service {
                     let state = if is_pending { "pending" } else { "running" };
                     let variables = [("TOKEN", &*token), ("ID", &id), ("STATE", state)];
                     let said = provider.call("cancel", &variables, "", stop);
-                    output::notes(said.err());
+                    output::notes(Code::NodeTrouble, said.err());
                 }
                 Step::ReadLog { token, id } => {
                     let said = provider.call("log", &[("TOKEN", &token), ("ID", &id)], "", stop);

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use client::internal::Code;
 use node::config::{Loaded, NodeConfig, Origin};
 use proto::status::Role;
 use proto::time::Duration;
@@ -157,7 +158,7 @@ fn settings_text(settings: Vec<(String, toml::Value)>) -> String {
 fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
     match fs::read(path) {
         Ok(old) if old == content => return Ok(()),
-        Ok(_) => output::note(&format!("{} is replaced", path.display())),
+        Ok(_) => output::note(Code::Progress, &format!("{} is replaced", path.display())),
         Err(_) => {}
     }
     let folder = path.parent().unwrap_or(path);

@@ -11,5 +11,5 @@ pub mod progress;
 mod stdout;
 pub mod style;
 
-pub use self::notes::{end_line, note, notes};
+pub use self::notes::{all_notes, end_line, essential_note, note, notes};
 pub use self::stdout::{end_on_signals, print, print_bytes, wrote};

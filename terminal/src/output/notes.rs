@@ -1,7 +1,10 @@
 //! Writes notes to standard error, each on a line of its own.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use client::Notes;
+use client::internal::Code;
 
 use super::style;
 
@@ -15,15 +18,31 @@ pub fn end_line() {
     }
 }
 
-/// Prints a note on standard error.
-pub fn note(text: &str) {
+/// Prints a note on standard error, unless the user has silenced it.
+pub fn note(code: Code, text: &str) {
+    if code.is_silenced() {
+        return;
+    }
+    // Released scripts may compare the line, so only people get the code.
+    if std::io::stderr().is_terminal() {
+        essential_note(&format!("[{}] {text}", code.name()));
+    } else {
+        essential_note(text);
+    }
+}
+
+/// Prints a line without which a command cannot be used, such as a question. Nothing silences it.
+pub fn essential_note(text: &str) {
     end_line();
     // Ignore a closed standard error.
     let label = style::Stream::Error.paint(style::note(), "note:");
     let _ = writeln!(std::io::stderr(), "{label} {text}");
 }
 
-/// Prints several notes.
-pub fn notes(texts: impl IntoIterator<Item: AsRef<str>>) {
-    texts.into_iter().for_each(|text| note(text.as_ref()));
+pub fn notes(code: Code, texts: impl IntoIterator<Item: AsRef<str>>) {
+    texts.into_iter().for_each(|text| note(code, text.as_ref()));
+}
+
+pub fn all_notes(notes: &Notes) {
+    notes.coded().for_each(|(code, text)| note(code, text));
 }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
+use client::internal::Code;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use node::clock::Clock;
 use proto::time::{Duration, Instant};
@@ -131,9 +132,9 @@ impl remuda::remote::Watcher for RemoteBar {
         self.1.show(so_far);
     }
 
-    fn note(&mut self, text: &str) {
+    fn note(&mut self, code: Code, text: &str) {
         self.0 = None;
-        super::notes::note(text);
+        super::notes::note(code, text);
     }
 }
 

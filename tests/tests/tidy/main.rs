@@ -5,6 +5,7 @@
 //! that the compiler or clippy does are not repeated.
 
 mod modules;
+mod notes;
 mod pages;
 mod source;
 

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use client::internal::{Code, write_notice};
 use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::{Runtime as RuntimeKind, Start};
@@ -116,9 +117,9 @@ impl CommandRuntime {
         // A checkpoint needs the pipes, to know what the task has printed before it.
         command.has_stream_files =
             context.stream_files.load(Ordering::Relaxed) && !folder.has_checkpoints;
-        notes.extend(
-            self.program.differs(task.spec, &command.program).then(|| CHANGED_PROGRAM.into()),
-        );
+        if self.program.differs(task.spec, &command.program) {
+            notes.push(Code::ChangedProgram, [CHANGED_PROGRAM.into()]);
+        }
         let enclosed = invocation.enclose(&mut command);
         context.attachment.as_ref().map(|attachment| attachment.admit(task)).transpose()?;
         // Dropped on every path, which also kills processes that left the task's process group.
@@ -158,7 +159,7 @@ impl CommandRuntime {
                 && around.reads == Reads::Complete;
             let failures = saver.finish(cancel, || is_sound);
             around.save_met_outage = failures.last_met_outage;
-            notes.extend(failures.notice());
+            notes.push(Code::Checkpoint, failures.notice());
         }
         let ended = ended?;
         if is_disturbed() && !cancel.is_cancelled() {
@@ -169,7 +170,7 @@ impl CommandRuntime {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
-        notes.iter().for_each(|note| explain(folder, note));
+        notes.coded().for_each(|(code, text)| explain(folder, &write_notice(code, text)));
         if matches!(ended.end, End::Failed { .. }) {
             around.disk = folder.examine_disk(task, ended.was_full, cache.as_ref());
         }

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use client::internal::{Code, write_notice};
 use proto::description::Start;
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{CWD, Mode, RenameFlags, mkfifoat, renameat_with};
@@ -266,7 +267,7 @@ impl TaskFolder {
             [self.streams[0].is_cut(), !self.keeps_whole_stderr && self.streams[1].join(&stderr)?];
         self.streams[1].mask(&stderr, &self.secrets)?;
         if self.streams[0].mask(&stdout, &self.secrets)? {
-            self.explain(MASKED)?;
+            self.explain(&write_notice(Code::MaskedSecret, MASKED))?;
         }
         Ok(are_cut)
     }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use client::internal::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use node::pattern::Pattern;
@@ -19,7 +20,6 @@ use parking_lot::Mutex;
 use proto::description::FOR_GET_VARIABLE;
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
-use proto::segment::DROPPED_FILES;
 use rustix::fs::OFlags;
 
 use super::folder::OUTPUTS;
@@ -108,7 +108,10 @@ impl Leftovers {
         let mut jobs = warned.0.lock();
         jobs.push_front(self.job);
         jobs.truncate(REMEMBERED_JOBS);
-        Some(format!("{DROPPED_FILES}{example:?}"))
+        let text = format!(
+            "files in a task's folder are deleted unless --output names them; this task left {example:?}"
+        );
+        Some(write_notice(Code::DroppedFiles, &text))
     }
 
     /// Visits the files and links, until the visitor returns one.

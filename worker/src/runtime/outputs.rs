@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use client::internal::{Code, write_notice};
 use node::descriptors::path_of;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
@@ -189,9 +190,7 @@ impl<'a> Gathering<'a> {
         is_done: bool,
     ) -> Result<bool, OutputError> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
-        if is_done {
-            listing.add_leftovers(folder, sources)?;
-        }
+        let of_dropped = if is_done { listing.add_leftovers(folder, sources)? } else { None };
         let listed = std::mem::take(&mut listing.listed);
         let scratch = folder.scratch();
         let names: usize = listed.iter().map(packed_bytes).sum();
@@ -211,14 +210,24 @@ impl<'a> Gathering<'a> {
         let unmatched =
             listing.unmatched().filter_map(|at| sources.given.get(at)).filter(|_| is_done);
         let what = if sources.old.is_some() { "nothing new" } else { "nothing" };
-        let mut notes: Vec<String> = unmatched
-            .map(|pattern| format!("{what} in the working folder matches --output {pattern}"))
-            .collect();
-        let more = listing.notes.len().saturating_sub(NOTES);
-        notes.extend(listing.notes.into_iter().take(NOTES));
-        notes.extend((more > 0).then(|| format!("{more} more notes about outputs are left out")));
-        if !std::fs::symlink_metadata(folder.path().join("stdout")).is_ok_and(|it| it.is_file()) {
-            notes.push("stdout is no longer a file: the task has replaced it".to_owned());
+        let mut notes = Vec::from_iter(unmatched.map(|pattern| {
+            let text = format!("{what} in the working folder matches --output {pattern}");
+            write_notice(Code::UnmatchedOutput, &text)
+        }));
+        notes.extend(of_dropped);
+        let mut oddities = listing.notes;
+        if let more @ 1.. = oddities.len().saturating_sub(NOTES) {
+            oddities.truncate(NOTES);
+            oddities.push(format!("{more} more notes about outputs are left out"));
+        }
+        if !folder.path().join("stdout").symlink_metadata().is_ok_and(|found| found.is_file()) {
+            oddities.push("stdout is no longer a file: the task has replaced it".to_owned());
+        }
+        if listing.has_loss {
+            // They are no notices, but say why the task fails.
+            notes.extend(oddities);
+        } else {
+            notes.extend(oddities.iter().map(|text| write_notice(Code::OddOutput, text)));
         }
         for note in notes {
             if let Err(error) = folder.explain(&note) {

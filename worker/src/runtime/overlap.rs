@@ -3,6 +3,7 @@
 //! Either attempt can give the outcome, so both say it. The second knows it from its dispatch, and the
 //! first from the long silence of its worker.
 
+use client::internal::{Code, write_notice};
 use node::clock::Clock;
 use node::logic::pace::IN_PLACE_WAIT;
 use parking_lot::Mutex;
@@ -56,6 +57,6 @@ impl Contact {
         // The silence may still last.
         let times = self.0.lock().with_contact(clock.now());
         let was_silent = times.end_of_long_silence.is_some_and(|end| task.started < end);
-        (task.may_overlap || was_silent).then(|| NOTICE.to_owned())
+        (task.may_overlap || was_silent).then(|| write_notice(Code::Overlap, NOTICE))
     }
 }

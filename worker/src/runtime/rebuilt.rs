@@ -102,7 +102,7 @@ impl Rebuilding {
             ..setup.invocation((&context, &task), &folder, prepared.view())
         };
         let mut command = invocation.command().map_err(described)?;
-        let mut notes = setup.notes.clone();
+        let mut notes = setup.notes.texts().to_vec();
         command.environment.push((crate::checkpoint::VARIABLE.into(), Vec::new()));
         if setup.resumed.as_ref().is_some_and(|it| it.unchanged.is_some()) {
             notes.push(

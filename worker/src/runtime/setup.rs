@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use client::Notes;
+use client::internal::Code;
 use proto::description::PlaceholderValues;
 use proto::status::Cause;
 
@@ -34,7 +36,7 @@ pub(super) struct Setup {
     /// Set for a job with `--checkpoint`.
     pub(super) resumed: Option<Resumed>,
     /// Remarks for the task's standard error.
-    pub(super) notes: Vec<String>,
+    pub(super) notes: Notes,
 }
 
 impl Setup {
@@ -59,7 +61,7 @@ impl Setup {
                 filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
         }
         let view = prepared.view();
-        let mut notes = Vec::new();
+        let mut input_gaps = Vec::new();
         let fresh = options.checkpoint.map(|_| Resumed::fresh(task, surroundings(folder, view)));
         let mut fresh = fresh.transpose()?;
         let mut dates = Dates { latest: None };
@@ -74,7 +76,7 @@ impl Setup {
                 dates,
                 folder,
                 cancel,
-                &mut notes,
+                &mut input_gaps,
                 &mut stage.held,
             )
         });
@@ -96,7 +98,9 @@ impl Setup {
             fresh.restore(&context.client, folder, cancel)
         });
         let resumed = resumed.transpose()?;
-        notes.extend(resumed.as_ref().and_then(|it| it.note.clone()));
+        let mut notes = Notes::default();
+        notes.push(Code::IncompleteInput, input_gaps);
+        notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));
         if let Some(start) = &options.mirrored
             && let Some(view) = view
         {

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use client::internal::{Code, write_notice};
 use proto::limits::STREAM_BYTES;
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -114,7 +115,7 @@ pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File
     let ((stdout, is_masked), (stderr, _)) = (copy("stdout", true)?, copy("stderr", false)?);
     if is_masked {
         stderr.write_all_at(
-            format!("{NOTICE_PREFIX}{MASKED}\n").as_bytes(),
+            format!("{NOTICE_PREFIX}{}\n", write_notice(Code::MaskedSecret, MASKED)).as_bytes(),
             stderr.metadata()?.len(),
         )?;
     }

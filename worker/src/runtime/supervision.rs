@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
+use client::internal::{Code, write_notice};
 use proto::description::DEFAULT_GRACE;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
@@ -150,7 +151,7 @@ impl<'a> Supervision<'a> {
                         self.has_outgrown_disk = true;
                     }
                     if is_cut_short && exit_code == 0 {
-                        folder.explain(CUT_SHORT)?;
+                        folder.explain(&write_notice(Code::KilledProcesses, CUT_SHORT))?;
                     }
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);

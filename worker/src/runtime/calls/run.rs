@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use client::internal::{Code, write_notice};
 use proto::description::{DEFAULT_GRACE, RESULT_OUTPUT};
 use proto::ids::{JobId, TaskIndex};
 use proto::name::Pointer;
@@ -340,9 +341,9 @@ impl<'a> Run<'a> {
         let failures =
             saver.finish(self.cancel, || interpreter.is_sound(self.context, &mut self.disk));
         // The call may have replaced the file.
-        note.into_iter()
-            .chain(failures.notice())
-            .for_each(|it| _ = interpreter.folder().explain(&it));
+        for text in note.into_iter().chain(failures.notice()) {
+            _ = interpreter.folder().explain(&write_notice(Code::Checkpoint, &text));
+        }
         failures.last_met_outage
     }
 

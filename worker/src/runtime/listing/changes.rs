@@ -48,13 +48,13 @@ impl Listing<'_> {
         }
     }
 
-    /// Adds the files of a done task that `--get` may ask for, or else a note of those that are deleted.
+    /// Adds the files of a done task that `--get` may ask for, or else returns a notice of those that are deleted.
     pub(in crate::runtime) fn add_leftovers(
         &mut self,
         folder: &TaskFolder,
         sources: &Sources,
-    ) -> io::Result<()> {
-        let Some(leftovers) = &sources.leftovers else { return Ok(()) };
+    ) -> io::Result<Option<String>> {
+        let Some(leftovers) = &sources.leftovers else { return Ok(None) };
         let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
         let wanted =
             leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)))?;
@@ -66,9 +66,9 @@ impl Listing<'_> {
         if !wanted.is_empty() {
             self.separate_names();
         } else if self.listed.is_empty() {
-            self.notes.extend(leftovers.notice());
+            return Ok(leftovers.notice());
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Adds a file, or a folder with all that it holds.

@@ -70,7 +70,10 @@ fn patterns_choose_files_of_the_scratch_folder() {
     let end = fixture.execute(&spec, 0);
     assert_done_with_notice(&end);
     assert_eq!(names(&end), ["", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
-    assert_eq!(stderr(&end), "remuda: nothing in the working folder matches --output no*thing\n");
+    assert_eq!(
+        stderr(&end),
+        "remuda: nothing in the working folder matches --output no*thing [unmatched_output]\n"
+    );
 }
 
 #[test]

@@ -1,0 +1,5 @@
+//! What the other crates of Remuda need of this one, beyond its released interface.
+//!
+//! Nothing here is promised to users, nor is any method with `#[doc(hidden)]`.
+
+pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, write_notice};
