@@ -10,7 +10,7 @@ use proto::wire::items_of;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::retry::RetryDraft;
-use crate::whole::checkpoint_version;
+use crate::reuse::checkpoint_version;
 
 impl Client {
     /// Returns the first 10,000 checkpoints of the tasks with these origins, from all parts of a job.

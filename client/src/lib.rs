@@ -125,6 +125,7 @@ pub use crate::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::lock::Lock;
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::logic::whole::{Lineage, Part, Portion};
+pub use crate::named_files::program_in_place;
 pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::notes::{NoteKind, Notes};
@@ -141,6 +142,7 @@ pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
 pub use crate::retry::{Retried, RetryDraft};
+pub use crate::reuse::checkpoint_version;
 pub use crate::reuse::is_fresh_run;
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 pub use crate::roster::{NodeProfile, Roster};
@@ -157,7 +159,6 @@ pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 pub use crate::whole::attempts::StoredAttempt;
 #[doc(hidden)]
 pub use crate::whole::old_workers::Doubt;
-pub use crate::whole::{checkpoint_version, program_in_place};
 pub use crate::writer::FileWriter;
 
 /// The name of [`PendingResult`] in release 0.1.0.

@@ -14,6 +14,7 @@ use proto::description::{
     IN_START_FOLDER, JobDescription, Labels, Options, Program, Runtime, SCRIPTS_VARIABLE, Start,
     substitute,
 };
+use proto::ids::FileId;
 
 use crate::source::plan_file;
 
@@ -45,6 +46,19 @@ pub(crate) struct NamedFiles {
     outside: BTreeSet<PathBuf>,
     /// True if the command or a script has `REMUDA_LINE`.
     pub(crate) reads_line: bool,
+}
+
+/// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
+#[must_use]
+pub fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
+    let Start::InPlace(folder) = start else { return None };
+    let Runtime::Command { program: Program::Path(path), .. } = runtime else { return None };
+    let file = path_of(folder).join(path_of(path.strip_prefix(IN_START_FOLDER).unwrap_or(path)));
+    // A bare name is a program on the workers' PATH.
+    if !path.contains(&b'/') || !file.is_file() {
+        return None;
+    }
+    Some(plan_file(&file).ok()?.file)
 }
 
 impl NamedFiles {

@@ -4,7 +4,7 @@ mod catalogue;
 mod kind;
 mod stored;
 
-pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code};
+pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code, RunReason};
 pub use self::kind::NoteKind;
 pub(crate) use self::stored::read_notice;
 pub use self::stored::write_notice;

@@ -20,8 +20,8 @@ use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
+use crate::named_files::program_in_place;
 use crate::named_files::{NamedFiles, local_start};
-use crate::whole::program_in_place;
 
 /// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
 /// file.

@@ -1,13 +1,31 @@
-//! Decides which earlier results a new job takes.
+//! Decides which earlier results a new job takes. See `docs/internals/decisions/tasks/reuse.md`.
 //!
-//! `identity` says which jobs are equal, `search` finds such a job, and `usable` checks its results.
-//! `fresh_runs` finds the run without reuse that has ended them. `tasks` compares single tasks and calls.
+//! Each decision has one place:
+//! - `identity` says what counts for equality, and `search` finds the earlier jobs, up to the one of `fresh_runs`.
+//! - `usable` checks their results.
+//! - `comparison` is pure, and decides for each task. Its outcome is a `plan`.
+//!
+//! `jobs`, `tasks` and `calls` fetch the facts for a whole job, for its commands and for its calls. They change
+//! nothing in the cluster. `sending` carries a plan out, with `copy` and `old_results`.
 
+mod calls;
+mod comparison;
+mod copy;
+mod fingerprint;
 mod fresh_runs;
 mod identity;
+mod jobs;
+mod old_results;
+mod plan;
 mod search;
+mod sending;
 mod tasks;
 mod usable;
 
+pub use self::calls::{EarlierCalls, ReusedCalls};
 pub use self::fresh_runs::is_fresh_run;
-pub use self::tasks::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
+pub use self::identity::{Series, checkpoint_version};
+pub use self::plan::{EarlierJobs, ReuseBy, ReusePlan};
+pub use self::search::SeriesEntry;
+pub use self::sending::ReuseUnit;
+pub use self::usable::{Defect, ResultCheck};

@@ -21,7 +21,6 @@ use proto::record::Records;
 use proto::status::ErrorCode;
 use proto::wire::{bytes_of, items_of};
 
-pub use self::versions::{checkpoint_version, program_in_place};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::{JobSummary, OutcomeRun, read_job};

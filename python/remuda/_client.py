@@ -299,7 +299,9 @@ class Client:
         if name and not named:
             reusing = _reuse.ReusingMap(connection, name, nested(self._options))
             parts = reusing.submit(fn, arguments, [it._parts[0].job for it in sources.values()])
-            job, ended = Job[T](self, parts, name, has_calls=True), reusing.ended
+            job = Job[T](self, parts, name, has_calls=True)
+            job._taken = reusing.taken
+            ended = reusing.ended
             job.id = uuid.UUID(parts[0].job) if parts else job.id
         elif named:
             upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources.values()]

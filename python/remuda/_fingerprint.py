@@ -48,6 +48,8 @@ _MEANINGFUL = ("__annotations__", "__pydantic_fields__", "__private_attributes__
 
 _METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.cached_property)
 
+# The keys of a `Record` begin with these. Jobs store them, so they are codes, and never change.
+_FILE = "the file "
 _VERSION = "the version of "
 _INPUT = "the input "
 _LISTING = "the files in "
@@ -321,9 +323,7 @@ class Record:
         others = _differences(self.surroundings, before.surroundings, (_VERSION,))
         others = [it for it in others if it not in _RESOURCES]
         edits = [
-            it
-            for it in others
-            if it == _SCRIPT or (it.startswith("the file ") and it.endswith(".py"))
+            it for it in others if it == _SCRIPT or (it.startswith(_FILE) and it.endswith(".py"))
         ]
         return self.changes(before) + [it for it in others if it not in edits], edits
 
@@ -412,8 +412,8 @@ class Fingerprint:
         for name in options.secrets:
             walk.add_part(f"the secret {name}", True)
         for name, path in _layout.of_named(options.modules).items():
-            walk.parts[f"the file {name}"] = _file_digest(path)
-        around = {f"the file {name}": _file_digest(path) for name, path in code.files.items()}
+            walk.parts[_FILE + name] = _file_digest(path)
+        around = {_FILE + name: _file_digest(path) for name, path in code.files.items()}
         if not _source.is_notebook():
             around[_SCRIPT] = walk.digest(_source.script_text())
         state = options.__getstate__()

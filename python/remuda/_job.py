@@ -123,6 +123,8 @@ class Job(Generic[T]):
         self._is_done = False
         self._told: set[str] = set()
         self._has_told_all = False
+        # The items that this run has reused by taking an equal job. The cluster does not mark those.
+        self._taken: list[tuple[int, int]] = []
         self._may_wait = True
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
@@ -513,7 +515,11 @@ class Job(Generic[T]):
         lines, notes = self._connection.library.table(self._whole_id())
         for note in notes:
             warn("incomplete", note)
-        return list(map(json.loads, lines.splitlines()))
+        rows = list(map(json.loads, lines.splitlines()))
+        for start, end in self._taken:
+            for row in rows[start:end]:
+                row["reused"] = True
+        return rows
 
     def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
         """Fetches outputs of the done tasks to paths such as "out/{sample}.bam", as `remuda get --as`.

@@ -20,7 +20,7 @@ from ._connection import Connection
 from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from ._fingerprint import Record
 from ._generation import generation
-from ._native import LOOKED_AHEAD, Reuse
+from ._native import Reuse
 from ._options import Options
 from ._parts import Part, joined, whole
 from ._sent_packages import SentPackages
@@ -33,8 +33,6 @@ Resume = Union[bool, Literal["anyway", "auto"]]
 # of the maps whose results are arguments, and `after` are all their parts. Release 0.2.0 wrote only
 # `key`, `counter` and `function`; `has_released` says that it has used the name.
 Mark = dict[str, Any]
-
-_NAMESPACE = uuid.UUID("7c0f0b5e-52f4-4d0b-9a53-1f6f0d7c2e91")
 
 _FINAL = ("done", "failed", "cancelled")
 
@@ -52,33 +50,38 @@ class History:
     counter: int
 
 
-def _job_id(key: str, counter: int) -> str:
-    return str(uuid.uuid5(_NAMESPACE, f"{key} {counter}"))
-
-
 def _mark(program: bytes | None) -> Mark:
     return (pickle.loads(program)["resume"] if program else None) or {}
 
 
-def _history(connection: Connection, key: str, last: int | None = None, known: int = 0) -> History:
-    """Finds the jobs up to the counter `last`, or all. `known` is the counter of one that may exist."""
-    first, counter = None, 0
+def end_of_series(
+    connection: Connection, key: str, last: int | None = None, known: int = 0
+) -> tuple[str | None, int]:
+    """Returns the last job of a key that began from scratch, and the counter of the next job.
+
+    It stops after the counter `last`. `known` is that of a job that may lie behind a long gap.
+    """
+    search = Reuse(connection.native)
+    first = None
+    counter = 0
     while last is None or counter <= last:
-        job = _job_id(key, counter)
-        try:
-            if connection.jobs.describe(job)[1] is None:
-                first = job
-        except JobNotFound as error:
-            if error.code != "forgotten" and last is None:
-                # The masters remember a forgotten job only for a week.
-                later = [*range(counter + 1, counter + LOOKED_AHEAD), max(known, counter + 1)]
-                at = connection.jobs.first_listed([_job_id(key, it) for it in later])
-                if at is None:
-                    break
-                counter = later[at] - 1
-            # Its results are gone, and later jobs hold only the rest.
+        found, is_retry = search.next_in_series(key, counter)
+        if is_retry is None and found < known:
+            behind_gap, is_retry = search.next_in_series(key, known)
+            found = found if is_retry is None else behind_gap
+        if found > counter:
+            # The results of a forgotten job are gone, and later jobs hold only the rest.
             first = None
-        counter += 1
+        if is_retry is None:
+            return first, found
+        if not is_retry:
+            first = Reuse.job_id(key, found)
+        counter = found + 1
+    return first, counter
+
+
+def _history(connection: Connection, key: str, last: int | None = None, known: int = 0) -> History:
+    first, counter = end_of_series(connection, key, last, known)
     parts = whole(connection, first)[1] if first else []
     marks = [_mark(connection.jobs.describe(part.job)[0]) for part in parts]
     return History(key, parts, marks, counter)
@@ -91,7 +94,9 @@ def parts_of(
     mark = _mark(program)
     if not _is_own(job, mark):
         return [], None
-    return _history(connection, mark["key"], mark["counter"]).parts, mark["key"]
+    return _history(
+        connection, mark["key"], last=mark["counter"], known=mark["counter"]
+    ).parts, mark["key"]
 
 
 def id_of(connection: Connection, parts: list[Part]) -> uuid.UUID:
@@ -105,7 +110,7 @@ def id_of(connection: Connection, parts: list[Part]) -> uuid.UUID:
 
 
 def _is_own(job: str, mark: Mark) -> bool:
-    return bool(mark) and _job_id(mark["key"], mark["counter"]) == job
+    return bool(mark) and Reuse.job_id(mark["key"], mark["counter"]) == job
 
 
 class NamedMap:
@@ -237,7 +242,7 @@ class NamedMap:
                 "counter": history.counter,
                 "record": stored.pointer,
             }
-            job = _job_id(history.key, history.counter)
+            job = Reuse.job_id(history.key, history.counter)
             try:
                 retry = (parts[0].job, missing) if parts else None
                 is_repair = bool(parts and self._changes(history, mark, record, function))
@@ -292,10 +297,9 @@ class NamedMap:
         times = [jobs.status(it).submitted_us for it in (history.parts[0].job, *mark["origins"])]
         if last.get("origins", []) != mark["origins"] or max(times) > times[0]:
             return self._start_anew(history, "the job whose results it takes has started anew")
-        if any(jobs.has_lost_results(part.job) for part in history.parts):
-            return self._start_anew(history, "some of its results are lost")
-        if self._resume != "anyway" and (doubt := jobs.doubt(history.parts[0].job)):
-            return self._start_anew(history, doubt)
+        only_losses = self._resume == "anyway"
+        if defect := Reuse(self._connection.native).defect(history.parts[0].job, only_losses):
+            return self._start_anew(history, defect)
         changes = self._changes(history, mark, record, function)
         if changes and self._resume == "auto":
             self._start_anew(history, f"this has changed: {changes}")

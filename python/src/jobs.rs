@@ -166,22 +166,6 @@ impl Jobs {
         Ok(crate::errors::python_notes(&notices))
     }
 
-    fn first_listed(&self, py: Python<'_>, jobs: Vec<String>) -> PyResult<Option<usize>> {
-        let jobs = jobs.into_iter().map(|it| id(&it)).collect::<PyResult<Vec<_>>>()?;
-        self.0.run(py, move |client| client.first_listed(&jobs))
-    }
-
-    fn has_lost_results(&self, py: Python<'_>, job: &str) -> PyResult<bool> {
-        let job = id(job)?;
-        self.0.run(py, move |client| client.has_lost_results(job))
-    }
-
-    /// Returns the reason not to trust the results of a job.
-    fn doubt(&self, py: Python<'_>, job: &str) -> PyResult<Option<&'static str>> {
-        let job = id(job)?;
-        self.0.run(py, move |client| Ok(client.doubt(&client.whole(job)?)?.map(|it| it.reason)))
-    }
-
     fn note_of_newer_secrets(
         &self,
         py: Python<'_>,

@@ -29,7 +29,6 @@ use pyo3::prelude::*;
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     exit::watch(module.py())?;
     module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
-    module.add("LOOKED_AHEAD", client::Client::LOOKED_AHEAD)?;
     module.add_class::<link::Connection>()?;
     module.add_class::<files::Files>()?;
     module.add_class::<files::Stamp>()?;

@@ -1,5 +1,6 @@
-//! Finds the calls of a map that earlier jobs have done. See `remuda/_reuse.py`.
+//! Gives Python's `resume` and `reuse` the client's search, check and comparison.
 
+use client::internal::{Defect, Series};
 use client::{EarlierCalls, ReuseBy, ReusedCalls};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -34,6 +35,39 @@ impl Reuse {
         let owner = self.0.call(py, move |cluster| cluster.owner_of(&owner))?;
         let jobs = self.0.run(py, move |client| client.earlier_namesakes(&name, &owner))?;
         Ok(jobs.iter().map(ToString::to_string).collect())
+    }
+
+    #[staticmethod]
+    fn job_id(key: String, number: u64) -> String {
+        Series::Calls { key }.job(number).to_string()
+    }
+
+    /// Returns the number of the next job with this key, and true if it is a retry. At the end of the series,
+    /// the second is `None`.
+    fn next_in_series(
+        &self,
+        py: Python<'_>,
+        key: String,
+        number: u64,
+    ) -> PyResult<(u64, Option<bool>)> {
+        let entry =
+            self.0.run(py, move |client| client.next_in_series(&Series::Calls { key }, number))?;
+        Ok((entry.number, entry.job.map(|job| job.summary().retry_of.is_some())))
+    }
+
+    /// Says why the results of a job cannot be used. Nothing but a loss counts if `only_losses` is true.
+    fn defect(
+        &self,
+        py: Python<'_>,
+        job: &str,
+        only_losses: bool,
+    ) -> PyResult<Option<&'static str>> {
+        let job = id(job)?;
+        let check = self.0.run(py, move |client| client.check_results(&client.whole(job)?))?;
+        Ok(check
+            .defect()
+            .filter(|defect| !only_losses || *defect == Defect::Lost)
+            .map(Defect::clause))
     }
 
     fn with_source(

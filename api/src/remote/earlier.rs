@@ -66,10 +66,8 @@ impl Transfers<'_> {
             return Ok(());
         };
         let whole = client.whole(job)?;
-        for part in whole.parts() {
-            if !is_import || client.has_lost_results(part.id())? {
-                return Ok(());
-            }
+        if !is_import || client.check_results(&whole)?.defect().is_some() {
+            return Ok(());
         }
         let orders = client.read_tree(tree)?;
         // The orders have the numbers of the first job, also for a retry.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::internal::Code;
+use client::internal::{Code, Series};
 use client::{Client, NoteKind, Notes, StoredFile};
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::segment::OutputContent;
-use proto::status::{BlockKind, ErrorCode};
+use proto::status::BlockKind;
 use proto::tree::{Entry, Folder, Node};
 use serde::de::DeserializeOwned;
 
@@ -249,26 +249,31 @@ impl<'a> Transfers<'a> {
             None => client::new_job_id()?.0,
         };
         let mut started = Started { results: vec![None; step.task_count], jobs: Vec::new(), step };
-        for number in 0u64.. {
+        let mut next_number = 0;
+        loop {
             let missing = started.missing();
             if missing.is_empty() {
                 break;
             }
-            let identity = ("transfer", &self.owner, self.replica_count, key, &missing, number);
-            let id =
-                JobId(Digest::of(BlockKind::Content, &postcard::to_stdvec(&identity)?).file_id().0);
+            // Each job has only the tasks that those before it have left.
+            let identity = ("transfer", &self.owner, self.replica_count, key, &missing);
+            let series = Series::Transfers { key: postcard::to_stdvec(&identity)? };
+            let entry = self.client.next_in_series(&series, next_number)?;
+            next_number = entry.number + 1;
+            let id = series.job(entry.number);
             let job = self.cluster.job_with_id(id.to_uuid());
-            let look = || self.client.status(client::logic::jobs::JobSelector::Id(id));
-            let (known, is_new) = match look() {
-                Err(error) if error.code() == Some(ErrorCode::Forgotten) => continue,
-                Err(error) if error.code() == Some(ErrorCode::NotFound) => {
-                    let Some(work) = work else { break };
-                    let sent = self.submit(&started.step, &job, missing.iter().map(|it| work(*it)));
+            let is_new = entry.job.is_none();
+            let found = match (entry.job, work) {
+                (Some(found), _) => found.first_alone(),
+                (None, None) => break,
+                (None, Some(work)) => {
+                    let sent =
+                        self.submit(&started.step, &job, missing.iter().map(|task| work(*task)));
                     // Another command may have been faster.
-                    (look().map_err(|it| sent.err().unwrap_or(it.into()))?, true)
+                    self.client.whole(id).map_err(|error| sent.err().unwrap_or(error.into()))?
                 }
-                known => (known?, false),
             };
+            let known = found.summary();
             // Any member can submit a job under this UUID.
             if self.owner.as_ref().is_some_and(|owner| *owner != known.owner) {
                 continue;
@@ -277,7 +282,7 @@ impl<'a> Transfers<'a> {
             let is_of_mirror = ["import", "pull", "resolve"].contains(&started.step.verb)
                 && !known.state.is_final()
                 && known.name != started.step.name();
-            if !is_new && (is_of_mirror || self.client.has_lost_results(id)?) {
+            if !is_new && (is_of_mirror || self.client.check_results(&found)?.defect().is_some()) {
                 continue;
             }
             started.jobs.push(job);

@@ -171,7 +171,7 @@ impl Lineage {
     /// Returns the whole as it would be without the retry `job` and those after it.
     #[must_use]
     pub fn before(&self, job: JobId) -> Lineage {
-        match self.parts.iter().position(|part| part.id() == job) {
+        match self.position_of(job) {
             None | Some(0) => self.clone(),
             Some(1) => self.first_alone(),
             Some(end) => Lineage::of(self.parts[..end].to_vec()),
@@ -200,6 +200,15 @@ impl Lineage {
     #[must_use]
     pub fn parts(&self) -> &[Part] {
         &self.parts
+    }
+
+    pub(crate) fn first(&self) -> &Part {
+        &self.parts[0]
+    }
+
+    /// Returns the place of a job in [`Lineage::parts`].
+    pub(crate) fn position_of(&self, job: JobId) -> Option<usize> {
+        self.parts.iter().position(|part| part.id() == job)
     }
 
     /// Returns the last of the parts.

@@ -1,4 +1,4 @@
-//! Lists every note and notice by its code. `docs/reference/notes.md` is made from this list.
+//! Lists every note, notice and reason of reuse by its code. `docs/reference/notes.md` is made from this list.
 //!
 //! Users name the codes in `REMUDA_SILENCE`, and stored notices have them. So a code is never renamed.
 
@@ -256,5 +256,49 @@ impl Code {
     pub fn is_silenced(self) -> bool {
         let silenced = std::env::var(SILENCE_VARIABLE).unwrap_or_default();
         silenced.replace('-', "_").split([',', ' ']).any(|name| name == self.name())
+    }
+}
+
+/// The reason for which a task runs, in the order in which the user reads them.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RunReason {
+    New,
+    Failed,
+    Unfinished,
+    OtherVersion,
+    Changed,
+    InputToCome,
+    InputUnknown,
+    StartedBeforeDependency,
+    Lost,
+    Scattered,
+}
+
+#[doc(hidden)]
+impl RunReason {
+    /// The code of each, and the words that follow a number of such tasks. `EXAMPLE` is filled in.
+    pub const ALL: [(&str, &str); 10] = [
+        ("new", "new"),
+        ("failed", "failed before"),
+        ("unfinished", "not finished before"),
+        ("other_version", "again because EXAMPLE"),
+        ("changed", "changed (EXAMPLE)"),
+        ("input_to_come", "with an input that is yet to be computed (EXAMPLE)"),
+        ("input_unknown", "whose old input is no longer known (EXAMPLE)"),
+        ("started_before_dependency", "that started before a job that they wait for was done"),
+        ("lost", "whose old results are lost or cut"),
+        ("scattered", "too scattered to be reused"),
+    ];
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        let (name, _) = RunReason::ALL[self as usize];
+        name
+    }
+
+    pub(crate) fn words(self, example: &str) -> String {
+        let (_, words) = RunReason::ALL[self as usize];
+        words.replace("EXAMPLE", example)
     }
 }

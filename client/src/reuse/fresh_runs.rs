@@ -3,14 +3,13 @@
 //! A user leaves `--reuse` out after a change that Remuda cannot see, such as a tool's upgrade. The
 //! results from before that run must not come back.
 
-use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE, Start};
+use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE};
 use proto::ids::JobId;
 
 use super::identity::remove_single_thread;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
-use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
 
 /// The number of jobs that a search by name looks at.
@@ -45,7 +44,7 @@ impl Client {
         new: &FullDescription,
     ) -> Result<Option<Lineage>, ClientError> {
         let name = &new.description.name;
-        let own_name = &equal.parts()[0].summary.name;
+        let own_name = &equal.first().summary.name;
         match self.fresh_run_named(name, equal, new)? {
             None if own_name != name => self.fresh_run_named(own_name, equal, new),
             found => Ok(found),
@@ -59,7 +58,7 @@ impl Client {
         new: &FullDescription,
     ) -> Result<Option<Lineage>, ClientError> {
         let must_be_equal = name.is_empty() || name != new.description.name;
-        let submitted = equal.parts()[0].summary.submitted;
+        let submitted = equal.first().summary.submitted;
         let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
         let mut later = self.own_fresh_runs(namesakes, new, |job| job.submitted > submitted)?;
         later.retain(|job| !must_be_equal || job.task_count == equal.task_count());
@@ -110,23 +109,6 @@ impl Client {
             runs.retain(|job| self.user_of(&job.owner) == self.user_of(&caller.name));
         }
         Ok(runs)
-    }
-
-    /// Lets an earlier job take the place of a new one if it is equal. Returns true if it does.
-    pub(super) fn reuse_if_equal(
-        &self,
-        earlier: &Lineage,
-        submission: &Submission,
-        new: &FullDescription,
-    ) -> Result<bool, ClientError> {
-        // Both contents would have the program in the folder as it is now.
-        if matches!(new.options().start, Start::InPlace(_)) {
-            return Ok(false);
-        }
-        let (description, script) = self.describe_fully(earlier.id())?;
-        let content = self.content_of(earlier.task_count(), &script, description)?;
-        let wanted = self.content_of(submission.task_count, &submission.program, new.clone())?;
-        Ok(content == wanted && self.reuse(earlier, new)?.is_ok())
     }
 
     /// Returns a job's content without the variables that only reuse and `--cpus 1` add, or `None` if the job has

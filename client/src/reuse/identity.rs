@@ -4,33 +4,70 @@
 
 use proto::description::{
     DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, InputSource, JobDescription, Options,
-    THREADS_VARIABLE, UMASK_VARIABLE,
+    PROGRAM_VARIABLE, Program, Runtime, Settings, THREADS_VARIABLE, UMASK_VARIABLE,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::status::BlockKind;
+use uuid::Uuid;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::logic::files::FilePlanner;
+use crate::named_files::program_in_place;
 use crate::upload::{TOO_LONG, of_pointer};
-use crate::whole::program_in_place;
+
+/// Keeps the calls of two runs of a Python script out of each other's interpreters.
+const GENERATION_VARIABLE: &str = "_REMUDA_GENERATION";
+
+const NAMESPACE_OF_MAPS: Uuid = Uuid::from_u128(0x7c0f0b5e_52f4_4d0b_9a53_1f6f0d7c2e91);
 
 /// The numbered UUIDs of equal jobs. A job takes the next if the results of all before it are unusable.
-pub(super) struct Series<'a> {
-    content: FileId,
-    /// It keeps apart the jobs of different names and owners, if those count.
-    scope: &'a str,
+/// Two clients that start at the same moment thus choose one UUID, and make one job.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Series {
+    Commands {
+        content: FileId,
+        /// It keeps apart the jobs of different names and owners, if those count.
+        scope: String,
+    },
+    Calls {
+        key: String,
+    },
+    /// The key is encoded with postcard.
+    Transfers {
+        key: Vec<u8>,
+    },
 }
 
-impl<'a> Series<'a> {
-    pub(super) fn of(content: &[u8], scope: &'a str) -> Series<'a> {
-        Series { content: Digest::of(BlockKind::Content, content).file_id(), scope }
+#[doc(hidden)]
+impl Series {
+    pub(super) fn of_commands(content: &[u8], scope: &str) -> Series {
+        Series::Commands { content: digest_of(content), scope: scope.to_owned() }
     }
 
-    pub(super) fn job(&self, number: u64) -> JobId {
-        let text = format!("remuda: job {}, number {number}{}", self.content, self.scope);
-        JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0)
+    #[must_use]
+    pub fn job(&self, number: u64) -> JobId {
+        JobId(match self {
+            Series::Commands { content, scope } => {
+                digest_of(format!("remuda: job {content}, number {number}{scope}").as_bytes()).0
+            }
+            Series::Calls { key } => {
+                Uuid::new_v5(&NAMESPACE_OF_MAPS, format!("{key} {number}").as_bytes()).as_u128()
+            }
+            Series::Transfers { key } => {
+                digest_of(
+                    &postcard::to_extend(&number, key.clone()).expect("a number has an encoding"),
+                )
+                .0
+            }
+        })
     }
+}
+
+fn digest_of(bytes: &[u8]) -> FileId {
+    Digest::of(BlockKind::Content, bytes).file_id()
 }
 
 impl Client {
@@ -123,4 +160,48 @@ pub(super) fn with_other_cpus(mut job: JobDescription) -> Option<JobDescription>
     let sets_threads = job.environment.iter().any(|(name, _)| name == THREADS_VARIABLE);
     job.environment.push((THREADS_VARIABLE.to_owned(), "1".to_owned()));
     (!sets_threads).then_some(job)
+}
+
+/// Returns a digest of all that a retry must keep if its tasks are to go on from checkpoints. `job` is the
+/// whole description.
+pub fn checkpoint_version(
+    job: &JobDescription,
+    options: &Options,
+    script: &[u8],
+) -> Result<FileId, ClientError> {
+    let mut job = job.clone();
+    remove_single_thread(&mut job);
+    job.environment.retain(|(name, _)| name != PROGRAM_VARIABLE && name != GENERATION_VARIABLE);
+    job.inputs.sort_by(|one, other| one.name.cmp(&other.name));
+    name_script_by_content(&mut job, script)?;
+    let runtime = match job.runtime {
+        command @ Runtime::Command { .. } => command,
+        // The pickles of equal calls differ. A retry with other calls has another `fresh_from`.
+        _ => Runtime::Command { program: Program::Inline, arguments: Vec::new() },
+    };
+    // A new option counts if it says so. Of the released ones, stored checkpoints have only those below.
+    let new_settings = Settings::from(&options.clone().affecting_results()).since_format(5);
+    let mut counted = new_settings.options().ok_or(ClientError::OtherAnswer)?;
+    counted.start = options.start.clone();
+    counted.fresh_from = options.fresh_from;
+    counted.results.clone_from(&options.results);
+    counted.byte_variables.clone_from(&options.byte_variables);
+    counted
+        .byte_variables
+        .extend(job.environment.into_iter().map(|(name, value)| (name, value.into_bytes())));
+    counted.byte_variables.sort();
+    let description = JobDescription { inputs: job.inputs, ..JobDescription::new(runtime) };
+    let encoded = FullDescription::new(description, &counted).encode();
+    Ok(FilePlanner::plan(&encoded.map_err(|_| ClientError::OtherAnswer)?)?.file)
+}
+
+/// A script travels inside a short description, and as a file beside a long one. Both are the same program.
+pub(super) fn name_script_by_content(
+    job: &mut JobDescription,
+    script: &[u8],
+) -> Result<(), ClientError> {
+    if let Runtime::Command { program: program @ Program::Inline, .. } = &mut job.runtime {
+        *program = Program::File(FilePlanner::plan(script)?.file);
+    }
+    Ok(())
 }

@@ -1,185 +1,304 @@
-//! Implements `--reuse=tasks` and `rows`. See `docs/internals/decisions/tasks/reuse.md` for the reasons.
+//! Plans `--reuse=tasks` and `--reuse=rows`: brings the facts about commands to the comparison.
 //!
-//! - `version.rs` says what the tasks of one job share, and what each reads.
-//! - `index_use.rs` says if they depend on their numbers.
-//! - `origins.rs` holds for each task the old one whose result it takes.
-//! - `comparison.rs` finds those, and says why the other tasks run.
-//! - `copy.rs` writes the results into segments of the new job.
-//! - `calls.rs` does the same for the calls of a map.
+//! `version.rs` says what the tasks of one job share, and `reads.rs` what each reads, with `trees.rs`.
+//! `index_use.rs` says if they depend on their numbers.
 
-mod calls;
-mod comparison;
-mod copy;
 mod index_use;
-mod origins;
+mod reads;
+mod trees;
 mod version;
 
-use proto::description::{FullDescription, InputSource};
-use proto::ids::{JobId, LogIndex};
-use proto::messages::part::{ReuseSubmit, ReusedRun};
-use proto::wire::bytes_of;
+use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput, Runtime};
 
-pub use self::calls::{EarlierCalls, ReusedCalls};
-use self::comparison::{Comparison, NOT_COMPARED, is_installed};
-pub use self::origins::{EarlierJobs, ReuseBy};
-use super::fresh_runs::{SEARCHED_JOBS, replaces_results};
+use self::trees::Trees;
+use self::version::Version;
+use super::comparison::{Comparison, Pair, Reads, Rows};
+use super::fingerprint::fingerprint_of;
+use super::jobs::NewJob;
+use super::plan::{Action, EarlierJobs, Heading, ReuseBy, ReusePlan, TaskPlan};
+use super::search::Namesakes;
+use super::usable::{has_missed_results, has_shrunk_since};
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::JobSummary;
-use crate::logic::jobs::{Request, Submission};
 use crate::logic::whole::Lineage;
-use crate::upload::{TOO_LONG, of_pointer};
+use crate::notes::{Code, Notes, RunReason};
+use crate::upload::JobTasks;
 
-/// The number of earlier jobs whose tasks are compared.
-const COMPARED_JOBS: usize = 8;
+const NUMBER_USED: &str =
+    "they count as new, because the job seems to use {index}, $REMUDA_INDEX or $REMUDA_TASK";
+const NUMBER_COMPARED: &str = "if the program ignores $REMUDA_INDEX, reuse by rows takes them too";
+const MORE_REPLICAS: &str = "the storage nodes make the further replicas of large reused outputs afterwards; until then `remuda check` lists them";
 
-impl Client {
-    /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has
-    /// done equal ones. Returns what [`Client::submit_once`] does, and says in `notes` how many tasks it reuses.
-    pub fn submit_reusing(
+impl NewJob<'_> {
+    pub(super) fn plan_tasks(
         &self,
-        submission: &Submission,
-        (by, owner): (ReuseBy, &str),
-        earlier: &mut EarlierJobs,
-        notes: &mut Vec<String>,
-    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        let submission = self.with_names_resolved(submission)?;
-        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
-        let name = &full.description.name;
-        let owner = self.user_of(owner);
-        let equal = |found: (JobId, Option<JobSummary>), notes: &mut Vec<String>| {
-            let caveat =
-                if is_installed(&full) { format!("; {NOT_COMPARED}") } else { String::new() };
-            let line = |it: &JobSummary| {
-                format!("{name}: {} of {} tasks reused{caveat}", it.done_count, it.task_count)
-            };
-            notes.extend(found.1.as_ref().map(line));
-            found
+        by: ReuseBy,
+        owner: &str,
+        earlier: &EarlierJobs,
+    ) -> Result<ReusePlan, ClientError> {
+        let name = &self.full.description.name;
+        let user = self.client.user_of(owner);
+        let namesakes = self.client.namesakes(name, user)?;
+        let mut plan = match namesakes.compared.first() {
+            Some(newest) if self.is_replaced_by(newest)? => ReusePlan::take(newest),
+            _ => self.plan_whole(&format!(
+                " of {name:?} by {user:?}, since {}",
+                namesakes.fresh_run.unwrap_or_default()
+            ))?,
         };
-        let mut old = self.namesakes(name, owner)?;
-        if let Some(newest) = old.first()
-            && self.reuse_if_equal(newest, &submission, &full)?
-        {
-            return Ok(equal((newest.id(), Some(newest.summary())), notes));
+        if plan.equal_job().is_none() {
+            // Each task gets its own reason.
+            plan.remarks = Notes::default();
+            plan.action =
+                Action::RunRest(self.compare_tasks(by, namesakes, earlier, &mut plan.remarks)?);
         }
-        if let Some(newest) =
-            old.first().map(Lineage::id).filter(|_| full.options().checkpoint.is_some())
-            && self.has_checkpoints(newest)?
-        {
-            notes.push(format!("a new job takes no checkpoints; to go on from them, use `remuda retry --failed --cancelled {newest}`"));
-        }
-        let fresh = old.last().filter(|job| ends_older_results(job)).map(Lineage::id);
-        let scope = format!(" of {name:?} by {owner:?}, since {}", fresh.unwrap_or_default());
-        old.truncate(COMPARED_JOBS);
-        for position in (0..old.len()).rev() {
-            if self.has_dropped_wanted_files(&old[position], &full)? {
-                old.remove(position);
-            }
-        }
-        let found = self.submit_unless_equal(&submission, &scope, &mut Vec::new(), &mut |job| {
-            let round = self.sweep_round()?;
-            let mut comparison = Comparison::of(self, &submission, by, &old, earlier)?;
-            if self.rehearsal.is_none() {
-                let runs = self.copy_results(job, &mut comparison.origins)?;
-                let submission = Submission { job, ..submission.clone() }.with_files_of(round);
-                self.submit_with_runs(submission, &runs, comparison.origins.oldest_us())?;
-            }
-            notes.extend(comparison.notes(name));
-            earlier.add(job, comparison.origins);
-            Ok(())
-        })?;
-        Ok(equal(found, notes))
+        plan.heading =
+            Some(Heading { job_name: name.clone(), is_installed: is_installed(&self.full) });
+        Ok(plan)
     }
 
-    /// Returns the jobs whose calls a new one with this name may reuse, the newest first.
-    pub fn earlier_namesakes(&self, name: &str, owner: &str) -> Result<Vec<JobId>, ClientError> {
-        Ok(self
-            .namesakes(name, self.user_of(owner))?
-            .iter()
-            .map(Lineage::id)
-            .take(COMPARED_JOBS)
-            .collect())
-    }
-
-    /// Submits the job for which [`Client::reuse_calls`] has stored results.
-    pub fn submit_with_calls(
+    fn compare_tasks(
         &self,
-        submission: Submission,
-        reused: &ReusedCalls,
-    ) -> Result<(), ClientError> {
-        self.submit_with_runs(
-            submission.with_files_of(reused.round),
-            &reused.runs,
-            reused.oldest_us,
-        )
-    }
-
-    fn submit_with_runs(
-        &self,
-        submission: Submission,
-        runs: &[ReusedRun],
-        oldest_us: u64,
-    ) -> Result<(), ClientError> {
-        let stored_round = self.renewed(submission.stored_round);
-        let submit = Request::Submit(Submission { stored_round, ..submission });
-        let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
-        let accepted = self.ask(&ReuseSubmit { oldest_us, ..ReuseSubmit::default() }, &parts);
-        if accepted.as_ref().is_err_and(ClientError::is_lapsed) {
-            self.ring()?;
-        }
-        accepted.map(drop)
-    }
-
-    /// Keeps a name from getting another target between the comparison and the submission.
-    fn with_names_resolved(&self, submission: &Submission) -> Result<Submission, ClientError> {
-        let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
-        let mut resolved = submission.clone();
-        for (input, file) in full.description.inputs.iter_mut().zip(&mut resolved.inputs) {
-            if let InputSource::Name(name) = &input.source {
-                let round = self.sweep_round()?;
-                let pointer = self.name(name)?.pointer;
-                self.keep(&pointer.into())?;
-                (input.source, *file) = (of_pointer(pointer), pointer.file);
-                resolved.stored_round =
-                    Some(resolved.stored_round).filter(|it| *it > 0).unwrap_or(round);
-            }
-        }
-        Ok(Submission { description: full.encode().map_err(|_| TOO_LONG)?, ..resolved })
-    }
-
-    /// Returns the user's jobs with the name of a new one, the newest first. The list ends with one that
-    /// reused no tasks, because a fresh run ends all older results.
-    fn namesakes(&self, name: &str, user: &str) -> Result<Vec<Lineage>, ClientError> {
-        let owner = if self.credentials().is_some() { user } else { "" };
-        let mut found = self.jobs_named(name, owner, SEARCHED_JOBS)?;
-        // A reuse or a retry may have given the name to an older job, or to one of another name.
-        match self.find_job(name) {
-            Ok((job, true)) => {
-                found.retain(|it| it.job != job);
-                found.insert(0, self.whole(job)?.parts()[0].summary.clone());
-            }
-            Err(error) if error.code().is_none() => return Err(error),
-            _ => {}
-        }
-        found.retain(|it| self.user_of(&it.owner) == user);
-        let mut all = Vec::new();
-        for jobs in found.chunks(COMPARED_JOBS * 4) {
-            all.extend(self.wholes(jobs)?);
-            if let Some(fresh) = all.iter().position(ends_older_results) {
-                all.truncate(fresh + 1);
+        by: ReuseBy,
+        namesakes: Namesakes,
+        earlier: &EarlierJobs,
+        remarks: &mut Notes,
+    ) -> Result<TaskPlan, ClientError> {
+        let NewJob { client, submission, full, .. } = self;
+        let list = full.description.lines.map(|lines| client.task_list(lines)).transpose()?;
+        let tasks = JobTasks::of(&full.description, submission.task_count, list);
+        let new = Version::of(client, full.clone(), &submission.program, &tasks)?;
+        let mut trees = Trees::new(client);
+        let rows_may_move = by == ReuseBy::Rows
+            && tasks.list.is_some()
+            && !new.uses_index(&submission.program, &mut trees)?;
+        let comparison = Comparison::new(rows_of(&tasks, rows_may_move));
+        let mut planner =
+            Planner { client, new, earlier, trees, comparison, wants_more_replicas: false };
+        let mut moved_count = 0;
+        for (source, old) in (0..).zip(&namesakes.compared) {
+            if planner.comparison.has_all_results() {
                 break;
             }
+            let Some(old_tasks) = self.comparable_tasks(old)? else { continue };
+            let pairs = planner.comparison.open_pairs(&rows_of(&old_tasks, rows_may_move));
+            if source == 0 && !rows_may_move && tasks.list.is_some() {
+                let anywhere = rows_of(&tasks, true).pair_with(&rows_of(&old_tasks, true));
+                moved_count = anywhere.len().saturating_sub(pairs.len());
+            }
+            let equal = planner.equal_pairs(old, &old_tasks, pairs)?;
+            planner.comparison.take(&equal, source);
         }
-        Ok(all)
+        let plan = TaskPlan { rows_may_move, ..planner.comparison.finish(namesakes.compared) };
+        if plan.run_counts().contains_key(&RunReason::New) {
+            if moved_count > 0 {
+                let is_used = by == ReuseBy::Rows
+                    || planner.new.uses_index(&submission.program, &mut planner.trees)?;
+                let why = if is_used { NUMBER_USED } else { NUMBER_COMPARED };
+                remarks.push(Code::MovedRows, [format!("{moved_count} rows have moved; {why}")]);
+            }
+            if let count @ 1.. = namesakes.left_out_count {
+                remarks.push(
+                    Code::ManyEarlierJobs,
+                    [format!("the {count} oldest jobs of this name were not compared")],
+                );
+            }
+        }
+        if let Some(newest) = plan.sources.first() {
+            self.remark_on_newest(newest, remarks)?;
+        }
+        if planner.wants_more_replicas {
+            remarks.push(Code::KeptSettings, [MORE_REPLICAS.to_owned()]);
+        }
+        Ok(plan)
     }
 
-    /// In an open cluster, a user keeps their results when they log in to another machine.
-    #[must_use]
-    pub fn user_of<'a>(&self, owner: &'a str) -> &'a str {
-        owner.split('@').next().filter(|_| self.credentials().is_none()).unwrap_or(owner)
+    fn comparable_tasks(&self, old: &Lineage) -> Result<Option<JobTasks>, ClientError> {
+        if old.task_count() > ReuseBy::TASKS {
+            return Ok(None);
+        }
+        let tasks = self.client.has_dropped_wanted_files(old, &self.full).and_then(|has_dropped| {
+            if has_dropped { Ok(None) } else { self.client.tasks_of(old).map(Some) }
+        });
+        match tasks {
+            Err(error) if error.is_of_gone_data() => Ok(None),
+            tasks => tasks,
+        }
+    }
+
+    fn remark_on_newest(&self, newest: &Lineage, remarks: &mut Notes) -> Result<(), ClientError> {
+        let job = newest.id();
+        if !newest.summary().state.is_final() {
+            let text = format!("the earlier job {job} goes on; to end it: remuda cancel {job}");
+            remarks.push(Code::EarlierJobRuns, [text]);
+        }
+        if self.full.options().checkpoint.is_some() && self.client.has_checkpoints(job)? {
+            let text = format!(
+                "a new job takes no checkpoints; to go on from them, use `remuda retry --failed --cancelled {job}`"
+            );
+            remarks.push(Code::UnusedCheckpoints, [text]);
+        }
+        Ok(())
     }
 }
 
-fn ends_older_results(job: &Lineage) -> bool {
-    job.parts()[0].entry.may_reuse == 0 && replaces_results(job)
+/// The state of one comparison of commands.
+struct Planner<'a> {
+    client: &'a Client,
+    new: Version<'a>,
+    earlier: &'a EarlierJobs,
+    trees: Trees<'a>,
+    comparison: Comparison,
+    wants_more_replicas: bool,
+}
+
+impl Planner<'_> {
+    /// Returns the pairs whose tasks run and read the same.
+    fn equal_pairs(
+        &mut self,
+        job: &Lineage,
+        tasks: &JobTasks,
+        pairs: Vec<Pair>,
+    ) -> Result<Vec<Pair>, ClientError> {
+        let mut equal = Vec::new();
+        let by_part = self.client.usable_pairs(job, pairs, &mut self.comparison)?;
+        // Each retry may have run another version.
+        for (part, mut pairs) in job.parts().iter().zip(by_part) {
+            if pairs.is_empty() {
+                continue;
+            }
+            let (full, script) = self.client.describe_fully(part.id())?;
+            let old = Version::of(self.client, full, &script, tasks)?;
+            if let Some(difference) = self.new.difference(&old, &mut self.trees) {
+                self.comparison.refuse(&pairs, RunReason::OtherVersion, &difference);
+                continue;
+            }
+            if self.started_before_dependency(job, &old)? {
+                self.comparison.refuse(&pairs, RunReason::StartedBeforeDependency, "");
+                continue;
+            }
+            self.wants_more_replicas |= self.new.replica_count > old.replica_count;
+            let compared = self
+                .keep_equal_entries(&old, &mut pairs)
+                .and_then(|()| self.keep_equal_results(job, &old, &mut pairs));
+            match compared {
+                Ok(()) => equal.extend(pairs),
+                Err(error) if error.is_of_gone_data() => {
+                    self.comparison.refuse(&pairs, RunReason::Lost, "")
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.trees.keep_only_inputs_of(&self.new.job);
+        Ok(equal)
+    }
+
+    fn started_before_dependency(
+        &self,
+        job: &Lineage,
+        old: &Version<'_>,
+    ) -> Result<bool, ClientError> {
+        for awaited in &old.unread {
+            if has_missed_results(job, &self.client.whole(*awaited)?, *awaited, &old.options) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Compares the inputs of which each task has an entry of its own.
+    fn keep_equal_entries(
+        &mut self,
+        old: &Version<'_>,
+        pairs: &mut Vec<Pair>,
+    ) -> Result<(), ClientError> {
+        let inputs = self.new.job.inputs.iter().zip(&old.job.inputs);
+        for (input, old_input) in inputs.filter(|(input, _)| !input.entry.is_empty()) {
+            let mut equal = Vec::new();
+            for &pair in &*pairs {
+                let entry = self.new.entry(input, pair.new, &mut self.trees)?;
+                if entry.is_some() && entry == old.entry(old_input, pair.old, &mut self.trees)? {
+                    equal.push(pair);
+                    continue;
+                }
+                let name = entry.map(|entry| entry.name).filter(|name| !name.is_empty());
+                let name =
+                    String::from_utf8_lossy(name.as_deref().unwrap_or(input.name.as_bytes()));
+                self.comparison.refuse(&[pair], RunReason::Changed, &name);
+            }
+            *pairs = equal;
+        }
+        Ok(())
+    }
+
+    /// Compares the inputs that are results of other jobs.
+    fn keep_equal_results(
+        &mut self,
+        job: &Lineage,
+        old: &Version<'_>,
+        pairs: &mut Vec<Pair>,
+    ) -> Result<(), ClientError> {
+        let client = self.client;
+        for (input, old_input) in self.new.options.results.iter().zip(&old.options.results) {
+            let new_tasks = Vec::from_iter(pairs.iter().map(|pair| pair.new));
+            let old_tasks = Vec::from_iter(pairs.iter().map(|pair| pair.old));
+            let new_reads = match self.earlier.get(input.job) {
+                Some(planned) => self.new.results(client, input, planned, &new_tasks)?,
+                None => self.new.results(
+                    client,
+                    input,
+                    &client.own_results(client.lineage(input.job)?)?,
+                    &new_tasks,
+                )?,
+            };
+            // A gather that waits for one new task need not read all results of each earlier run.
+            let old_reads = if new_reads.iter().all(Option::is_none) {
+                new_reads.clone()
+            } else {
+                old.results(client, old_input, &as_read(client, job, old, old_input)?, &old_tasks)?
+            };
+            let mut reads =
+                new_reads.into_iter().zip(old_reads).map(|(new, old)| Reads { new, old });
+            pairs.retain(|pair| {
+                reads
+                    .next()
+                    .is_some_and(|reads| self.comparison.reads_same(*pair, reads, &input.name))
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns the results of another job as an old job has read them. It has none in doubt.
+fn as_read(
+    client: &Client,
+    reader: &Lineage,
+    version: &Version<'_>,
+    input: &ResultsInput,
+) -> Result<TaskPlan, ClientError> {
+    let read = match client.lineage(input.job) {
+        Err(error) if error.is_of_missing_job() => return Ok(TaskPlan::default()),
+        read => read?,
+    };
+    // The UUID of a forgotten job may have come back.
+    let is_other = read.log_index() > reader.log_index() || has_shrunk_since(&read, reader);
+    let was_incomplete =
+        input.path.is_empty() && has_missed_results(reader, &read, input.job, &version.options);
+    if is_other || was_incomplete { Ok(TaskPlan::default()) } else { client.own_results(read) }
+}
+
+/// Returns true if the program is one of the workers, which counts only by its name.
+fn is_installed(full: &FullDescription) -> bool {
+    let options = full.options();
+    let Runtime::Command { program: Program::Path(path), .. } = &full.description.runtime else {
+        return false;
+    };
+    !(options.has_image || options.has_conda || path.starts_with(IN_START_FOLDER))
+}
+
+fn rows_of(tasks: &JobTasks, ignores_index: bool) -> Rows {
+    Rows::of(tasks.iter().map(|(index, line)| {
+        let index = if ignores_index { 0 } else { index };
+        fingerprint_of(&[&index.to_le_bytes(), &[line.is_some().into()], line.unwrap_or_default()])
+    }))
 }

@@ -201,6 +201,16 @@ options! {
     28 mirrored: Option<Vec<u8>> => Results,
 }
 
+/// Returns the data format that introduced a setting.
+fn format_of(number: u16) -> u32 {
+    match number {
+        ..=12 => 2,
+        13..=18 => 3,
+        19..=27 => 4,
+        _ => 5,
+    }
+}
+
 impl Options {
     /// Returns true if the input with this name is the image or the conda environment.
     #[must_use]
@@ -337,13 +347,14 @@ impl Settings {
     /// Returns the data format that introduced the newest of these settings, or 0 without any.
     #[must_use]
     pub fn format(&self) -> u32 {
-        match self.0.last() {
-            None => 0,
-            Some((..=12, _)) => 2,
-            Some((13..=18, _)) => 3,
-            Some((19..=27, _)) => 4,
-            Some(_) => 5,
-        }
+        self.0.last().map_or(0, |(number, _)| format_of(*number))
+    }
+
+    /// Returns the settings that came with a data format, or later.
+    #[must_use]
+    pub fn since_format(mut self, format: u32) -> Settings {
+        self.0.retain(|(number, _)| format_of(*number) >= format);
+        self
     }
 
     /// Returns the encoded value of a setting.

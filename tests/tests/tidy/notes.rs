@@ -1,7 +1,7 @@
 //! Makes `docs/reference/notes.md` from the catalogue, and checks the codes against their uses.
 //! `UPDATE_EXPECT=1` rewrites the page.
 
-use client::internal::{CATALOGUE, Code};
+use client::internal::{CATALOGUE, Code, RunReason};
 
 use crate::none;
 use crate::source::{has_word, tree};
@@ -35,6 +35,8 @@ fn the_page_of_notes_has_the_catalogue() {
             section.iter().map(|entry| format!("| `{}` | {} |\n", entry.name, entry.meaning)),
         );
     }
+    page += &table_head("Why tasks run in spite of reuse");
+    page.extend(RunReason::ALL.map(|(name, words)| format!("| `{name}` | N {words} |\n")));
     page += &table_head("Reasons in `remuda explain --json`");
     page.extend(
         proto::status::Reason::ALL

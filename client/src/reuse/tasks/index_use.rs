@@ -6,7 +6,8 @@ use proto::description::{Input, InputSource, JobDescription, Options, Program, R
 use proto::ids::FileId;
 use proto::tree::{Folder, Node};
 
-use super::version::{Trees, Version};
+use super::trees::{Trees, is_executable};
+use super::version::Version;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::named_files::{
@@ -32,12 +33,13 @@ impl SharedFiles {
         &mut self,
         trees: &mut Trees<'_>,
         folder: &Folder,
-        (depth, is_hidden): (usize, bool),
+        depth: usize,
+        is_hidden: bool,
     ) -> Result<(), ClientError> {
         for entry in folder.entries() {
             let is_hidden = is_hidden || entry.name.starts_with(b".");
             // Programs such as make and snakemake find their file without being told.
-            let is_script = entry.mode & 0o100 != 0
+            let is_script = is_executable(entry.mode)
                 || has_name_of_script(path_of(&entry.name))
                 || entry.name.ends_with(b"file");
             match entry.node {
@@ -48,7 +50,7 @@ impl SharedFiles {
                 }
                 _ => {
                     if let Some(inner) = trees.folder(&entry.node)? {
-                        self.add_folder(trees, &inner, (crate::tree::deeper(depth)?, is_hidden))?;
+                        self.add_folder(trees, &inner, crate::tree::deeper(depth)?, is_hidden)?;
                     }
                 }
             }
@@ -79,7 +81,7 @@ impl Version<'_> {
         let mut patterns = arguments.iter().map(Vec::as_slice).chain(outputs);
         Ok(patterns.any(|it| has(it, "{index}"))
             || self.tasks.list.as_ref().is_some_and(|it| number_in(&it.text).is_some())
-            || mentions((&self.job, &self.options, script), &NUMBERS, trees)? != Some(false))
+            || mentions(&self.job, &self.options, script, &NUMBERS, trees)? != Some(false))
     }
 }
 
@@ -90,9 +92,14 @@ impl Client {
         if matches!(&tasks[..], [only] if only.start == 0) {
             return None;
         }
-        let job = (&retry.description, &retry.options, &retry.script[..]);
-        let mut trees = Trees { client: self, read: BTreeMap::new() };
-        mentions(job, &["REMUDA_TASK"], &mut trees).ok()??.then(|| {
+        let found = mentions(
+            &retry.description,
+            &retry.options,
+            &retry.script,
+            &["REMUDA_TASK"],
+            &mut Trees::new(self),
+        );
+        matches!(found, Ok(Some(true))).then(|| {
             "a retry counts $REMUDA_TASK from 0 again; for seeds and names, use $REMUDA_INDEX, which stays".into()
         })
     }
@@ -100,7 +107,9 @@ impl Client {
 
 /// Looks for any of the `variables` in a job's command and scripts. Returns `None` if those are too many.
 fn mentions(
-    (job, options, script): (&JobDescription, &Options, &[u8]),
+    job: &JobDescription,
+    options: &Options,
+    script: &[u8],
     variables: &[&str],
     trees: &mut Trees<'_>,
 ) -> Result<Option<bool>, ClientError> {
@@ -149,7 +158,7 @@ fn shared_files(
                 files.to_read.push(file)
             }
             InputSource::Tree { tree, .. } => {
-                match trees.tree(tree).and_then(|it| files.add_folder(trees, &it, (0, false))) {
+                match trees.tree(tree).and_then(|it| files.add_folder(trees, &it, 0, false)) {
                     Err(error) if !error.is_of_gone_data() => return Err(error),
                     _ => {}
                 }

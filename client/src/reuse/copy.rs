@@ -1,9 +1,6 @@
 //! Writes the results that a new job reuses into segments of its own. Small outputs are copied, and
 //! large ones stay references, so the old jobs may be forgotten afterwards.
 
-use std::cmp::Reverse;
-use std::ops::Range;
-
 use proto::description::NamedFile;
 use proto::ids::JobId;
 use proto::limits::SEGMENT_BYTES;
@@ -14,9 +11,11 @@ use proto::segment::{
 };
 use proto::status::{OutputKind, RootKind};
 
-use super::origins::{Decision, Origins, Reason, Stored};
+use super::old_results::OldResult;
+use super::plan::{Decision, TaskPlan};
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::notes::RunReason;
 use crate::outputs::output_length;
 
 /// The bytes of results that are in memory at a time, as far as the tasks before let one expect.
@@ -31,7 +30,7 @@ const ROOM_BYTES: usize = SEGMENT_BYTES - 4_096;
 
 /// The segment that is being filled.
 #[derive(Default)]
-struct Open {
+struct OpenSegment {
     entries: Vec<AccountingEntry>,
     outputs: Vec<TaskOutputs>,
     runs: Vec<ReusedRun>,
@@ -43,61 +42,67 @@ impl Client {
     pub(super) fn copy_results(
         &self,
         job: JobId,
-        origins: &mut Origins,
+        plan: &mut TaskPlan,
     ) -> Result<Vec<ReusedRun>, ClientError> {
-        let all = Vec::from_iter(origins.reused());
-        let mut rest = &all[..];
-        let mut batch_tasks = FIRST_TASKS;
-        let mut open = Open::default();
+        let reused = Vec::from_iter(plan.reused());
+        let mut next = 0;
+        let mut batch_size = FIRST_TASKS;
+        let mut open = OpenSegment::default();
         let mut runs = Vec::new();
-        while let Some(tasks) =
-            rest.split_off(..batch_tasks.min(rest.len())).filter(|it| !it.is_empty())
-        {
-            let batch = self.sound_results(origins, tasks)?;
-            let bytes: usize = batch.iter().map(|it| size_in_segment(&it.1.1)).sum();
-            batch_tasks = (tasks.len() * BATCH_BYTES / bytes.max(1))
-                .clamp(1, BATCH_TASKS.min(8 * tasks.len()));
-            for task in
-                tasks.iter().filter(|task| batch.binary_search_by_key(*task, |it| it.0).is_err())
-            {
-                origins.decisions[*task as usize] = Decision::Run(Reason::Lost);
+        while next < reused.len() {
+            let tasks = &reused[next..reused.len().min(next + batch_size)];
+            next += tasks.len();
+            let results = self.whole_results(plan, tasks)?;
+            let byte_count: usize =
+                results.iter().map(|result| size_in_segment(&result.outputs)).sum();
+            // Later results may be larger, so a batch grows only by steps.
+            let most = BATCH_TASKS.min(8 * tasks.len());
+            batch_size = (tasks.len() * BATCH_BYTES / byte_count.max(1)).clamp(1, most);
+            for task in tasks {
+                if results.binary_search_by_key(task, |result| result.task).is_err() {
+                    plan.decisions[*task as usize] = Decision::Run(RunReason::Lost);
+                }
             }
-            for (task, stored) in batch {
-                if open.bytes + size_in_segment(&stored.1) > ROOM_BYTES {
+            for result in results {
+                if open.bytes + size_in_segment(&result.outputs) > ROOM_BYTES {
                     runs.extend(self.store_segment(job, std::mem::take(&mut open))?);
                 }
-                let is_noticed = self.has_notices(&stored.1)?;
-                open.add(task.into(), stored, is_noticed);
+                let is_noticed = self.has_notices(&result.outputs)?;
+                open.add(result, is_noticed);
             }
         }
         runs.extend(self.store_segment(job, open)?);
-        Ok(drop_shortest(runs, ReusedRun::tasks, ReusedRun::PER_JOB, origins))
+        plan.keep_longest(&mut runs, ReusedRun::tasks, ReusedRun::PER_JOB);
+        Ok(runs)
     }
 
-    /// Reads the results of tasks, in order, and stamps their files. Leaves out those that are not whole.
-    fn sound_results(
-        &self,
-        origins: &Origins,
-        tasks: &[u32],
-    ) -> Result<Vec<(u32, Stored)>, ClientError> {
-        let mut batch = Vec::new();
-        let read = origins.read(self, tasks, &mut |task, stored| {
-            let is_cut = stored.1.iter().any(|it| it.is_cut && it.kind == OutputKind::Stdout);
-            batch.extend((!is_cut).then_some((task, stored)));
+    /// Reads the results of tasks, in order, and protects their files from garbage collection. Leaves out
+    /// those that are not whole.
+    fn whole_results(&self, plan: &TaskPlan, tasks: &[u32]) -> Result<Vec<OldResult>, ClientError> {
+        let mut results = Vec::new();
+        is_there(self.read_old_results(plan, tasks, &mut |result| {
+            if !result
+                .outputs
+                .iter()
+                .any(|output| output.is_cut && output.kind == OutputKind::Stdout)
+            {
+                results.push(result);
+            }
             Ok(())
-        });
-        is_there(read)?;
-        batch.sort_unstable_by_key(|it| it.0);
-        let files = Vec::from_iter(batch.iter().flat_map(|it| files_of(&it.1.1)));
+        }))?;
+        results.sort_unstable_by_key(|result| result.task);
+        let files = Vec::from_iter(results.iter().flat_map(|result| files_of(&result.outputs)));
         if is_there(self.keep_all(&files))? {
-            return Ok(batch);
+            return Ok(results);
         }
-        let mut sound = Vec::new();
-        for (task, stored) in batch {
-            let is_whole = is_there(self.keep_all(&Vec::from_iter(files_of(&stored.1))))?;
-            sound.extend(is_whole.then_some((task, stored)));
+        // Some file is gone. Only asking for each task tells which.
+        let mut whole = Vec::new();
+        for result in results {
+            if is_there(self.keep_all(&Vec::from_iter(files_of(&result.outputs))))? {
+                whole.push(result);
+            }
         }
-        Ok(sound)
+        Ok(whole)
     }
 
     fn has_notices(&self, outputs: &[Output]) -> Result<bool, ClientError> {
@@ -109,8 +114,8 @@ impl Client {
         Ok(last.is_some_and(|line| line.starts_with(NOTICE_PREFIX.as_bytes())))
     }
 
-    fn store_segment(&self, job: JobId, open: Open) -> Result<Vec<ReusedRun>, ClientError> {
-        let Open { entries, outputs, runs, .. } = open;
+    fn store_segment(&self, job: JobId, open: OpenSegment) -> Result<Vec<ReusedRun>, ClientError> {
+        let OpenSegment { entries, outputs, runs, .. } = open;
         if entries.is_empty() {
             return Ok(runs);
         }
@@ -120,16 +125,18 @@ impl Client {
     }
 }
 
-impl Open {
-    fn add(&mut self, task_index: u64, (entry, outputs): Stored, is_noticed: bool) {
+impl OpenSegment {
+    fn add(&mut self, result: OldResult, is_noticed: bool) {
+        let OldResult { task, accounting, outputs } = result;
+        let task_index = u64::from(task);
         self.bytes += size_in_segment(&outputs);
-        self.entries.push(AccountingEntry { task_index, attempt: REUSED_ATTEMPT, ..entry });
+        self.entries.push(AccountingEntry { task_index, attempt: REUSED_ATTEMPT, ..accounting });
         self.outputs.push(TaskOutputs { task_index, attempt: REUSED_ATTEMPT, outputs });
         let is_noticed = is_noticed.into();
         match self
             .runs
             .last_mut()
-            .filter(|it| (it.tasks().end, it.is_noticed) == (task_index, is_noticed))
+            .filter(|last| last.tasks().end == task_index && last.is_noticed == is_noticed)
         {
             Some(last) => last.task_count += 1,
             None => self.runs.push(ReusedRun {
@@ -140,21 +147,6 @@ impl Open {
             }),
         }
     }
-}
-
-/// Keeps the `most` longest of ascending runs. The tasks of the others run again.
-pub(super) fn drop_shortest<T>(
-    mut runs: Vec<T>,
-    tasks: fn(&T) -> Range<u64>,
-    most: usize,
-    origins: &mut Origins,
-) -> Vec<T> {
-    runs.sort_by_key(|run| Reverse(tasks(run).count()));
-    for task in runs.drain(most.min(runs.len())..).flat_map(|run| tasks(&run)) {
-        origins.decisions[task as usize] = Decision::Run(Reason::Scattered);
-    }
-    runs.sort_by_key(|run| tasks(run).start);
-    runs
 }
 
 fn size_in_segment(outputs: &[Output]) -> usize {

@@ -1,0 +1,125 @@
+//! Plans `--reuse`: looks for an equal job that takes the place of a new one.
+
+use proto::description::{FullDescription, Start};
+use proto::ids::JobId;
+
+use super::identity::{Series, has_one_cpu, with_other_cpus};
+use super::plan::ReusePlan;
+use super::usable::Defect;
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::jobs::Submission;
+use crate::logic::whole::Lineage;
+use crate::notes::Code;
+use crate::upload::TOO_LONG;
+
+/// A job for which a plan is made.
+pub(super) struct NewJob<'a> {
+    pub(super) client: &'a Client,
+    pub(super) submission: &'a Submission,
+    /// Its description, with the part that is stored as a file.
+    pub(super) full: FullDescription,
+    /// Bytes that only equal jobs share.
+    content: Vec<u8>,
+    /// The equal jobs to which the masters have refused to give its name.
+    pub(super) refused: Vec<JobId>,
+}
+
+/// The end of a walk through a series.
+struct Walk {
+    plan: ReusePlan,
+    /// True if no job has ever been in the series.
+    is_empty: bool,
+    /// The run without reuse that has ended the results of its last job.
+    fresh_run: Option<Lineage>,
+}
+
+impl<'a> NewJob<'a> {
+    pub(super) fn of(
+        client: &'a Client,
+        submission: &'a Submission,
+    ) -> Result<NewJob<'a>, ClientError> {
+        let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        full.description = client.whole_description(full.description)?;
+        let content =
+            client.content_of(submission.task_count, &submission.program, full.clone())?;
+        Ok(NewJob { client, submission, full, content, refused: Vec::new() })
+    }
+
+    /// Plans to take an equal job of the same `scope`, or else to run all tasks.
+    pub(super) fn plan_whole(&self, scope: &str) -> Result<ReusePlan, ClientError> {
+        let Walk { plan, is_empty, mut fresh_run } =
+            self.walk(&Series::of_commands(&self.content, scope))?;
+        // With a scope, the comparison of tasks finds these two.
+        if is_empty && scope.is_empty() {
+            if let Some(plan) = self.plan_with_other_cpus()? {
+                return Ok(plan);
+            }
+            fresh_run = self.client.fresh_run_of_step(&self.full)?;
+        }
+        match fresh_run {
+            Some(fresh) if self.is_replaced_by(&fresh)? => Ok(ReusePlan::take(&fresh)),
+            _ => Ok(plan),
+        }
+    }
+
+    fn walk(&self, series: &Series) -> Result<Walk, ClientError> {
+        let mut entry = self.client.next_in_series(series, 0)?;
+        let mut fresh_run = None;
+        let mut remark = None;
+        while let Some(equal) = &entry.job {
+            fresh_run = self.client.fresh_run_after(equal, &self.full)?;
+            let defect = if fresh_run.is_some() {
+                Some(Defect::EndedByFreshRun)
+            } else {
+                self.defect_of(equal)?
+            };
+            let Some(defect) = defect else {
+                return Ok(Walk { plan: ReusePlan::take(equal), is_empty: false, fresh_run });
+            };
+            remark = Some(format!(
+                "all tasks run: job {} is the same, but {}",
+                equal.id(),
+                defect.clause()
+            ));
+            entry = self.client.next_in_series(series, entry.number + 1)?;
+        }
+        let mut plan = ReusePlan::run_all(series.job(entry.number));
+        plan.remarks.push(Code::NotReused, remark);
+        Ok(Walk { plan, is_empty: entry.number == 0, fresh_run })
+    }
+
+    fn defect_of(&self, equal: &Lineage) -> Result<Option<Defect>, ClientError> {
+        if self.refused.contains(&equal.id()) {
+            return Ok(Some(Defect::NameRefused));
+        }
+        self.client.defect_as_whole(equal, &self.full)
+    }
+
+    /// Returns true if a job of any UUID is equal and usable.
+    pub(super) fn is_replaced_by(&self, earlier: &Lineage) -> Result<bool, ClientError> {
+        // Both contents would have the program in the folder as it is now.
+        if matches!(self.full.options().start, Start::InPlace(_)) {
+            return Ok(false);
+        }
+        let (description, script) = self.client.describe_fully(earlier.id())?;
+        let content = self.client.content_of(earlier.task_count(), &script, description)?;
+        Ok(content == self.content && self.defect_of(earlier)?.is_none())
+    }
+
+    /// Looks for a usable job that differs only in having `--cpus 1`, or in lacking it.
+    fn plan_with_other_cpus(&self) -> Result<Option<ReusePlan>, ClientError> {
+        let NewJob { client, submission, full, .. } = self;
+        let Some(other) = with_other_cpus(full.description.clone()) else { return Ok(None) };
+        let other = FullDescription::new(other, &full.options());
+        let content = client.content_of(submission.task_count, &submission.program, other)?;
+        let series = Series::of_commands(&content, "");
+        let Some(earlier) = client.next_in_series(&series, 0)?.job else { return Ok(None) };
+        let (earlier, _) = client.describe_fully(earlier.id())?;
+        // Then the user has set the variable, and not the request for CPUs.
+        if has_one_cpu(&earlier.description) == has_one_cpu(&full.description) {
+            return Ok(None);
+        }
+        Ok(Some(self.walk(&series)?.plan).filter(|plan| plan.equal_job().is_some()))
+    }
+}

@@ -1,0 +1,202 @@
+//! The entry points of reuse for commands: makes a plan, and has the masters carry it out.
+
+use proto::description::{FullDescription, InputSource};
+use proto::ids::{JobId, LogIndex};
+use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::status::ErrorCode;
+use proto::wire::bytes_of;
+
+use super::calls::ReusedCalls;
+use super::jobs::NewJob;
+use super::plan::{Action, EarlierJobs, ReuseBy, ReusePlan};
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
+use crate::logic::jobs::{Request, Submission};
+use crate::upload::{TOO_LONG, of_pointer};
+
+/// What a new job may take of earlier ones.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum ReuseUnit {
+    /// An equal job as a whole, of any name and owner.
+    Job,
+    /// Single tasks of this owner's jobs with the same name.
+    Tasks { by: ReuseBy, owner: String },
+}
+
+impl ReuseUnit {
+    fn plan(&self, new: &NewJob<'_>, earlier: &EarlierJobs) -> Result<ReusePlan, ClientError> {
+        match self {
+            ReuseUnit::Job => new.plan_whole(""),
+            ReuseUnit::Tasks { by, owner } => new.plan_tasks(*by, owner, earlier),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Client {
+    /// Says what [`Client::submit_with_reuse`] would do.
+    pub fn plan_reuse(
+        &self,
+        submission: &Submission,
+        unit: &ReuseUnit,
+        earlier: &EarlierJobs,
+    ) -> Result<ReusePlan, ClientError> {
+        unit.plan(&NewJob::of(self, &self.with_names_resolved(submission, unit)?)?, earlier)
+    }
+
+    /// Submits what no earlier job has done. Returns the plan that it has carried out.
+    pub fn submit_with_reuse(
+        &self,
+        submission: &Submission,
+        unit: &ReuseUnit,
+        earlier: &EarlierJobs,
+    ) -> Result<ReusePlan, ClientError> {
+        let submission = self.with_names_resolved(submission, unit)?;
+        let mut new = NewJob::of(self, &submission)?;
+        loop {
+            let mut plan = unit.plan(&new, earlier)?;
+            let submission = Submission { job: plan.job, ..submission.clone() };
+            let sent = match &mut plan.action {
+                Action::TakeJob(_)
+                    if self.record_reuse(plan.job, &new.full.description.name)? =>
+                {
+                    Ok(())
+                }
+                Action::TakeJob(_) => {
+                    new.refused.push(plan.job);
+                    continue;
+                }
+                Action::RunAll => self.submit(submission).map(drop),
+                Action::RunRest(tasks) => {
+                    let round = self.sweep_round()?;
+                    let runs = self.copy_results(plan.job, tasks)?;
+                    self.submit_with_runs(submission.with_files_of(round), &runs, tasks.oldest_us())
+                }
+            };
+            match sent {
+                // Another client has taken the UUID first. The next plan finds its job.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Some(ErrorCode::JobDiffers | ErrorCode::Forgotten)
+                    ) => {}
+                sent => return sent.map(|()| plan),
+            }
+        }
+    }
+}
+
+impl Client {
+    /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
+    /// state of the equal job if there is one. It counts with its retries, and takes the new name.
+    ///
+    /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
+    /// and awaited jobs. A later run without reuse ends the results of an equal job.
+    pub fn submit_once(
+        &self,
+        submission: &Submission,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        self.submit_once_with(submission, &mut Vec::new())
+    }
+
+    /// Works like [`Client::submit_once`]. Adds to `notes` why it has not taken an equal job.
+    pub fn submit_once_with(
+        &self,
+        submission: &Submission,
+        notes: &mut Vec<String>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        self.submit_as_released(submission, &ReuseUnit::Job, &mut EarlierJobs::default(), notes)
+    }
+
+    /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has
+    /// done equal ones. Returns what [`Client::submit_once`] does, and says in `notes` how many tasks it reuses.
+    pub fn submit_reusing(
+        &self,
+        submission: &Submission,
+        (by, owner): (ReuseBy, &str),
+        earlier: &mut EarlierJobs,
+        notes: &mut Vec<String>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        self.submit_as_released(
+            submission,
+            &ReuseUnit::Tasks { by, owner: owner.to_owned() },
+            earlier,
+            notes,
+        )
+    }
+
+    /// Release 0.4.0 has promised that the methods above change nothing through [`Client::rehearsing`].
+    fn submit_as_released(
+        &self,
+        submission: &Submission,
+        unit: &ReuseUnit,
+        earlier: &mut EarlierJobs,
+        notes: &mut Vec<String>,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        let plan = if self.stores() {
+            self.submit_with_reuse(submission, unit, earlier)?
+        } else {
+            self.plan_reuse(submission, unit, earlier)?
+        };
+        notes.extend_from_slice(plan.notes().texts());
+        let found = (plan.job, plan.equal_job().cloned());
+        earlier.add_planned(plan);
+        Ok(found)
+    }
+
+    /// Submits the job for which [`Client::reuse_calls`] has stored results.
+    pub fn submit_with_calls(
+        &self,
+        submission: Submission,
+        reused: &ReusedCalls,
+    ) -> Result<(), ClientError> {
+        self.submit_with_runs(
+            submission.with_files_of(reused.round),
+            &reused.runs,
+            reused.oldest_us,
+        )
+    }
+
+    fn submit_with_runs(
+        &self,
+        submission: Submission,
+        runs: &[ReusedRun],
+        oldest_us: u64,
+    ) -> Result<(), ClientError> {
+        let stored_round = self.renewed(submission.stored_round);
+        let submit = Request::Submit(Submission { stored_round, ..submission });
+        let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
+        let accepted = self.ask(&ReuseSubmit { oldest_us, ..ReuseSubmit::default() }, &parts);
+        if accepted.as_ref().is_err_and(ClientError::is_lapsed) {
+            // The answer has the current round of garbage collection, which the caller's next try needs.
+            self.ring()?;
+        }
+        accepted.map(drop)
+    }
+
+    /// Keeps a name from getting another target between the comparison of tasks and the submission.
+    fn with_names_resolved(
+        &self,
+        submission: &Submission,
+        unit: &ReuseUnit,
+    ) -> Result<Submission, ClientError> {
+        let mut resolved = submission.clone();
+        if matches!(unit, ReuseUnit::Job) {
+            return Ok(resolved);
+        }
+        let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        for (input, file) in full.description.inputs.iter_mut().zip(&mut resolved.inputs) {
+            let InputSource::Name(name) = &input.source else { continue };
+            if resolved.stored_round == 0 {
+                resolved.stored_round = self.sweep_round()?;
+            }
+            let target = self.name(name)?.pointer;
+            self.keep(&target.into())?;
+            input.source = of_pointer(target);
+            *file = target.file;
+        }
+        Ok(Submission { description: full.encode().map_err(|_| TOO_LONG)?, ..resolved })
+    }
+}
