@@ -18,14 +18,11 @@ use terminal::failure::{Context, Failure};
 use terminal::output;
 use terminal::output::progress::Progress;
 
-/// The maximum delay in noticing Ctrl-C during a wait.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval of the progress bar, and the maximum delay in noticing Ctrl-C.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause after each update of the progress bar. A busy job changes with every log entry.
-const BAR_PAUSE: Duration = Duration::from_millis(50);
-
-/// The interval between checks of a job's dependencies.
-const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
+/// A wait outlasts any outage of the masters.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 const EXAMPLES_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,19 +42,21 @@ pub(super) fn wait_for_outcome(
     let wholes: Vec<Lineage> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let mut outcome = Ok(());
-    'jobs: for (job, mut whole) in jobs.iter().zip(wholes) {
+    for (job, whole) in jobs.iter().zip(wholes) {
         if outcome.is_err()
             && client.describe_fully(whole.id()).or_fail()?.0.options().after_each.is_empty()
         {
             continue;
         }
-        while let Some(part) = awaited_part(&whole) {
-            if let Some(stuck) = await_end(cluster, job, part, &stop)? {
-                outcome = outcome.and(Err(stuck));
-                continue 'jobs;
+        match wait_with_progress(cluster, &whole, &stop)? {
+            Ok(()) => {}
+            Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => {
+                outcome = outcome.and(Err(stuck.into()));
+                continue;
             }
-            whole = job.whole()?;
+            Err(error) => return Err(error.into()),
         }
+        let whole = job.whole()?;
         let summary = whole.summary();
         let of_job = if jobs.len() > 1 { format!("{}: ", summary.name) } else { String::new() };
         match client.coded_notices(&whole) {
@@ -99,60 +98,48 @@ fn examples(job: &Job) -> String {
     messages.map(example).filter(|text| !text.is_empty()).map(|text| format!("; {text}")).collect()
 }
 
-fn awaited_part(whole: &Lineage) -> Option<JobSummary> {
-    let part = whole.open_parts().last().filter(|_| !whole.summary().state.is_final())?;
-    Some(part.summary.clone())
-}
-
-/// Unlike [`Job::wait`], this outlasts an outage of the masters. Returns the reason if the job is stuck.
-fn await_end(
+/// Runs [`Job::wait`] on another thread, and keeps the user informed. Fails itself at Ctrl-C.
+fn wait_with_progress(
     cluster: &Cluster,
-    handle: &Job,
-    mut shown: JobSummary,
+    whole: &Lineage,
     stop: &Stop,
-) -> Result<Option<Failure>, Failure> {
-    let client = cluster.client();
-    let job = handle.id();
-    let clock = Clock::start();
+) -> Result<remuda::Result<()>, Failure> {
+    let job = whole.id();
+    let patient = cluster.with_timeout(MASTER_TIMEOUT.to_std()).job_with_id(job.to_uuid());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let waiter = std::thread::Builder::new()
+        .spawn(move || _ = sender.send(patient.wait().map(drop)))
+        .context(|| "start a thread".into())?;
+    let mut shown = whole.open_parts().last().unwrap_or(whole.newest()).summary.clone();
     let mut progress = Progress::tasks(shown.task_count);
-    let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
-    let mut watch = client.watch(&[shown.job], interest).or_fail()?;
-    let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
+    let mut counts = cluster.client().watch(&[shown.job], Interest::Counts).or_fail()?;
+    let clock = Clock::start();
     let mut lookout = Lookout::new(clock.now());
-    while !shown.state.is_final() {
-        let count = shown.done_count + shown.failed_count;
-        progress.show_tasks(count, shown.failed_count, shown.running_count);
-        if stop.is_requested() {
-            drop(progress);
-            output::note(
-                Code::Continues,
-                &format!(
-                    "job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
-                ),
+    while !stop.is_requested() {
+        if progress.is_visible() {
+            let news = counts.next_news(Duration::ZERO).or_fail()?.pop();
+            shown = news.and_then(|news| news.summary).unwrap_or(shown);
+            progress.show_tasks(
+                shown.done_count + shown.failed_count,
+                shown.failed_count,
+                shown.running_count,
             );
-            return Err(Failure::interrupted(stop));
         }
-        // Keep waiting if the query fails, as during an outage of the masters.
-        if check_due.is_some_and(|due| due <= clock.now()) {
-            match handle.check_dependencies() {
-                Ok(is_waiting) => check_due = is_waiting.then(|| clock.now() + AWAITED_INTERVAL),
-                Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => {
-                    return Ok(Some(stuck.into()));
-                }
-                Err(_) => {}
-            }
+        let has_ended = waiter.is_finished();
+        match receiver.recv_timeout(PROGRESS_INTERVAL.to_std()) {
+            Ok(ended) => return Ok(ended),
+            Err(_) => assert!(!has_ended, "the thread that waits has panicked"),
         }
         for finding in lookout.look(clock.now(), cluster, shown.job) {
             output::note(finding.code, &finding.text);
         }
-        if let Some(update) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
-            shown = summary(client, &update)?;
-            if !update.is_last && shown.done_count + shown.failed_count > count {
-                std::thread::sleep(BAR_PAUSE.to_std());
-            }
-        }
     }
-    Ok(None)
+    drop(progress);
+    let text = format!(
+        "job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
+    );
+    output::note(Code::Continues, &text);
+    Err(Failure::interrupted(stop))
 }
 
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
