@@ -26,7 +26,7 @@ mod job;
 mod last_writes;
 mod outputs;
 mod results;
-mod submit;
+mod retry;
 mod values;
 mod waiting;
 

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::background::unblock;
 use crate::blocking;
-use crate::command::{CheckedCommand, Command};
+use crate::command::Command;
 use crate::content::Content;
 use crate::error::Result;
 use crate::feed::Feed;
@@ -16,6 +16,7 @@ use crate::job::Job;
 use crate::lock::{Lock, LockMode};
 use crate::results::TaskResult;
 use crate::source::Source;
+use crate::submission::CheckedCommand;
 use crate::transaction::Transaction;
 use crate::transfer::{Stored, Transferred, Upload};
 use crate::view::{

@@ -85,6 +85,7 @@ pub mod remote;
 mod results;
 mod retry;
 mod source;
+mod submission;
 mod submissions;
 mod transaction;
 mod transfer;
@@ -96,7 +97,7 @@ pub use client::{NoteKind, Notes};
 pub use uuid::Uuid;
 
 pub use crate::cluster::Cluster;
-pub use crate::command::{CheckedCommand, Command, Input};
+pub use crate::command::{Command, Input};
 pub use crate::content::Content;
 pub use crate::error::{Error, ErrorKind, Result};
 pub use crate::feed::Feed;
@@ -107,7 +108,8 @@ pub use crate::options::{Limits, Settings};
 pub use crate::results::{Log, TaskResult};
 pub use crate::retry::Retry;
 pub use crate::source::Source;
+pub use crate::submission::CheckedCommand;
 pub use crate::transaction::Transaction;
 pub use crate::transfer::{Stored, Transferred, Upload};
 #[doc(hidden)]
-pub use crate::{command::Flow, error::Detail, front_end::FrontEnd};
+pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow};

@@ -374,7 +374,8 @@ class Client:
         request = self._request(keywords, PlanArguments).with_program(args)
         (plan,) = json.loads(self._connection().library.plan(request))
         for code, note in zip(plan["note_codes"], plan["notes"]):
-            warn(code, note)
+            # The plan of reuse is what was asked for, and no likely mistake.
+            (say if code in ("reused", "not_reused") else warn)(code, note)
         return dict(plan)
 
     def _request(self, arguments: Mapping[str, Any], keywords: type) -> Request:

@@ -77,11 +77,8 @@ pub struct Command {
     pub(crate) after: Vec<After>,
     /// The texts of further jobs to wait for, each with true if any end will do.
     pub(crate) named_after: Vec<(String, bool)>,
-    /// The texts of the jobs whose tasks it takes and waits for, and then their UUIDs.
+    /// The texts of the jobs whose tasks it takes and waits for.
     pub(crate) named_after_each: Vec<String>,
-    pub(crate) after_each: Vec<JobId>,
-    /// The local file from which such a job has its tasks, if that is known.
-    pub(crate) followed_list: Option<PathBuf>,
     /// The jobs whose outputs may be read although not all their tasks are done.
     pub(crate) partly_read: Vec<JobId>,
     pub(crate) settings: Settings,

@@ -1,17 +1,13 @@
-//! The origin of one input, and its division into a shared folder and each task's entry.
+//! The origin of one input, as the user names it.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::{DraftInput, InputFrom};
 use node::text::{is_url, tidy_path};
-use proto::description::ResultsInput;
-use proto::ids::FileId;
-use uuid::Uuid;
 
 use crate::error::{Error, Result};
-use crate::remote::{ImageSource, Import, Location};
+use crate::remote::Location;
 use crate::source::{Root, Source};
 
 /// The origin of an input. A path or a string is local unless it is a URL; a [`Source`] is in the
@@ -53,12 +49,6 @@ impl From<&Source> for Input {
     fn from(source: &Source) -> Input {
         Input::Stored(source.clone())
     }
-}
-
-/// An input in the form of the job's draft.
-pub(super) enum Drafted {
-    Files(DraftInput),
-    Results(ResultsInput),
 }
 
 impl Input {
@@ -110,7 +100,7 @@ impl Input {
     }
 
     /// Returns true if each row names a file of its own: no folder holds them all.
-    pub(super) fn is_named_by_rows(&self, braces: Braces) -> bool {
+    pub(crate) fn is_named_by_rows(&self, braces: Braces) -> bool {
         let first = self.path().split(|it| *it == b'/').find(|it| !it.is_empty());
         match self {
             Input::Local(_) => first.is_some_and(|it| braces.are_in(it)),
@@ -119,151 +109,16 @@ impl Input {
         }
     }
 
-    fn path(&self) -> &[u8] {
+    pub(crate) fn path(&self) -> &[u8] {
         match self {
             Input::Local(path) => path.as_os_str().as_bytes(),
             Input::Stored(source) => &source.path,
             Input::Url(text) | Input::Job { path: text, .. } => text.as_bytes(),
         }
     }
-
-    pub(super) fn draft(
-        &self,
-        name: &str,
-        braces: Braces,
-        imports: &mut Imports,
-    ) -> Result<Drafted> {
-        let name = String::from_utf8_lossy(&tidy_path(name.as_bytes())).into_owned();
-        let wrong = |why: &str| Error::invalid(format!("the input {name:?} {why}"));
-        let text = |path: Vec<u8>| String::from_utf8(path).map_err(|_| wrong("is not UTF-8"));
-        let is_divided = braces.are_in(self.path());
-        let (from, entry) = match self {
-            _ if self.is_named_by_rows(braces) => {
-                return Ok(Drafted::Files(imports.add_rows(name, self.path().to_vec())));
-            }
-            Input::Local(path) if !is_divided => (InputFrom::Local(path.clone()), Vec::new()),
-            Input::Local(_) => {
-                // Upload only the folder that is needed.
-                let mut parts: Vec<&[u8]> = self.path().split(|byte| *byte == b'/').collect();
-                let shared = parts.iter().take_while(|it| !braces.are_in(it)).count();
-                let entry = tidy_path(&parts.split_off(shared).join(&b'/'));
-                (InputFrom::Local(OsString::from_vec(parts.join(&b'/')).into()), entry)
-            }
-            Input::Url(url) => {
-                let (shared, entry) = braces.split_url(url);
-                let location = Location::parse(shared)?;
-                let entry = text(tidy_path(entry.as_bytes()))?;
-                return Ok(Drafted::Files(imports.add(name, Import::Data(location), entry)));
-            }
-            Input::Job { job, path } => return results(name, job, path.clone()),
-            Input::Stored(source) => {
-                let (path, entry) = match is_divided {
-                    true => (Vec::new(), source.path.clone()),
-                    false => (source.rooted_path(), Vec::new()),
-                };
-                match &source.root {
-                    Root::Name(name) => (InputFrom::Name { name: name.clone(), path }, entry),
-                    Root::File(file) => (InputFrom::File { file: *file, path }, entry),
-                    Root::Job(job) => {
-                        return results(name.clone(), job, text(source.path.clone())?);
-                    }
-                }
-            }
-        };
-        let entry = text(entry)?;
-        Ok(Drafted::Files(DraftInput { name, from, entry }))
-    }
 }
 
-/// An input that each row names. Until it is stored, the draft has a random UUID in its place.
-#[derive(Clone, Debug)]
-pub(crate) struct RowInput {
-    pub(crate) stand_in: FileId,
-    pub(crate) name: String,
-    /// The text that names a row's file once its placeholders are filled.
-    pub(crate) template: Vec<u8>,
-    /// The `{index}` of each task, and what its row names.
-    pub(crate) cells: Vec<(u64, Cell)>,
-    /// The local files and their size.
-    pub(crate) extent: client::Extent,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Cell {
-    Empty,
-    Local(PathBuf),
-    Url(Box<Location>),
-    Stored(Box<Source>),
-}
-
-/// The imports of one command. Until one is done, the draft has a random UUID in its place.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Imports {
-    pub(super) wholes: Vec<(FileId, Import)>,
-    pub(crate) of_rows: Vec<RowInput>,
-    /// Keeps the finished imports on storage while the rest of the flow is uploaded.
-    pub(super) protecting: Option<std::sync::Arc<client::Client>>,
-}
-
-impl Imports {
-    /// Returns the input that an import becomes.
-    pub(super) fn add(&mut self, name: String, import: Import, entry: String) -> DraftInput {
-        let file = FileId(Uuid::new_v4().as_u128());
-        self.wholes.push((file, import));
-        DraftInput { name, from: InputFrom::File { file, path: Vec::new() }, entry }
-    }
-
-    fn add_rows(&mut self, name: String, template: Vec<u8>) -> DraftInput {
-        let file = FileId(Uuid::new_v4().as_u128());
-        let cells = Vec::new();
-        let extent = Default::default();
-        self.of_rows.push(RowInput { stand_in: file, name: name.clone(), template, cells, extent });
-        DraftInput {
-            name,
-            from: InputFrom::File { file, path: Vec::new() },
-            entry: "{index}".into(),
-        }
-    }
-}
-
-impl Input {
-    /// Returns the import that makes this an image, unless it is stored.
-    pub(super) fn image_import(&self) -> Result<Option<Import>> {
-        let source = self.outside().map(ImageSource::parse).transpose();
-        Ok(source.map_err(|it| Error::from(it).about("image"))?.map(Import::Image))
-    }
-
-    /// Returns the import that makes this a conda environment, unless it is stored.
-    pub(super) fn conda_import(&self) -> Result<Option<Import>> {
-        match self.outside() {
-            Some(file) if !file.is_file() => {
-                Err(Error::invalid(format!("--conda {} is not a file", file.display()))
-                    .with_hint("describe the environment: conda env export >environment.yml")
-                    .about("conda"))
-            }
-            file => Ok(file.map(|it| Import::Conda(it.into()))),
-        }
-    }
-
-    fn outside(&self) -> Option<&Path> {
-        match self {
-            Input::Local(path) => Some(path),
-            Input::Url(url) => Some(url.as_ref()),
-            Input::Stored(_) | Input::Job { .. } => None,
-        }
-    }
-}
-
-fn results(name: String, job: &str, path: String) -> Result<Drafted> {
-    check_task(job, &path)?;
-    let job = job.parse().map_err(|_| {
-        Error::invalid(format!("the input {name:?} names its job without a UUID"))
-            .with_hint("Cluster::submit finds such a job")
-    })?;
-    Ok(Drafted::Results(ResultsInput { name, job, path }))
-}
-
-fn check_task(job: &str, path: &str) -> Result<()> {
+pub(crate) fn check_task(job: &str, path: &str) -> Result<()> {
     let task = path.split('/').next().unwrap_or_default();
     if task.is_empty() || task.contains('{') || task.parse::<u64>().is_ok() {
         return Ok(());
@@ -276,7 +131,7 @@ fn check_task(job: &str, path: &str) -> Result<()> {
 
 /// The words in braces that are placeholders in a path.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Braces {
+pub(crate) enum Braces {
     Text,
     IndexAndLine,
     /// The job has a table.
@@ -284,12 +139,12 @@ pub(super) enum Braces {
 }
 
 impl Braces {
-    pub(super) fn of(has_table: bool) -> Braces {
+    pub(crate) fn of(has_table: bool) -> Braces {
         if has_table { Braces::AnyWord } else { Braces::IndexAndLine }
     }
 
     /// Returns true if a path has a placeholder.
-    fn are_in(self, path: &[u8]) -> bool {
+    pub(crate) fn are_in(self, path: &[u8]) -> bool {
         let opened = path.split(|it| *it == b'{').skip(1);
         let mut words =
             opened.filter_map(|rest| rest.get(..rest.iter().position(|it| *it == b'}')?));
@@ -301,47 +156,8 @@ impl Braces {
     }
 
     /// Splits a URL before the first part of its path that has a placeholder.
-    fn split_url(self, url: &str) -> (&str, &str) {
+    pub(crate) fn split_url(self, url: &str) -> (&str, &str) {
         let shared = url.split_inclusive('/').take_while(|it| !self.are_in(it.as_bytes()));
         url.split_at(shared.map(str::len).sum())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_split_at_its_first_placeholder() {
-        let name = |path: &str| Input::from(Source::name("n").join(path));
-        for (input, wanted) in [
-            (Input::from("b/c.csv"), Some(("b/c.csv", ""))),
-            ("b/{index}.csv".into(), Some(("b", "{index}.csv"))),
-            ("/b/c/{line}/d/".into(), Some(("/b/c", "{line}/d"))),
-            ("./{line}".into(), Some((".", "{line}"))),
-            ("b/{column}".into(), Some(("b/{column}", ""))),
-            ("{line}".into(), Some(("the rows", "{index}"))),
-            ("/{line}".into(), Some(("the rows", "{index}"))),
-            (name("b/{index}/c"), Some(("n", "b/{index}/c"))),
-            (name("b"), Some(("n/b", ""))),
-            (Source::job(uuid::Uuid::max()).join("out").into(), None),
-        ] {
-            let found =
-                input.draft("a", Braces::IndexAndLine, &mut Imports::default()).ok().map(|it| {
-                    match it {
-                        Drafted::Files(DraftInput {
-                            from: InputFrom::Local(path), entry, ..
-                        }) => (path.display().to_string(), entry),
-                        Drafted::Files(DraftInput {
-                            from: InputFrom::Name { name, path },
-                            entry,
-                            ..
-                        }) => (name + &String::from_utf8_lossy(&path), entry),
-                        Drafted::Files(DraftInput { entry, .. }) => ("the rows".into(), entry),
-                        Drafted::Results(_) => panic!("{input:?}"),
-                    }
-                });
-            assert_eq!(found.as_ref().map(|it| (&*it.0, &*it.1)), wanted, "{input:?}");
-        }
     }
 }

@@ -10,16 +10,15 @@ use proto::description::{
     ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
     STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
 };
-use proto::ids::JobId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::numbers::seconds;
 use super::words::ProgramOrigin;
-use crate::command::CheckedCommand;
 use crate::error::Result;
 use crate::file_rows::has_file_columns;
 use crate::options::Settings;
+use crate::submission::{CheckedCommand, Needed, PendingSource};
 
 /// The job that a command would submit.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -125,6 +124,8 @@ pub struct Plan {
     /// The commands of the first tasks, if they have placeholders.
     #[serde(skip)]
     pub first_commands: Vec<String>,
+    /// With reuse: the tasks that would run, by the codes of their reasons. Null if that cannot be told.
+    pub tasks_to_run: Option<BTreeMap<String, u64>>,
     /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
     pub notes: Vec<String>,
     /// The code of each note.
@@ -148,18 +149,23 @@ pub struct PlannedInput {
 impl CheckedCommand {
     /// Describes the job, and measures its uploads. This blocks while it walks the local folders.
     pub fn plan(&self) -> Result<Plan> {
-        self.plan_with(&|job| job.to_string())
+        self.plan_in_flow(&[])
     }
 
-    /// `name_of` shows a job that this one needs.
-    pub(crate) fn plan_with(&self, name_of: NameOf<'_>) -> Result<Plan> {
+    /// `names` are those of the commands in its flow.
+    pub(crate) fn plan_in_flow(&self, names: &[String]) -> Result<Plan> {
+        let name_of = &|needed| match needed {
+            Needed::Job(job) => job.to_string(),
+            Needed::Step(position) => names[position].clone(),
+        };
         let (mut survey, remarks) = self.draft.survey_with_notes()?;
-        for (input, extent) in self.draft.draft().inputs.iter().zip(&mut survey.inputs) {
-            if let InputFrom::File { file, .. } = input.from
-                && let Some(rows) = self.rows_of(file)
-            {
-                *extent = Some(rows.extent);
-            }
+        for (position, input) in &self.pending {
+            let extent = if let PendingSource::Rows(rows) = &input.source {
+                Some(rows.extent)
+            } else {
+                None
+            };
+            survey.inputs.insert(*position, extent);
         }
         let mut notes = self.notes.clone();
         notes.push(Code::Upload, remarks.iter().map(|text| self.front_end.spell(text)));
@@ -194,22 +200,22 @@ impl CheckedCommand {
     }
 }
 
-type NameOf<'a> = &'a dyn Fn(JobId) -> String;
+type NameOf<'a> = &'a dyn Fn(Needed) -> String;
 
 fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameOf<'_>) -> Plan {
     let draft = &command.draft;
     let options = command.draft.options();
     let after = |is_any_end| {
-        options
+        command
+            .dependencies
             .after
             .iter()
             .filter(|it| it.is_any_end == is_any_end)
             .map(|it| name_of(it.job))
             .collect()
     };
-    let own = |name: &str| {
-        draft.draft().inputs.iter().find(|it| it.name == name).map(|it| source(it, command))
-    };
+    let files = file_inputs(command, survey);
+    let own = |name: &str| Some(files.iter().find(|input| input.name == name)?.source.clone());
     let settings = draft.settings();
     let whole = survey.whole();
     let (program, arguments) = match &draft.draft().work {
@@ -233,7 +239,7 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
         program,
         program_from,
         arguments,
-        inputs: inputs(command, survey, name_of),
+        inputs: inputs(command, &files, name_of),
         registers: settings.registers.clone(),
         outputs: settings.outputs.clone(),
         environment: settings
@@ -267,7 +273,7 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
             .map(|it| if it.starts_with("/proc/self/fd/") { "-".into() } else { it }),
         after: after(false),
         after_any: after(true),
-        after_each: options.after_each.iter().map(|job| name_of(*job)).collect(),
+        after_each: command.dependencies.after_each.iter().map(|job| name_of(*job)).collect(),
         at_most: options.at_most.iter().cloned().collect(),
         grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
         duplicate_after: options.duplicate_after,
@@ -282,6 +288,7 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
         program_bytes: survey.program.map(|it| it.bytes),
         lines_file,
         first_commands: Vec::new(),
+        tasks_to_run: None,
         notes: notes.texts().to_vec(),
         note_codes: notes.code_names(),
     }
@@ -298,24 +305,50 @@ fn describe(program: &DraftProgram) -> (String, ProgramOrigin) {
     }
 }
 
-fn inputs(command: &CheckedCommand, survey: &Survey, name_of: NameOf<'_>) -> Vec<PlannedInput> {
+/// Returns all inputs but the results of jobs.
+fn file_inputs(command: &CheckedCommand, survey: &Survey) -> Vec<PlannedInput> {
+    let unmeasured = |name: &str, source| PlannedInput {
+        name: name.to_owned(),
+        source,
+        files: None,
+        bytes: None,
+    };
+    let mut inputs = Vec::from_iter(
+        command.draft.draft().inputs.iter().map(|input| unmeasured(&input.name, source(input))),
+    );
+    for (position, input) in &command.pending {
+        let source = match &input.source {
+            PendingSource::Import(import) => {
+                inside(import.to_string().trim_end_matches('/'), input.entry.as_bytes())
+            }
+            PendingSource::Rows(rows) => lossy(&rows.template),
+        };
+        inputs.insert(*position, unmeasured(&input.name, source));
+    }
+    for (input, extent) in inputs.iter_mut().zip(&survey.inputs) {
+        input.files = extent.map(|extent| extent.files);
+        input.bytes = extent.map(|extent| extent.bytes);
+    }
+    inputs
+}
+
+fn inputs(
+    command: &CheckedCommand,
+    files: &[PlannedInput],
+    name_of: NameOf<'_>,
+) -> Vec<PlannedInput> {
     let draft = &command.draft;
-    let files =
-        draft.draft().inputs.iter().zip(&survey.inputs).map(|(input, extent)| PlannedInput {
-            name: input.name.clone(),
-            source: source(input, command),
-            files: extent.map(|it| it.files),
-            bytes: extent.map(|it| it.bytes),
-        });
-    let results = draft.options().results.iter().map(|it| PlannedInput {
+    let results = command.dependencies.results.iter().map(|it| PlannedInput {
         name: it.name.clone(),
         source: format!("job:{}/{}", name_of(it.job), it.path).trim_end_matches('/').to_owned(),
         files: None,
         bytes: None,
     });
     files
+        .iter()
         .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
         .filter(|it| !draft.options().is_software(&it.name))
+        .cloned()
         .chain(results)
         .collect()
 }
@@ -334,21 +367,15 @@ fn lossy(bytes: &[u8]) -> String {
 }
 
 /// Formats an input's source as the user would write it.
-fn source(input: &DraftInput, command: &CheckedCommand) -> String {
-    let inside = |root: String, path: &[u8]| match path {
-        [] => root,
-        path => format!("{root}/{}", String::from_utf8_lossy(path)),
-    };
+fn source(input: &DraftInput) -> String {
     let whole = match &input.from {
         InputFrom::Local(path) => path.display().to_string(),
-        InputFrom::Name { name, path } => inside(format!("name:{name}"), path),
-        InputFrom::File { file, path } => {
-            match (command.import_of(*file), command.rows_of(*file)) {
-                (Some(import), _) => import.to_string().trim_end_matches('/').to_owned(),
-                (None, Some(rows)) => return lossy(&rows.template),
-                (None, None) => inside(format!("file:{file}"), path),
-            }
-        }
+        InputFrom::Name { name, path } => inside(&format!("name:{name}"), path),
+        InputFrom::File { file, path } => inside(&format!("file:{file}"), path),
     };
-    inside(whole, input.entry.as_bytes())
+    inside(&whole, input.entry.as_bytes())
+}
+
+fn inside(root: &str, path: &[u8]) -> String {
+    if path.is_empty() { root.to_owned() } else { format!("{root}/{}", lossy(path)) }
 }

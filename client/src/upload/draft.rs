@@ -309,6 +309,18 @@ impl CheckedDraft {
     }
 }
 
+/// The inputs and jobs that were checked may get their UUIDs only later.
+#[doc(hidden)]
+impl CheckedDraft {
+    pub fn inputs_mut(&mut self) -> &mut Vec<DraftInput> {
+        &mut self.draft.inputs
+    }
+
+    pub fn options_mut(&mut self) -> &mut Options {
+        &mut self.extras.options
+    }
+}
+
 /// A placeholder for files that are not stored yet, used while a description is checked.
 const ANY_FILE: FileId = FileId(u128::MAX);
 

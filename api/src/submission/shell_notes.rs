@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use super::builder::{Command, Program};
-use super::check::search;
+use super::file_patterns::search_path;
+use crate::command::{Command, Program};
 use crate::flags::start_of;
 
 /// The programs that virtual environments replace.
@@ -26,9 +26,9 @@ impl Command {
         // The folder counts, because the Python of a venv is a link to that of the system.
         let folder = |program: &Path| program.parent()?.canonicalize().ok();
         self.searched_programs().into_iter().find_map(|name| {
-            let here = search(&own_path, name.as_ref())?;
+            let here = search_path(&own_path, name.as_ref())?;
             // A missing program fails its task, which says so.
-            let there = search(path_of_workers, name.as_ref())
+            let there = search_path(path_of_workers, name.as_ref())
                 .filter(|there| folder(there) != folder(&here))?;
             Some(format!(
                 "{name} is {} for tasks, and {} in this shell: --env PATH gives them yours",

@@ -10,8 +10,8 @@ use client::{CheckedDraft, Notes, Tasks};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 
-use super::builder::{self, Command, Program, Start};
-use super::input::Input;
+use crate::command::Input;
+use crate::command::{self, Command, Program, Start};
 use crate::error::Result;
 use crate::file_rows::{FILE_INPUT, has_file_columns};
 use crate::flags::start_of;
@@ -25,7 +25,7 @@ const SHELLS: [&str; 5] = ["sh", "bash", "dash", "zsh", "ksh"];
 impl Command {
     /// Warns about the text of `--array`.
     pub(super) fn note_numbers(&mut self, text: &str) {
-        let is_array = matches!(self.tasks, builder::Tasks::Array { .. });
+        let is_array = matches!(self.tasks, command::Tasks::Array { .. });
         let single = text.parse::<u64>().ok().filter(|it| *it > 1 && is_array).map(|count| {
             format!(
                 "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
@@ -77,7 +77,7 @@ impl Command {
         }
         let code = program_text(&words).filter(|_| program.is_some());
         if let Some((language, code)) = code {
-            let is_single = matches!(self.tasks, builder::Tasks::One);
+            let is_single = matches!(self.tasks, command::Tasks::One);
             notes.push(Code::PlaceholderInCode, about_code(language, code, is_single, draft)?);
         }
         if has_lines && code.is_none_or(|(language, _)| language == "sh") {
@@ -103,7 +103,10 @@ impl Command {
             .chain(first_line.as_deref());
         let workdir = if let Start::CopyOf(folder) = &self.start { Some(&**folder) } else { None };
         if !matches!(self.start, Start::InPlace(_)) {
-            notes.push(Code::UnseenFile, paths.find_map(|path| about_path(path, workdir, draft)));
+            notes.push(
+                Code::UnseenFile,
+                paths.find_map(|path| about_path(path, workdir, self, draft)),
+            );
         }
         notes.push(Code::ScriptText, about_line_ends(&words, workdir));
         notes.push(Code::LargeWorkdir, about_workdir(draft)?);
@@ -272,7 +275,12 @@ fn read_words(code: &str) -> impl Iterator<Item = &str> {
     commands.flat_map(|it| it.split([' ', '<', '"', '\'']))
 }
 
-fn about_path(text: &str, workdir: Option<&Path>, draft: &CheckedDraft) -> Option<String> {
+fn about_path(
+    text: &str,
+    workdir: Option<&Path>,
+    command: &Command,
+    draft: &CheckedDraft,
+) -> Option<String> {
     let path =
         Path::new(text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |it| it.1));
     if let Some(workdir) = workdir {
@@ -291,14 +299,20 @@ fn about_path(text: &str, workdir: Option<&Path>, draft: &CheckedDraft) -> Optio
     {
         return None;
     }
-    Some(match draft.draft().inputs.iter().any(|it| name.starts_with(&it.name)) {
-        true => format!(
-            "tasks start in an empty folder, and find {0} as \"$REMUDA_INPUTS/{0}\"",
-            name.display()
-        ),
-        false => format!(
-            "{} is a file of this machine, tasks do not see it: --workdir . takes this folder along",
-            path.display()
-        ),
-    })
+    Some(
+        match command
+            .inputs
+            .iter()
+            .any(|(input, _)| name.starts_with(super::inputs::tidy_name(input)))
+        {
+            true => format!(
+                "tasks start in an empty folder, and find {0} as \"$REMUDA_INPUTS/{0}\"",
+                name.display()
+            ),
+            false => format!(
+                "{} is a file of this machine, tasks do not see it: --workdir . takes this folder along",
+                path.display()
+            ),
+        },
+    )
 }

@@ -13,9 +13,9 @@ use proto::ids::FileId;
 use proto::name::Pointer;
 use proto::tree::{Entry, Node};
 
-use super::builder::Command;
-use super::input::{Cell, RowInput};
+use super::inputs::{Cell, RowInput};
 use crate::blocking::Cluster;
+use crate::command::Command;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
 use crate::home::with_home;
@@ -126,7 +126,8 @@ impl RowInput {
     /// Imports and stores the files, and returns their tree.
     pub(super) fn store(
         self,
-        (cluster, client): (&Cluster, &Client),
+        cluster: &Cluster,
+        client: &Client,
         draft: &CheckedDraft,
         watcher: &mut dyn Watcher,
     ) -> Result<FileId> {

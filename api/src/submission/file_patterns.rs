@@ -34,6 +34,11 @@ pub(super) fn note_of_namesake(pattern: &str) -> Option<String> {
         .then(|| format!("a file has the name {pattern:?}, so --each-file takes only that one"))
 }
 
+/// Finds a program in the folders of a value of `PATH`.
+pub(super) fn search_path(paths: &std::ffi::OsStr, program: &Path) -> Option<PathBuf> {
+    std::env::split_paths(paths).map(|folder| folder.join(program)).find(|path| path.is_file())
+}
+
 fn wrong(pattern: &str, why: &str) -> Error {
     Error::invalid(format!("--each-file {pattern:?} {why}"))
 }

@@ -9,7 +9,7 @@ use client::internal::Code;
 use client::{JobTasks, RetryDraft, TaskList};
 use proto::description::input_placeholder;
 
-use super::builder::{Command, Tasks};
+use crate::command::{Command, Tasks};
 use crate::error::{Error, Result};
 use crate::file_rows::{
     FILE_COLUMNS, FILE_INPUT, fields_of_file, has_file_columns, with_path_of_file,

@@ -6,8 +6,8 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::builder::{Command, Identity, Program, Start};
-use super::input::Input;
+use crate::command::Input;
+use crate::command::{Command, Identity, Program, Start};
 use crate::flags::start_of;
 use crate::layout::Layout;
 

@@ -1,0 +1,33 @@
+//! Turns a command into a job, in five steps. Each takes what the one before it has returned.
+//!
+//! | Step | Does | Returns |
+//! | --- | --- | --- |
+//! | `read` | reads the script's flags, and makes the rows | `ReadCommand` |
+//! | `resolve` | finds the jobs that it names | `ResolvedCommand` |
+//! | `plan` | checks all, and builds the client's draft | `CheckedCommand` |
+//! | `store` | imports and uploads its files | `StoredCommand` |
+//! | `send` | has the masters accept it, or reuses a job | `Job` |
+//!
+//! `flow` takes several commands through these, and `dry_run` stops before anything is changed.
+
+mod dependencies;
+mod dry_run;
+mod file_patterns;
+mod flow;
+mod inputs;
+mod kept_for_get;
+mod notes;
+mod plan;
+mod read;
+mod resolve;
+mod row_files;
+mod rows;
+mod send;
+mod shell_notes;
+mod store;
+
+pub(crate) use self::dependencies::Needed;
+pub use self::flow::Flow;
+pub(crate) use self::inputs::PendingSource;
+pub use self::plan::CheckedCommand;
+pub(crate) use self::rows::name_inputs;

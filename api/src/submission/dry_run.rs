@@ -1,0 +1,89 @@
+//! Describes the jobs that commands would make, with the plan of their reuse. It changes nothing.
+
+use client::internal::{Code, ReusePlan};
+use client::{InputFrom, Notes};
+
+use super::plan::CheckedCommand;
+use super::resolve::Connect;
+use super::send::SentSteps;
+use crate::blocking::Cluster;
+use crate::command::Identity;
+use crate::error::Result;
+use crate::view::Plan;
+
+/// How long a dry run waits for masters that it can do without.
+const OPTIONAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// Describes each job, and finds the errors that would otherwise appear only during an upload.
+pub(super) fn describe(
+    commands: &[&CheckedCommand],
+    names: &[String],
+    connect: Connect<'_>,
+) -> Result<Vec<Plan>> {
+    let mut plans = Vec::new();
+    for command in commands {
+        plans.push(command.plan_in_flow(names)?);
+        if command
+            .draft
+            .draft()
+            .inputs
+            .iter()
+            .any(|input| !matches!(input.from, InputFrom::Local(_)))
+        {
+            connect()?.client().look_up_inputs(&command.draft)?;
+        }
+    }
+    Ok(plans)
+}
+
+/// Adds to each description which tasks would run.
+pub(super) fn add_reuse(
+    commands: &[&CheckedCommand],
+    plans: &mut [Plan],
+    connect: Connect<'_>,
+) -> Result<()> {
+    if commands.iter().any(|command| matches!(command.identity, Identity::OfTasks(_))) {
+        return plan_reuse(commands, plans, &connect()?);
+    }
+    if commands.iter().any(|command| command.identity == Identity::OfContent) {
+        // Released scripts check such jobs without a cluster. Their plans then say nothing of reuse.
+        _ = connect().and_then(|cluster| {
+            plan_reuse(commands, plans, &cluster.with_timeout(OPTIONAL_TIMEOUT))
+        });
+    }
+    Ok(())
+}
+
+fn plan_reuse(commands: &[&CheckedCommand], plans: &mut [Plan], cluster: &Cluster) -> Result<()> {
+    // Its uploads only compute the UUIDs of files.
+    let client = cluster.client().rehearsing();
+    let mut steps = SentSteps::default();
+    for (&command, plan) in commands.iter().zip(plans) {
+        let mut command = command.clone();
+        let mut notes = Notes::default();
+        let mut reuse = ReusePlan::run_all(command.choose_uuid()?);
+        match command.identity {
+            Identity::Random | Identity::Given(_) => {}
+            Identity::OfContent if command.needs_workers() => {}
+            Identity::OfTasks(_) if command.needs_workers() => {
+                let text =
+                    "a dry run imports nothing, so it cannot tell which tasks would be reused";
+                notes.push(Code::NotCompared, [text.to_owned()]);
+            }
+            Identity::OfContent | Identity::OfTasks(_) => {
+                let stored = command.store(cluster, &client, &steps.jobs, &mut |_| {})?;
+                if let Some(unit) = &stored.reuse {
+                    reuse = stored.client.plan_reuse(&stored.submission, unit, &steps.results)?;
+                }
+                notes = cluster.notes_of_reuse(&reuse, &command.draft);
+                let counts = reuse.run_counts(plan.tasks).into_iter();
+                plan.tasks_to_run =
+                    Some(counts.map(|(reason, count)| (reason.name().to_owned(), count)).collect());
+            }
+        }
+        plan.notes.extend(notes.texts().iter().map(|text| command.front_end.spell(text)));
+        plan.note_codes.extend(notes.code_names());
+        steps.add(reuse);
+    }
+    Ok(())
+}

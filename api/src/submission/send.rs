@@ -1,0 +1,240 @@
+//! The last step of a submission: has the masters accept a job, and tells what the cluster knows about it.
+
+use std::collections::BTreeSet;
+
+use client::internal::{Code, ReusePlan};
+use client::logic::answers::JobSummary;
+use client::{CheckedDraft, ClientError, EarlierJobs, Notes};
+use node::display::{format_bytes, span};
+use proto::description::{DEFAULT_CPU_MILLI, Options};
+use proto::ids::JobId;
+use proto::status::{ErrorCode, Reason};
+
+use super::plan::CheckedCommand;
+use super::store::StoredCommand;
+use crate::blocking::{Cluster, Job};
+use crate::error::{Error, ErrorKind, Result};
+use crate::front_end::FrontEnd;
+use crate::options::Settings;
+use crate::transfer::Transferred;
+use crate::view::JobStatus;
+
+/// The commands of a flow that have their jobs.
+#[derive(Debug, Default)]
+pub(super) struct SentSteps {
+    pub(super) jobs: Vec<JobId>,
+    pub(super) results: EarlierJobs,
+}
+
+impl SentSteps {
+    pub(super) fn add(&mut self, plan: ReusePlan) {
+        self.jobs.push(plan.job);
+        self.results.add_planned(plan);
+    }
+}
+
+impl StoredCommand {
+    fn send(&self, earlier: &EarlierJobs) -> Result<ReusePlan, ClientError> {
+        let StoredCommand { client, submission, reuse, .. } = self;
+        match reuse {
+            Some(unit) => client.submit_with_reuse(submission, unit, earlier),
+            None => client.submit(submission.clone()).map(|_| ReusePlan::run_all(submission.job)),
+        }
+    }
+}
+
+impl CheckedCommand {
+    /// Prepares another try after a refusal, or fails.
+    fn recover(&mut self, error: ClientError) -> Result<()> {
+        match error.code() {
+            // This process was away so long that some of the upload may have been deleted.
+            _ if error.is_lapsed() => {}
+            // Earlier releases left the replicas out of the description.
+            Some(ErrorCode::JobDiffers) if self.draft.remove_replicas() => {
+                let text =
+                    "the job exists already, and its outputs have the default number of replicas";
+                self.notes.push(Code::KeptSettings, [text.to_owned()]);
+            }
+            // Version 0.1.0 may have submitted the same job without these variables.
+            Some(ErrorCode::JobDiffers) if !self.implied.is_empty() => {
+                for name in self.implied.drain(..) {
+                    self.draft.remove_variable(name);
+                }
+            }
+            Some(ErrorCode::UnknownType) => {
+                return Err(Error::from(error).with_hint("upgrade all masters to 0.4.0"));
+            }
+            _ => return Err(error.into()),
+        }
+        Ok(())
+    }
+}
+
+/// # Submitting in steps
+impl Cluster {
+    /// Submits a job that was checked before, and reports the progress of its uploads.
+    pub fn submit_checked(
+        &self,
+        command: CheckedCommand,
+        mut progress: impl FnMut(Transferred),
+    ) -> Result<Job> {
+        self.store_and_send(command, &mut SentSteps::default(), &mut progress)
+    }
+
+    pub(super) fn store_and_send(
+        &self,
+        mut command: CheckedCommand,
+        sent: &mut SentSteps,
+        progress: &mut dyn FnMut(Transferred),
+    ) -> Result<Job> {
+        let mut notes;
+        let plan = loop {
+            let stored = command.store(self, self.client(), &sent.jobs, progress)?;
+            let accepted = stored.send(&sent.results);
+            notes = stored.notes;
+            match accepted {
+                Ok(plan) => break plan,
+                Err(error) => command.recover(error)?,
+            }
+        };
+        let job = plan.job;
+        // The job is submitted, so no failure counts from here on.
+        notes.push(Code::KeptSettings, self.label(job, plan.equal_job(), &command.draft));
+        // A gateway's folder says nothing about the projects of its users.
+        if command.front_end != FrontEnd::Http {
+            _ = crate::submissions::add(job);
+        }
+        notes.append(&self.notes_of_reuse(&plan, &command.draft));
+        self.add_notes_of_cluster(job, &command.draft, &mut notes);
+        notes.reword(|text| command.front_end.spell(text));
+        sent.add(plan);
+        let mut job = self.job_with_id(job.to_uuid());
+        job.add_notes(&command.notes);
+        job.add_notes(&notes);
+        Ok(job)
+    }
+
+    /// Gives a job its labels. An equal job of another name keeps the names of its columns, with a note.
+    fn label(
+        &self,
+        job: JobId,
+        equal: Option<&JobSummary>,
+        draft: &CheckedDraft,
+    ) -> Option<String> {
+        let other = equal.filter(|it| it.name != draft.settings().name);
+        let header = other.and_then(|_| self.client().labels(job).ok()).unwrap_or_default().header;
+        if header.is_empty() {
+            self.client().label(job, draft.labels());
+        }
+        (!header.is_empty() && header != draft.labels().header)
+            .then(|| format!("the columns of job {job} keep the names {header:?}"))
+    }
+
+    pub(super) fn notes_of_reuse(&self, plan: &ReusePlan, draft: &CheckedDraft) -> Notes {
+        let mut notes = plan.notes();
+        if let Some(oldest) = plan.oldest_source() {
+            notes.push(
+                Code::NewerSecret,
+                self.client().note_of_newer_secrets(&draft.options().secrets, oldest),
+            );
+            notes.push(Code::NotCompared, draft.caveat());
+        }
+        if let Some(equal) = plan.equal_job() {
+            let job = equal.job;
+            let age = span(equal.age);
+            let state = JobStatus::of(equal).label();
+            let text =
+                format!("job {job} of {age} ago is the same, nothing new runs; it is {state}");
+            notes.push(Code::Reused, [text]);
+            if !equal.state.is_final() {
+                notes.push(Code::KeptSettings, self.kept_options(job, draft));
+            }
+        }
+        notes
+    }
+
+    /// Names the options in which an unfinished equal job differs from the wanted one.
+    fn kept_options(&self, job: JobId, wanted: &CheckedDraft) -> Option<String> {
+        let whole = self.client().whole(job).ok()?;
+        let (full, _) = self.client().describe_fully(whole.newest().id()).ok()?;
+        let own = Settings::of(&full.description, &full.options());
+        let flags = own.other_limits(&Settings::of(wanted.settings(), wanted.options()));
+        (!flags.is_empty()).then(|| {
+            format!(
+                "it keeps its own --{}; for yours: remuda cancel {job}, and submit again",
+                flags.join(" and --")
+            )
+        })
+    }
+
+    /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
+    fn add_notes_of_cluster(&self, job: JobId, draft: &CheckedDraft, notes: &mut Notes) {
+        let client = self.client();
+        let settings = draft.settings();
+        let options = draft.options();
+        if options.is_transfer {
+            return;
+        }
+        notes.push(Code::PartOfJob, self.part_notes(options));
+        let mut unfollowed = options.results.clone();
+        unfollowed.retain(|it| !options.after_each.contains(&it.job));
+        notes.push(Code::Pairing, client.pairing_notes(job, &unfollowed));
+        if !options.after.is_empty()
+            && let Err(stuck) = self.job_with_id(job.to_uuid()).check_dependencies()
+            && stuck.kind() == ErrorKind::Unsuccessful
+        {
+            notes.push(Code::Stuck, [format!("{stuck}; {}", stuck.hint().unwrap_or_default())]);
+        }
+        if settings.replica_count > 0
+            && let Ok(answer) = client.ring()
+        {
+            let node_count = answer.ring.members().iter().filter(|it| it.weight > 0).count();
+            notes
+                .push(Code::TooFewNodes, client::too_few_nodes(settings.replica_count, node_count));
+        }
+        if settings.cpu_milli > DEFAULT_CPU_MILLI || settings.memory_bytes > 0 {
+            let note = self
+                .size_note(job)
+                .or_else(|| self.second_size_note(job, options.second_memory_bytes));
+            notes.push(Code::TooLarge, note);
+        }
+    }
+
+    pub(crate) fn second_size_note(&self, job: JobId, second: u64) -> Option<String> {
+        let largest = (second > 0).then(|| self.client().largest_memory_bytes(job))?.ok()?;
+        (1..second).contains(&largest).then(|| {
+            let [largest, second] = [largest, second].map(format_bytes);
+            format!(
+                "no worker has the second size of {second}: the largest has {largest}; tasks that \
+                 exceed the first will wait for a larger one"
+            )
+        })
+    }
+
+    fn size_note(&self, job: JobId) -> Option<String> {
+        let reasons = self.client().explained_by_masters(job, None).ok()?.told;
+        if let Some(reason) = reasons.iter().find(|it| it.reason == Reason::TooLarge) {
+            return Some(format!(
+                "no worker is large enough for these tasks: the largest has {}; they wait for a \
+                 larger one (remuda explain {job})",
+                reason.text
+            ));
+        }
+        let text = "the cluster has no worker: the tasks wait for one that is large enough";
+        reasons.iter().any(|it| it.reason == Reason::NoWorker).then(|| text.to_owned())
+    }
+
+    /// Names the jobs that a new one needs, but which stand for only a part of their whole.
+    fn part_notes(&self, options: &Options) -> Vec<String> {
+        let note = |id: JobId| {
+            let job = self.job_with_id(id.to_uuid());
+            let note = job.part_note().ok()??;
+            // An input has all parts, as long as the first is there.
+            let is_read = options.results.iter().any(|it| it.job == id);
+            let first = job.whole_job().ok()?.id;
+            let has_whole = is_read || options.needed_jobs().any(|it| it == first);
+            (!has_whole || first == id).then_some(note)
+        };
+        BTreeSet::from_iter(options.needed_jobs()).into_iter().filter_map(note).collect()
+    }
+}

@@ -1,0 +1,119 @@
+//! The fourth step of a submission: imports a command's URLs and software, and uploads its files.
+
+use client::internal::{Code, ReuseUnit};
+use client::logic::jobs::Submission;
+use client::{Client, Notes};
+use proto::ids::{FileId, JobId};
+
+use super::inputs::PendingSource;
+use super::plan::CheckedCommand;
+use crate::blocking::Cluster;
+use crate::command::Identity;
+use crate::error::{Error, Result};
+use crate::remote::{Import, Transfers, Watcher};
+use crate::transfer::Transferred;
+
+/// A command whose files all have their UUIDs.
+pub(super) struct StoredCommand {
+    /// It protects those files from garbage collection until it is dropped.
+    pub(super) client: Client,
+    pub(super) submission: Submission,
+    pub(super) reuse: Option<ReuseUnit>,
+    pub(super) notes: Notes,
+}
+
+/// An import that a later command of the same flow need not repeat.
+pub(super) struct Imported {
+    import: Import,
+    replica_count: u8,
+    file: FileId,
+}
+
+impl CheckedCommand {
+    /// Returns true if only workers can tell what some inputs are.
+    pub(super) fn needs_workers(&self) -> bool {
+        self.pending.values().any(|input| match &input.source {
+            PendingSource::Import(_) => true,
+            PendingSource::Rows(rows) => rows.has_urls(),
+        })
+    }
+
+    /// Stores the pending inputs, and adds them to the draft.
+    pub(super) fn store_pending(
+        &mut self,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+        imported: &mut Vec<Imported>,
+    ) -> Result<()> {
+        let client = client.protecting();
+        for (position, mut input) in std::mem::take(&mut self.pending) {
+            let file = match &mut input.source {
+                PendingSource::Import(import) => {
+                    self.import(import, cluster, &client, watcher, imported)
+                }
+                PendingSource::Rows(rows) => {
+                    std::mem::take(rows).store(cluster, &client, &self.draft, watcher)
+                }
+            };
+            let file = file.map_err(|error| error.spelled(self.front_end))?;
+            self.draft.inputs_mut().insert(position, input.stored_as(file));
+        }
+        self.protecting.get_or_insert(client.into());
+        Ok(())
+    }
+
+    fn import(
+        &self,
+        import: &Import,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+        imported: &mut Vec<Imported>,
+    ) -> Result<FileId> {
+        let replica_count = self.draft.settings().replica_count;
+        if let Some(done) = imported
+            .iter()
+            .find(|done| done.import == *import && done.replica_count == replica_count)
+        {
+            return Ok(done.file);
+        }
+        let mut transfers = Transfers::new(cluster, client, replica_count, watcher);
+        transfers.priority = self.draft.settings().priority;
+        let file = transfers.import(import, None).map_err(Error::from)?.file;
+        imported.push(Imported { import: import.clone(), replica_count, file });
+        Ok(file)
+    }
+
+    /// Returns the UUID that the job has, unless reuse derives one.
+    pub(super) fn choose_uuid(&self) -> Result<JobId> {
+        Ok(if let Identity::Given(job) = self.identity { job } else { client::new_job_id()? })
+    }
+
+    /// Uploads the rest. `steps` are the jobs of the commands before it.
+    pub(super) fn store(
+        &mut self,
+        cluster: &Cluster,
+        client: &Client,
+        steps: &[JobId],
+        progress: &mut dyn FnMut(Transferred),
+    ) -> Result<StoredCommand> {
+        let mut notes = Notes::default();
+        self.store_pending(cluster, client, &mut notes, &mut Vec::new())?;
+        self.dependencies.write(self.draft.options_mut(), |position| steps[position]);
+        let settings = self.draft.settings();
+        let client = client.with_replicas(settings.replica_count).protecting();
+        let mut report = |so_far| progress(Transferred::of_folder(so_far));
+        let (submission, remarks) =
+            client.upload_with_notes(self.draft.clone(), self.choose_uuid()?, &mut report)?;
+        notes.push(Code::Upload, remarks);
+        let reuse = match self.identity {
+            Identity::Random | Identity::Given(_) => None,
+            Identity::OfContent => Some(ReuseUnit::Job),
+            Identity::OfTasks(by) => {
+                Some(ReuseUnit::Tasks { by, owner: cluster.owner_of(&settings.owner)? })
+            }
+        };
+        Ok(StoredCommand { client, submission, reuse, notes })
+    }
+}
