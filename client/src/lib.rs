@@ -110,13 +110,11 @@ pub use crate::awaited::Awaited;
 pub use crate::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
-pub use crate::caller::Caller;
 pub use crate::checks::Checked;
 pub use crate::checkup::{BlockWatcher, Depth};
 pub use crate::completion::{Closed, Pending};
 pub use crate::error::ClientError;
 pub use crate::explain::TaskExplanation;
-pub use crate::file_watch::FileWatch;
 pub use crate::lacking::{UnderReplicated, UnderReplicatedBlock};
 pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
@@ -134,16 +132,12 @@ pub use crate::outputs::{
     CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
 };
 pub use crate::owner_usage::OwnerUsage;
-#[doc(hidden)]
-pub use crate::partial::Partial;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
-pub use crate::protection::LiveStamp;
 pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
 pub use crate::retry::{Retried, RetryDraft};
 pub use crate::reuse::checkpoint_version;
-pub use crate::reuse::is_fresh_run;
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 pub use crate::roster::{NodeProfile, Roster};
 pub use crate::sections::{JobSection, Sections};
@@ -155,8 +149,6 @@ pub use crate::upload::{
     LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,
 };
 pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
-#[doc(hidden)]
-pub use crate::whole::attempts::StoredAttempt;
 #[doc(hidden)]
 pub use crate::whole::old_workers::Doubt;
 pub use crate::writer::FileWriter;

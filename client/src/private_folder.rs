@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 /// Selects the private cluster, unless another cluster has this name.
+#[doc(hidden)]
 pub const NAME: &str = "local";
 
 /// The variable that replaces the folder of all runs. A run sets it for its tasks.
@@ -11,6 +12,7 @@ pub const VARIABLE: &str = "REMUDA_RUN_FOLDER";
 
 /// Returns the folder of all runs of this user.
 #[must_use]
+#[doc(hidden)]
 pub fn of_runs() -> PathBuf {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // A worker kills all processes of a task at its end, so the tasks of a cluster cannot share servers.
@@ -24,6 +26,7 @@ pub fn of_runs() -> PathBuf {
 /// Returns the folder of the private cluster. Runs share it only if they have the same version, and
 /// reach the same sockets in `/tmp`.
 #[must_use]
+#[doc(hidden)]
 pub fn of_cluster() -> PathBuf {
     let sockets =
         std::fs::metadata("/tmp").map(|found| [found.dev(), found.ino()]).unwrap_or_default();

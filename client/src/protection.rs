@@ -65,6 +65,7 @@ pub struct LiveStamp {
 impl LiveStamp {
     /// Returns today's stamp.
     #[must_use]
+    #[doc(hidden)]
     pub fn round(&self) -> u64 {
         match &self.protection {
             // A stamp of 0 says that a request names no new data.
@@ -74,6 +75,7 @@ impl LiveStamp {
     }
 
     /// Ends the protection. The stamp stays as it is now.
+    #[doc(hidden)]
     pub fn release(&mut self) {
         *self = LiveStamp { first: self.round(), protection: None };
     }

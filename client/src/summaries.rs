@@ -45,6 +45,7 @@ impl Client {
 
     /// Returns the first jobs with exactly this name, the newest first. It looks at `limit` jobs whose
     /// names and owners contain these texts. Masters that cannot search name none.
+    #[doc(hidden)]
     pub fn jobs_named(
         &self,
         name: &str,

@@ -11,7 +11,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use client::{Client, ClientError, Partial};
+use client::internal::Partial;
+use client::{Client, ClientError};
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};

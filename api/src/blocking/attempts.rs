@@ -1,6 +1,7 @@
 //! Finds the attempt that an address of outputs means.
 
-use client::{ClientError, OutputAt, StoredAttempt};
+use client::internal::StoredAttempt;
+use client::{ClientError, OutputAt};
 
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
-use client::StoredAttempt;
 use client::internal::Code;
+use client::internal::StoredAttempt;
 use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;

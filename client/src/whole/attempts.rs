@@ -12,6 +12,7 @@ use crate::output_paths::{OutputAt, at};
 /// Internal. An attempt whose outputs can be read.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct StoredAttempt {
     /// Its number, from 1 on. One that ran beside another has `.$REMUDA_ATTEMPT` behind that.
     pub label: String,

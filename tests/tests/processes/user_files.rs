@@ -1,7 +1,8 @@
 //! Tests realistic user files: lists, programs and folders that other tools saved, or that contain
 //! links and pipes.
 
-use client::{FileWatch, FolderOptions};
+use client::FolderOptions;
+use client::internal::FileWatch;
 
 use crate::cluster::{Cluster, Frozen};
 use crate::images::client_of;

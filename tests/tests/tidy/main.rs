@@ -7,6 +7,7 @@
 mod modules;
 mod notes;
 mod pages;
+mod promises;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
