@@ -11,7 +11,7 @@ use proto::segment::SegmentError;
 use proto::status::{ErrorCode, TaskState};
 use proto::tree::TreeError;
 
-use crate::completion::Closed;
+use crate::connection::completion::Closed;
 use crate::logic::jobs::NotSendable;
 use crate::logic::registers::RegisterError;
 use crate::logic::session::CallFailure;

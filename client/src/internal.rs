@@ -2,11 +2,11 @@
 //!
 //! Nothing here is promised to users, nor is any method with `#[doc(hidden)]`.
 
-pub use crate::caller::Caller;
-pub use crate::file_watch::FileWatch;
+pub use crate::connection::caller::Caller;
+pub use crate::files::file_watch::FileWatch;
+pub use crate::files::partial::Partial;
+pub use crate::files::protection::LiveStamp;
+pub use crate::jobs::whole::attempts::StoredAttempt;
 pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, RunReason, write_notice};
-pub use crate::partial::Partial;
-pub use crate::protection::LiveStamp;
 pub use crate::reuse::is_fresh_run;
 pub use crate::reuse::{Defect, ResultCheck, ReusePlan, ReuseUnit, Series, SeriesEntry};
-pub use crate::whole::attempts::StoredAttempt;

@@ -45,113 +45,74 @@
 //! # }
 //! ```
 
-mod accounting;
-mod awaited;
-mod blocking;
-mod caller;
-mod census;
-mod checkpoints;
-mod checks;
-mod checkup;
-mod completion;
-pub mod credentials;
-mod demand;
-mod direct;
+mod admin;
+mod connection;
+mod coordination;
 mod error;
-mod explain;
-mod file_watch;
-pub mod find;
+mod files;
 #[doc(hidden)]
 pub mod internal;
-mod known_files;
-mod lacking;
-mod live;
-mod local;
-mod local_blocks;
-mod lock;
+mod jobs;
 pub mod logic;
-pub(crate) mod modes;
-mod named_files;
-mod names;
-mod nodes;
 mod notes;
-mod output_paths;
-mod outputs;
-pub mod owner;
-mod owner_usage;
-mod partial;
-#[doc(hidden)]
-pub mod private_folder;
-mod protection;
-mod referred;
-mod registers;
-mod rehearsal;
-mod reply;
 mod results;
-mod retry;
 mod reuse;
-mod ring;
-mod roster;
-mod secrets;
-mod sections;
-mod segment_map;
-mod service;
-mod source;
-mod splice;
-mod summaries;
-mod tree;
 mod upload;
-mod watch;
-mod whole;
-mod writer;
 
-pub use crate::accounting::Accounting;
-pub use crate::awaited::Awaited;
-pub use crate::blocking::{
+pub use crate::admin::data_check::{BlockWatcher, Depth};
+pub use crate::admin::machine_checks::Checked;
+pub use crate::admin::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
+pub use crate::admin::owner_usage::OwnerUsage;
+pub use crate::admin::roster::{NodeProfile, Roster};
+pub use crate::admin::under_replicated::{UnderReplicated, UnderReplicatedBlock};
+pub use crate::connection::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
-pub use crate::checks::Checked;
-pub use crate::checkup::{BlockWatcher, Depth};
-pub use crate::completion::{Closed, Pending};
+pub use crate::connection::completion::{Closed, Pending};
+pub use crate::connection::credentials;
+pub use crate::connection::find;
+pub use crate::connection::owner;
+#[doc(hidden)]
+pub use crate::connection::private_folder;
+pub use crate::connection::reply::Reply;
+pub use crate::coordination::lock::Lock;
 pub use crate::error::ClientError;
-pub use crate::explain::TaskExplanation;
-pub use crate::lacking::{UnderReplicated, UnderReplicatedBlock};
-pub use crate::live::{
+pub use crate::files::local::{FileProgress, Stored, too_few_nodes};
+pub use crate::files::named_files::program_in_place;
+pub use crate::files::names::Named;
+pub use crate::files::partial::{abandon_downloads, remove_leftovers};
+pub use crate::files::referred::ReferencedBlocks;
+pub use crate::files::source::local_id;
+pub use crate::files::splice::StoredFile;
+pub use crate::files::tree::{
+    FolderOptions, Links, Resolved, RowFile, Times, TreeEdit, TreeProgress,
+};
+pub use crate::files::writer::FileWriter;
+pub use crate::jobs::awaited::Awaited;
+pub use crate::jobs::explain::TaskExplanation;
+pub use crate::jobs::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
-pub use crate::local::{FileProgress, Stored, too_few_nodes};
-pub use crate::lock::Lock;
+pub use crate::jobs::retry::{Retried, RetryDraft};
+pub use crate::jobs::watch::{Interest, JobRetention, JobUpdate, Watch};
+#[doc(hidden)]
+pub use crate::jobs::whole::old_workers::Doubt;
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::logic::whole::{Lineage, Part, Portion};
-pub use crate::named_files::program_in_place;
-pub use crate::names::Named;
-pub use crate::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
 pub use crate::notes::{NoteKind, Notes};
-pub use crate::output_paths::{OutputAt, at as output_at, output_path, owned_output};
-pub use crate::outputs::{
+pub use crate::results::accounting::Accounting;
+pub use crate::results::arrivals::{Arrival, Results};
+pub use crate::results::output_paths::{OutputAt, at as output_at, output_path, owned_output};
+pub use crate::results::outputs::{
     CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
 };
-pub use crate::owner_usage::OwnerUsage;
-pub use crate::partial::{abandon_downloads, remove_leftovers};
-pub use crate::referred::ReferencedBlocks;
-pub use crate::reply::Reply;
-pub use crate::results::{Arrival, Results};
-pub use crate::retry::{Retried, RetryDraft};
+pub use crate::results::sections::{JobSection, Sections};
 pub use crate::reuse::checkpoint_version;
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
-pub use crate::roster::{NodeProfile, Roster};
-pub use crate::sections::{JobSection, Sections};
-pub use crate::source::local_id;
-pub use crate::splice::StoredFile;
-pub use crate::tree::{FolderOptions, Links, Resolved, RowFile, Times, TreeEdit, TreeProgress};
 pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom, JobTasks,
     LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,
 };
-pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
-#[doc(hidden)]
-pub use crate::whole::old_workers::Doubt;
-pub use crate::writer::FileWriter;
 
 /// The name of [`PendingResult`] in release 0.1.0.
 pub use self::PendingResult as Begun;

@@ -42,11 +42,11 @@ pub use self::repair::Repair;
 pub use self::survey::{Extent, Survey};
 pub use self::task_list::{JobTasks, TaskList};
 
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::local::{FileProgress, Stored};
+use crate::files::local::{FileProgress, Stored};
+use crate::files::tree::{FolderOptions, Resolved, TreeEdit, TreeProgress};
 use crate::logic::jobs::{NotSendable, Submission};
-use crate::tree::{FolderOptions, Resolved, TreeEdit, TreeProgress};
 
 /// Generates a UUID for a new job.
 ///

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from ._fingerprint import Record
 from ._parcels import Pointer
 
-# See also `client/src/whole/versions.rs`, for which this variable makes no new version.
+# See also `client/src/jobs/whole/versions.rs`, for which this variable makes no new version.
 VARIABLE = "_REMUDA_GENERATION"
 
 

@@ -9,7 +9,7 @@ use proto::messages::part::ReusedRun;
 use super::comparison::{Comparison, Pair, Rows};
 use super::fingerprint::{Fingerprint, fingerprint_of};
 use super::plan::{Decision, ReuseBy};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 use crate::notes::RunReason;

@@ -13,10 +13,10 @@ use proto::status::{OutputKind, RootKind};
 
 use super::old_results::OldResult;
 use super::plan::{Decision, TaskPlan};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::notes::RunReason;
-use crate::outputs::output_length;
+use crate::results::outputs::output_length;
 
 /// The bytes of results that are in memory at a time, as far as the tasks before let one expect.
 const BATCH_BYTES: usize = 32 << 20;

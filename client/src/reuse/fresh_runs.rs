@@ -7,7 +7,7 @@ use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE};
 use proto::ids::JobId;
 
 use super::identity::remove_single_thread;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
 use crate::logic::whole::Lineage;

@@ -11,10 +11,10 @@ use proto::ids::{FileId, JobId};
 use proto::status::BlockKind;
 use uuid::Uuid;
 
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
+use crate::files::named_files::program_in_place;
 use crate::logic::files::FilePlanner;
-use crate::named_files::program_in_place;
 use crate::upload::{TOO_LONG, of_pointer};
 
 /// Keeps the calls of two runs of a Python script out of each other's interpreters.

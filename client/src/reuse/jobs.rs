@@ -6,7 +6,7 @@ use proto::ids::JobId;
 use super::identity::{Series, has_one_cpu, with_other_cpus};
 use super::plan::ReusePlan;
 use super::usable::Defect;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;

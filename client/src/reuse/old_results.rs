@@ -9,7 +9,7 @@ use proto::status::TaskState;
 use super::comparison::{Comparison, Outcomes, Pair};
 use super::plan::{Decision, ReuseBy, TaskPlan};
 use super::usable::Defect;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 use crate::notes::RunReason;

@@ -5,7 +5,7 @@ use proto::status::ErrorCode;
 
 use super::fresh_runs::{SEARCHED_JOBS, replaces_results};
 use super::identity::Series;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 

@@ -9,7 +9,7 @@ use proto::wire::bytes_of;
 use super::calls::ReusedCalls;
 use super::jobs::NewJob;
 use super::plan::{Action, EarlierJobs, ReuseBy, ReusePlan};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
 use crate::logic::jobs::{Request, Submission};

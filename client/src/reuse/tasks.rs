@@ -18,7 +18,7 @@ use super::jobs::NewJob;
 use super::plan::{Action, EarlierJobs, Heading, ReuseBy, ReusePlan, TaskPlan};
 use super::search::Namesakes;
 use super::usable::{has_missed_results, has_shrunk_since};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 use crate::notes::{Code, Notes, RunReason};

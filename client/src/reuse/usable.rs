@@ -6,7 +6,7 @@ use proto::description::{FOR_GET_VARIABLE, FullDescription, Options, Start};
 use proto::ids::JobId;
 use proto::status::JobState;
 
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::{Lineage, Part, end_or_now};
 use crate::notes::Code;

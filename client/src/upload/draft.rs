@@ -18,11 +18,11 @@ use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::task_list::{JobTasks, TaskList};
 use super::{list, old_outputs, placeholders, table};
-use crate::named_files::program_in_place;
-use crate::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
+use crate::files::named_files::program_in_place;
+use crate::files::named_files::{NamedFiles, has, local_start, path_of, script_at, start_of};
+use crate::files::tree::{FolderOptions, Links};
 use crate::notes::{Code, Notes};
 use crate::reuse::ReuseBy;
-use crate::tree::{FolderOptions, Links};
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
 /// and the limits.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use node::pattern::Pattern;
 use proto::description::{Options, Start};
 
-use crate::retry::EARLIER_FILES;
+use crate::jobs::retry::EARLIER_FILES;
 
 /// The most entries that the search visits. The folder of `--in-place` may be huge.
 const VISITS: usize = 200_000;

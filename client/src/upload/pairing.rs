@@ -8,7 +8,7 @@ use proto::description::ResultsInput;
 use proto::ids::JobId;
 
 use super::task_list::JobTasks;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::JobSelector;
 

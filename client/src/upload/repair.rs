@@ -14,10 +14,10 @@ use super::draft::{DraftInput, DraftProgram, Extras, InputFrom, Work, check_work
 use super::error::DraftError;
 use super::program::check_program;
 use super::{of_pointer, old_outputs, placeholders, table};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::retry::RetryDraft;
-use crate::tree::TreeEdit;
+use crate::files::tree::TreeEdit;
+use crate::jobs::retry::RetryDraft;
 
 /// The changes to what the tasks of a retry compute.
 #[derive(Clone, Debug, Default)]

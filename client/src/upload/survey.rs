@@ -10,10 +10,10 @@ use proto::ids::FileId;
 use proto::tree::{Folder, Node};
 
 use super::draft::{CheckedDraft, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Work};
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::tree::walk::{Visitor, walk};
-use crate::tree::{FolderOptions, Resolved};
+use crate::files::tree::walk::{Visitor, walk};
+use crate::files::tree::{FolderOptions, Resolved};
 
 /// A count of local files and their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use proto::ids::TaskIndex;
 
 use super::error::DraftError;
 use super::lines::LineIndex;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
 

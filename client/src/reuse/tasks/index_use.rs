@@ -8,12 +8,12 @@ use proto::tree::{Folder, Node};
 
 use super::trees::{Trees, is_executable};
 use super::version::Version;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::named_files::{
+use crate::files::named_files::{
     NUMBERS, SCRIPT_BYTES, has, has_name_of_script, number_in, path_of, words,
 };
-use crate::retry::RetryDraft;
+use crate::jobs::retry::RetryDraft;
 
 /// The most files of a job that are read.
 const READ_FILES: usize = 2_000;
@@ -50,7 +50,12 @@ impl SharedFiles {
                 }
                 _ => {
                     if let Some(inner) = trees.folder(&entry.node)? {
-                        self.add_folder(trees, &inner, crate::tree::deeper(depth)?, is_hidden)?;
+                        self.add_folder(
+                            trees,
+                            &inner,
+                            crate::files::tree::deeper(depth)?,
+                            is_hidden,
+                        )?;
                     }
                 }
             }

@@ -6,10 +6,10 @@ use proto::status::OutputKind;
 
 use super::trees::{Trees, is_executable};
 use super::version::Version;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::output_paths::{OutputAt, at as output_at, output_path};
-use crate::outputs::{content_id, output_length};
+use crate::results::output_paths::{OutputAt, at as output_at, output_path};
+use crate::results::outputs::{content_id, output_length};
 use crate::reuse::fingerprint::{Fingerprint, fingerprint_of};
 use crate::reuse::plan::TaskPlan;
 

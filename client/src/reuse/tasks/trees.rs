@@ -7,7 +7,7 @@ use proto::description::{InputSource, JobDescription};
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, Node};
 
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::reuse::fingerprint::{Fingerprint, fingerprint_of};
 
@@ -94,7 +94,7 @@ impl<'a> Trees<'a> {
                 b'l'
             }
             Node::Folder(_) | Node::Tree { .. } => {
-                let depth = crate::tree::deeper(depth)?;
+                let depth = crate::files::tree::deeper(depth)?;
                 for inner in self.folder(&entry.node)?.iter().flat_map(|folder| folder.entries()) {
                     content.extend(self.fingerprint(inner, depth, has_link_out)?.to_le_bytes());
                 }

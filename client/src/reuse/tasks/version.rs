@@ -9,10 +9,10 @@ use proto::description::{
 use proto::ids::JobId;
 
 use super::trees::Trees;
-use crate::blocking::Client;
+use crate::connection::blocking::Client;
 use crate::error::ClientError;
+use crate::files::named_files::has;
 use crate::logic::jobs::JobSelector;
-use crate::named_files::has;
 use crate::reuse::identity::{affecting_results, name_script_by_content, remove_single_thread};
 use crate::upload::{JobTasks, placeholders};
 

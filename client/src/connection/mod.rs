@@ -1,0 +1,13 @@
+//! Finds a cluster, says who the user is, and carries requests to its nodes.
+
+pub(crate) mod blocking;
+pub(crate) mod caller;
+pub(crate) mod completion;
+pub mod credentials;
+pub(crate) mod direct;
+pub mod find;
+pub mod owner;
+#[doc(hidden)]
+pub mod private_folder;
+pub(crate) mod reply;
+pub(crate) mod service;

@@ -1,0 +1,4 @@
+//! Lets programs share locks and registers.
+
+pub(crate) mod lock;
+pub(crate) mod registers;

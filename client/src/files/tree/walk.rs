@@ -1,0 +1,274 @@
+//! Walks a local folder and decides which of its entries go into a tree.
+//!
+//! A link stays a link only if its target is stored too; otherwise the target replaces it. Broken
+//! links, cycles and links to an ancestor folder stay links. Sockets, pipes and devices are
+//! skipped, and so are keys and the folders of clusters.
+
+use std::fs::{self, FileType, Metadata};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Component, Path, PathBuf};
+
+use node::keys::{holds_keys, holds_keys_with, open_regular};
+use proto::ids::FileId;
+use proto::tree::{Entry, Folder, ModificationTime, Node};
+
+use super::deeper;
+use crate::connection::find::LOCAL_FOLDER;
+use crate::error::ClientError;
+
+/// The maximum number of paths that the notes list individually.
+const NAMED: usize = 10;
+
+/// Which links of a folder are replaced by their targets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Links {
+    /// The links that lead out of the folder.
+    #[default]
+    FollowOutside,
+    /// All links, because each task sees only one entry of the folder.
+    FollowAll,
+    /// No links.
+    Keep,
+}
+
+/// How a folder is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FolderOptions {
+    /// True to keep the modification times.
+    pub keeps_times: bool,
+    /// The treatment of links.
+    pub links: Links,
+    /// True to skip folders named `.remuda` without a note. A cluster's folder is always skipped.
+    pub skips_clusters: bool,
+    /// True to fail at a socket, pipe or device.
+    pub is_strict: bool,
+}
+
+/// A receiver of the files and folders of a walk.
+pub(crate) trait Visitor {
+    /// Returns the UUID and the length of a file.
+    fn file(&mut self, path: &Path, length: u64) -> Result<(FileId, u64), ClientError>;
+    /// Returns the node of a complete sub-folder.
+    fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError>;
+}
+
+/// Walks a folder. Returns its listing, and notes for the user.
+pub(crate) fn walk(
+    path: &Path,
+    options: FolderOptions,
+    visitor: &mut dyn Visitor,
+) -> Result<(Folder, Vec<String>), ClientError> {
+    let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
+    if holds_keys(&real) {
+        let why =
+            "it is the folder of a cluster, node or backup, and every member could read its keys";
+        return Err(ClientError::file("store", path, std::io::Error::other(why)));
+    }
+    let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
+    let mut walk =
+        Walk { options, visitor, roots, odd: Vec::new(), odd_count: 0, followed: (0, 0) };
+    let folder =
+        walk.folder(&EntryPaths { path: path.to_owned(), real, inside: PathBuf::new() }, 1)?;
+    let mut notes = walk.odd;
+    if walk.odd_count > NAMED {
+        notes.push(format!(
+            "{} more entries of {} were left out or stay links",
+            walk.odd_count - NAMED,
+            path.display()
+        ));
+    }
+    let (count, bytes) = walk.followed;
+    if count > 0 {
+        let links = if count == 1 { "1 link".to_owned() } else { format!("{count} links") };
+        notes.push(format!(
+            "followed {links} in {} and took the targets, {bytes} bytes; --keep-links keeps links",
+            path.display()
+        ));
+    }
+    Ok((folder, notes))
+}
+
+/// The paths of an entry: as the user wrote it, with links resolved, and inside the tree.
+struct EntryPaths {
+    path: PathBuf,
+    real: PathBuf,
+    inside: PathBuf,
+}
+
+/// The folder that is being stored, or the target of a link on the current path.
+struct Root {
+    real: PathBuf,
+    inside: PathBuf,
+    /// The real path of that link.
+    link: Option<PathBuf>,
+}
+
+struct Walk<'a> {
+    options: FolderOptions,
+    visitor: &'a mut dyn Visitor,
+    roots: Vec<Root>,
+    odd: Vec<String>,
+    odd_count: usize,
+    /// The number of followed links, and the total size of their targets.
+    followed: (u64, u64),
+}
+
+impl Walk<'_> {
+    fn folder(&mut self, at: &EntryPaths, depth: usize) -> Result<Folder, ClientError> {
+        let failed = |source| ClientError::file("list", &at.path, source);
+        let mut entries = Vec::new();
+        for found in fs::read_dir(&at.path).map_err(failed)? {
+            let found = found.map_err(failed)?;
+            let name = found.file_name();
+            if self.options.skips_clusters && name == LOCAL_FOLDER {
+                continue;
+            }
+            let inner = EntryPaths {
+                path: found.path(),
+                real: at.real.join(&name),
+                inside: at.inside.join(&name),
+            };
+            let mut metadata =
+                found.metadata().map_err(|it| ClientError::file("inspect", &inner.path, it))?;
+            let node = match metadata.is_symlink() {
+                true => Some(self.link(inner, &mut metadata, depth)?),
+                false => self.node(&inner, &metadata, depth)?,
+            };
+            let nanoseconds = u32::try_from(metadata.mtime_nsec()).unwrap_or(0);
+            let modified = self
+                .options
+                .keeps_times
+                .then_some(ModificationTime { seconds: metadata.mtime(), nanoseconds });
+            let mode = (metadata.mode() & 0o777) as u16;
+            entries.extend(node.map(|node| Entry { name: name.into_vec(), mode, modified, node }));
+        }
+        Folder::new(entries).map_err(|it| ClientError::from(it).at(&at.path))
+    }
+
+    fn node(
+        &mut self,
+        at: &EntryPaths,
+        metadata: &Metadata,
+        depth: usize,
+    ) -> Result<Option<Node>, ClientError> {
+        if holds_keys_with(&at.real, metadata.mode(), open_regular) {
+            self.note(at, "holds keys or data of a cluster, and was left out");
+            return Ok(None);
+        }
+        if metadata.is_dir() {
+            let depth = deeper(depth).map_err(|it| ClientError::from(it).at(&at.path))?;
+            let folder = self.folder(at, depth)?;
+            return self.visitor.folder(&at.path, folder).map(Some);
+        }
+        if metadata.is_file() {
+            let (file, length) = self.visitor.file(&at.path, metadata.len())?;
+            self.followed.1 += if self.roots.len() > 1 { length } else { 0 };
+            return Ok(Some(Node::File { file, length }));
+        }
+        let what = kind_name(metadata.file_type());
+        if self.options.is_strict {
+            return Err(ClientError::NotStorable { path: at.path.clone(), what });
+        }
+        self.note(at, &format!("is {what} and was left out"));
+        Ok(None)
+    }
+
+    /// Returns the node of a link, or of its target if the link is followed. In that case, replaces
+    /// `metadata` with the target's.
+    fn link(
+        &mut self,
+        at: EntryPaths,
+        metadata: &mut Metadata,
+        depth: usize,
+    ) -> Result<Node, ClientError> {
+        let text = fs::read_link(&at.path)
+            .map_err(|it| ClientError::file("read the link", &at.path, it))?;
+        let to = |target: &Path| Node::Link { target: target.as_os_str().as_bytes().to_vec() };
+        if self.options.links == Links::Keep {
+            return Ok(to(&text));
+        }
+        let (real, found) =
+            match at.path.canonicalize().and_then(|it| Ok((it, fs::metadata(&at.path)?))) {
+                Ok(found) => found,
+                Err(error) => {
+                    match rustix::io::Errno::from_io_error(&error) {
+                        Some(rustix::io::Errno::LOOP) => {
+                            self.note(&at, "stays a link: it leads in a circle")
+                        }
+                        Some(rustix::io::Errno::ACCESS) => {
+                            self.note(&at, "stays a link: you may not read its target")
+                        }
+                        _ => {}
+                    }
+                    return Ok(to(&text));
+                }
+            };
+        let links = self.roots.iter().filter_map(|root| root.link.as_ref());
+        let is_above = links.chain([&at.real]).any(|link| link.starts_with(&real));
+        let inside = |root: &Root| Some(root.inside.join(real.strip_prefix(&root.real).ok()?));
+        let inside = self.roots.iter().rev().find_map(inside);
+        if let Some(inside) = inside.filter(|_| is_above || self.options.links != Links::FollowAll)
+        {
+            if is_above {
+                self.note(&at, "stays a link: it leads in a circle");
+            }
+            let root = self.roots.last().map_or(0, |root| root.inside.iter().count());
+            let is_good = stays_below(&text, at.inside.iter().count() - root - 1);
+            return Ok(to(&if is_good { text } else { relative(&at.inside, &inside) }));
+        }
+        if is_above || !(found.is_file() || found.is_dir()) {
+            let target = if is_above { "a folder above it" } else { kind_name(found.file_type()) };
+            self.note(&at, &format!("stays a link: it leads to {target}"));
+            return Ok(to(&text));
+        }
+        self.followed.0 += 1;
+        self.roots.push(Root {
+            real: real.clone(),
+            inside: at.inside.clone(),
+            link: Some(at.real.clone()),
+        });
+        let node = self.node(&EntryPaths { real, ..at }, &found, depth)?;
+        self.roots.pop();
+        if node.is_some() {
+            *metadata = found;
+        }
+        Ok(node.unwrap_or_else(|| to(&text)))
+    }
+
+    fn note(&mut self, at: &EntryPaths, text: &str) {
+        self.odd_count += 1;
+        if self.odd_count <= NAMED {
+            self.odd.push(format!("{} {text}", at.path.display()));
+        }
+    }
+}
+
+/// Returns true if a link's target is relative and goes up at most `depth` folders.
+fn stays_below(text: &Path, depth: usize) -> bool {
+    let step = |depth: usize, part| match part {
+        Component::Normal(_) => Some(depth + 1),
+        Component::CurDir => Some(depth),
+        Component::ParentDir => depth.checked_sub(1),
+        Component::RootDir | Component::Prefix(_) => None,
+    };
+    text.components().try_fold(depth, step).is_some()
+}
+
+/// Returns the relative target for a link from one path of a tree to another.
+fn relative(link: &Path, target: &Path) -> PathBuf {
+    let text = node::files::relative(target, link.parent().unwrap_or(link));
+    if text.as_os_str().is_empty() { ".".into() } else { text }
+}
+
+fn kind_name(kind: FileType) -> &'static str {
+    if kind.is_socket() {
+        "a socket"
+    } else if kind.is_fifo() {
+        "a pipe"
+    } else {
+        "a device"
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads the checkpoints of tasks.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use proto::ids::{JobId, TaskIndex};
+use proto::messages::checkpoint::{CheckpointEntry, CheckpointQuery};
+use proto::wire::items_of;
+
+use crate::connection::blocking::Client;
+use crate::error::ClientError;
+use crate::jobs::retry::RetryDraft;
+use crate::reuse::checkpoint_version;
+
+impl Client {
+    /// Returns the first 10,000 checkpoints of the tasks with these origins, from all parts of a job.
+    pub fn checkpoints(
+        &self,
+        job: JobId,
+        origins: Range<u64>,
+    ) -> Result<Vec<CheckpointEntry>, ClientError> {
+        self.list_checkpoints(&CheckpointQuery::of(job, origins))
+    }
+
+    /// Returns true if any task of a job or its retries has a checkpoint.
+    pub fn has_checkpoints(&self, job: JobId) -> Result<bool, ClientError> {
+        let query = CheckpointQuery { limit: 1, ..CheckpointQuery::of(job, 0..u64::MAX) };
+        Ok(!self.list_checkpoints(&query)?.is_empty())
+    }
+
+    fn list_checkpoints(
+        &self,
+        query: &CheckpointQuery,
+    ) -> Result<Vec<CheckpointEntry>, ClientError> {
+        let Some(reply) = self.ask_if_known(query, &[])? else { return Ok(Vec::new()) };
+        let (_, [entries]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        Ok(items_of(entries).ok_or(ClientError::OtherAnswer)?.to_vec())
+    }
+
+    /// Returns the checkpoints of one task, with all that the masters have acknowledged.
+    pub fn latest_checkpoints(
+        &self,
+        job: JobId,
+        origin: TaskIndex,
+    ) -> Result<Vec<CheckpointEntry>, ClientError> {
+        self.catch_up()?;
+        self.checkpoints(job, origin.0..origin.0.saturating_add(1))
+    }
+
+    /// Says which tasks of a retry of job `of` will go on from checkpoints, and which will not.
+    pub fn checkpoint_notes(
+        &self,
+        of: JobId,
+        draft: &RetryDraft,
+    ) -> Result<Vec<String>, ClientError> {
+        let Some(retry) = draft.options.checkpoint.and(draft.description.retry.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let version =
+            checkpoint_version(&draft.description, &draft.options, &draft.script)?.to_wire();
+        let mut all = self.checkpoints(of, 0..u64::MAX)?;
+        all.retain(|it| retry.position(TaskIndex(it.origin)).is_some());
+        let usable = all.iter().filter(|it| it.is_for(version)).count();
+        let others = BTreeSet::from_iter(all.iter().map(|it| it.origin)).len() - usable;
+        let notes = [
+            (usable, "will go on from a checkpoint; --fresh starts from nothing"),
+            (
+                others,
+                "will start fresh, and not from a checkpoint: the program, arguments, variables or \
+                 folder differ, or it is from before --fresh",
+            ),
+        ];
+        let note =
+            |(count, text)| format!("{count} {} {text}", if count == 1 { "task" } else { "tasks" });
+        Ok(notes.into_iter().filter(|it| it.0 > 0).map(note).collect())
+    }
+}

@@ -1,0 +1,11 @@
+//! Watches, explains and retries jobs. `upload.rs` and `reuse.rs` submit them.
+
+pub(crate) mod awaited;
+pub(crate) mod checkpoints;
+pub(crate) mod explain;
+pub(crate) mod live;
+pub(crate) mod retry;
+pub(crate) mod secrets;
+pub(crate) mod summaries;
+pub(crate) mod watch;
+pub(crate) mod whole;

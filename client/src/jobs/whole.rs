@@ -1,0 +1,287 @@
+//! Fetches whole jobs from the masters, and changes them. See `logic/whole.rs` for what they mean.
+
+pub(crate) mod attempts;
+mod details;
+mod notices;
+pub(crate) mod old_workers;
+mod readers;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, PoisonError};
+
+use node::logic::numbering::Numbering;
+use node::logic::ranges::joined;
+use proto::catalogue::Question;
+use proto::description::{Retry, Runtime};
+use proto::ids::{JobId, LogIndex};
+use proto::messages::part::{JobReuse, PartEntry, PartQuery, TaskCancel, TaskRange};
+use proto::record::Records;
+use proto::status::ErrorCode;
+use proto::wire::{bytes_of, items_of};
+
+use crate::connection::blocking::Client;
+use crate::connection::reply::unreadable;
+use crate::error::ClientError;
+use crate::logic::answers::{JobSummary, OutcomeRun, read_job};
+use crate::logic::jobs::JobSelector;
+use crate::logic::whole::{Lineage, Part};
+
+/// The number of jobs or runs in one request.
+const PAGE: u32 = 1_000;
+
+/// The limits of the wholes that a client remembers. A run takes about 80 bytes.
+const KEPT_WHOLES: usize = 256;
+const KEPT_RUNS: usize = 1_000_000;
+
+/// # Finding
+impl Client {
+    /// Returns the job that a UUID, a prefix of one, a name or `last` means, and true for a name.
+    /// A name means the whole job, so it leads to the first job of a retry.
+    pub fn find_job(&self, text: &str) -> Result<(JobId, bool), ClientError> {
+        if let Ok(job) = text.parse() {
+            return Ok((job, false));
+        }
+        let found = self.status(JobSelector::Text(text.to_owned()))?;
+        let digits = text.replace('-', "").to_lowercase();
+        let is_prefix = found.name != text && format!("{:032x}", found.job.0).starts_with(&digits);
+        if is_prefix || text == "last" {
+            return Ok((found.job, false));
+        }
+        Ok((self.first_job(&found)?, true))
+    }
+
+    /// Returns the job that `job` retries, unless it is forgotten, and otherwise `job` itself.
+    pub fn first_job(&self, job: &JobSummary) -> Result<JobId, ClientError> {
+        match job.retry_of.map(|first| self.status(JobSelector::Id(first))) {
+            // The UUID of a forgotten job may have come back.
+            Some(Ok(first)) if first.submitted <= job.submitted => Ok(first.job),
+            Some(Err(error)) if !error.is_of_missing_job() => Err(error),
+            _ => Ok(job.job),
+        }
+    }
+
+    /// Returns a first job with its retries, or a retry alone.
+    pub fn whole(&self, job: JobId) -> Result<Lineage, ClientError> {
+        match self.parts(&[job])?.and_then(|mut parts| parts.remove(&job)) {
+            Some(parts) => self.join_parts(parts),
+            None => self.join_parts(self.parts_from_list(job)?),
+        }
+    }
+
+    /// Finds the original of a job and all retries of that original.
+    pub fn lineage(&self, job: JobId) -> Result<Lineage, ClientError> {
+        let whole = self.whole(job)?;
+        whole.parts()[0].summary.retry_of.map_or(Ok(whole), |first| self.whole(first))
+    }
+
+    /// Works like [`Client::whole`] for the jobs of a list. A job stands alone if it has just been
+    /// forgotten, its retries cannot be read, or the masters are older than 0.4.0.
+    pub fn wholes(&self, jobs: &[JobSummary]) -> Result<Vec<Lineage>, ClientError> {
+        let mut all = Vec::new();
+        for jobs in jobs.chunks(PAGE as usize) {
+            let mut parts =
+                self.parts(&Vec::from_iter(jobs.iter().map(|it| it.job)))?.unwrap_or_default();
+            for job in jobs {
+                let whole = parts.remove(&job.job).and_then(|it| self.join_parts(it).ok());
+                all.push(whole.unwrap_or_else(|| Lineage::of(vec![plain_part(job.clone())])));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the position of the first of these jobs that the masters list. Those before 0.4.0 name
+    /// none.
+    ///
+    /// The UUIDs of reused jobs count up, and the masters remember a forgotten one only for a week.
+    /// So a search looks [`Client::LOOKED_AHEAD`] further before it takes an unknown one for the end.
+    pub fn first_listed(&self, jobs: &[JobId]) -> Result<Option<usize>, ClientError> {
+        let listed = self.parts(jobs)?.unwrap_or_default();
+        Ok(jobs.iter().position(|it| listed.contains_key(it)))
+    }
+
+    /// See [`Client::first_listed`].
+    pub const LOOKED_AHEAD: u64 = 256;
+
+    /// Maps each listed job to itself and its retries. Returns `None` for masters before 0.4.0.
+    fn parts(&self, jobs: &[JobId]) -> Result<Option<BTreeMap<JobId, Vec<Part>>>, ClientError> {
+        let jobs: Vec<_> = jobs.iter().map(|job| job.to_wire()).collect();
+        let Some(reply) = self.ask_if_known(&PartQuery::default(), &[bytes_of(&jobs)])? else {
+            return Ok(None);
+        };
+        let (_, [entries, statuses]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        let mut all = BTreeMap::<JobId, Vec<Part>>::new();
+        for (entry, status) in
+            items_of(entries).unwrap_or_default().iter().zip(Records::of(statuses))
+        {
+            let part = Part::new(status.and_then(|it| read_job(&it)).map_err(unreadable)?, *entry);
+            if let Some(parts) = part.summary.retry_of.and_then(|first| all.get_mut(&first)) {
+                parts.push(part.clone());
+            }
+            all.insert(part.id(), vec![part]);
+        }
+        Ok(Some(all))
+    }
+
+    /// Finds the parts with requests that all releases know. It also says why a job is not listed.
+    fn parts_from_list(&self, job: JobId) -> Result<Vec<Part>, ClientError> {
+        let first = self.status(JobSelector::Id(job))?;
+        let mut retries = Vec::new();
+        let is_cut_short = first.state.is_final() && first.done_count < first.task_count;
+        let mut before = (is_cut_short || first.failed_count > 0).then_some(LogIndex(0));
+        while let Some(index) = before {
+            let page = self.jobs(index, PAGE)?;
+            before = page.next.filter(|_| page.items.iter().all(|it| it.job != job));
+            retries.extend(page.items.into_iter().filter(|it| it.retry_of == Some(job)));
+        }
+        Ok([first].into_iter().chain(retries.into_iter().rev()).map(plain_part).collect())
+    }
+
+    /// Adds the numbers and outcomes of the tasks to parts, as far as they are not remembered.
+    fn join_parts(&self, mut parts: Vec<Part>) -> Result<Lineage, ClientError> {
+        let [first, _, ..] = &parts[..] else { return Ok(Lineage::of(parts)) };
+        let task_count = first.summary.task_count;
+        let first = first.id();
+        let kept = || self.wholes.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = kept().iter().find(|it| it.id() == first).cloned();
+        let open_count = parts.iter().filter(|it| it.summary.finished.is_none()).count();
+        for (at, part) in parts.iter_mut().enumerate() {
+            let is_same =
+                |it: &&Part| (it.id(), it.summary.submitted) == (part.id(), part.summary.submitted);
+            let known = before.as_ref().and_then(|it| it.parts().get(at)).filter(is_same);
+            part.numbering = match known {
+                Some(known) => Arc::clone(&known.numbering),
+                None if at == 0 => Arc::clone(&part.numbering),
+                None => self.numbering_of(part.id(), first, task_count)?.into(),
+            };
+            let finished = part.summary.finished;
+            if let Some(known) =
+                known.filter(|it| finished.is_some() && it.summary.finished == finished)
+            {
+                (part.outcomes, part.overtaken) = (known.outcomes.clone(), known.overtaken.clone());
+                continue;
+            }
+            part.outcomes = self.outcomes_of_part(part)?.into();
+            // Of two open parts, one may have overtaken the other since they were listed.
+            if part.entry.overtaken_count > 0 || finished.is_none() && open_count > 1 {
+                let tasks = self.overtaken_tasks(part.id())?.into_iter();
+                part.overtaken = tasks.flat_map(|run| part.numbering.numbers(run)).collect();
+            }
+        }
+        let whole = match before {
+            Some(before) => before.renewed(parts),
+            None => Lineage::of(parts),
+        };
+        let mut kept = kept();
+        let mut run_count = 0;
+        kept.retain(|it| {
+            run_count += it.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
+            it.id() != first && run_count <= KEPT_RUNS
+        });
+        kept.insert(0, whole.clone());
+        kept.truncate(KEPT_WHOLES);
+        Ok(whole)
+    }
+
+    fn numbering_of(
+        &self,
+        retry: JobId,
+        first: JobId,
+        task_count: u64,
+    ) -> Result<Numbering, ClientError> {
+        let all = std::iter::once(0..task_count).collect();
+        let of_first = Numbering::of(self.retried_tasks(first)?.map_or(all, |it| it.tasks));
+        let runs = self.retried_tasks(retry)?.into_iter().flat_map(|it| it.tasks);
+        Ok(Numbering::of(runs.flat_map(|run| of_first.positions(run))))
+    }
+
+    fn outcomes_of_part(&self, part: &Part) -> Result<Vec<OutcomeRun>, ClientError> {
+        let mut all = Vec::new();
+        self.each_outcome(part.id(), |run| {
+            let numbers = part.numbering.numbers(run.tasks.clone());
+            all.extend(numbers.map(|tasks| OutcomeRun { tasks, ..run }));
+        })?;
+        Ok(all)
+    }
+
+    pub(crate) fn each_outcome(
+        &self,
+        job: JobId,
+        mut visit: impl FnMut(OutcomeRun),
+    ) -> Result<(), ClientError> {
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let page = self.outcomes(job, first, PAGE)?;
+            page.items.into_iter().for_each(&mut visit);
+            next = page.next;
+        }
+        Ok(())
+    }
+
+    /// Returns the task numbers of a job that has only a selection of an array, as with `--array
+    /// 1,3,7`.
+    pub fn chosen_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
+        Ok(self.retried_tasks(job)?.filter(|it| it.job.is_nil()))
+    }
+
+    pub fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
+        let description = self.describe(JobSelector::Id(job))?.description;
+        let Some(retry) = &description.retry else { return Ok(None) };
+        if let Runtime::Stored { .. } = description.runtime {
+            // So the status of a whole job needs no storage.
+            let tasks = self.details(job)?.retried;
+            if !tasks.is_empty() {
+                return Ok(Some(Retry { job: retry.job, tasks }));
+            }
+        }
+        Ok(self.whole_description(description)?.retry)
+    }
+}
+
+/// # Changing
+impl Client {
+    /// Cancels tasks of a whole job, in each part that may still run them.
+    pub fn cancel_tasks(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Result<(), ClientError> {
+        whole.open_parts().try_for_each(|part| {
+            let own = joined(tasks.iter().flat_map(|run| part.numbering.positions(run.clone())));
+            let cancel = TaskCancel { job_uuid: part.id().to_wire(), ..TaskCancel::default() };
+            self.send_ranges(&cancel, &own)
+        })
+    }
+
+    pub(crate) fn send_ranges(
+        &self,
+        request: &impl Question,
+        runs: &[Range<u64>],
+    ) -> Result<(), ClientError> {
+        let ranges: Vec<_> = runs.iter().map(TaskRange::of).collect();
+        ranges
+            .chunks(TaskRange::PER_REQUEST)
+            .try_for_each(|it| self.ask(request, &[bytes_of(it)]).map(drop))
+    }
+
+    /// Makes `last` and a name, unless it is empty, lead to a first job that takes the place of a
+    /// new one. Returns false if the masters cannot record that, and the name leads elsewhere.
+    pub fn record_reuse(&self, job: JobId, name: &str) -> Result<bool, ClientError> {
+        let reuse = JobReuse { job_uuid: job.to_wire(), ..JobReuse::default() };
+        match self.ask(&reuse, &[name.as_bytes()]) {
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::UnknownType | ErrorCode::TooLarge)) =>
+            {
+                Ok(name.is_empty() || self.find_job(name).is_ok_and(|it| it.0 == job))
+            }
+            reply => reply.map(|_| true),
+        }
+    }
+
+    /// Takes a name from a job that has got it through [`Client::record_reuse`].
+    pub fn forget_reuse(&self, job: JobId, name: &str) -> Result<(), ClientError> {
+        let removal = JobReuse { job_uuid: job.to_wire(), is_removal: 1, ..JobReuse::default() };
+        self.ask(&removal, &[name.as_bytes()]).map(drop)
+    }
+}
+
+fn plain_part(job: JobSummary) -> Part {
+    Part::new(job, PartEntry::default())
+}

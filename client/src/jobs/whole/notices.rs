@@ -1,0 +1,216 @@
+//! Collects what workers have said about the tasks of a whole job.
+//!
+//! A worker appends its notices to a task's standard error, and marks the outcome. The masters count
+//! the marked tasks, so a job without notices costs no reading.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use proto::limits::BLOCK_BYTES;
+use proto::segment::NOTICE_PREFIX;
+use proto::status::{OutputKind, TaskState};
+
+use super::details::Details;
+use super::old_workers::Doubt;
+use crate::connection::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::whole::Lineage;
+use crate::notes::{Code, Notes, read_notice};
+use crate::results::outputs::output_length;
+
+/// The number of different notices that are shown.
+const SHOWN: usize = 5;
+
+/// The bytes at the end of a standard error that are searched, and the most that storage sends.
+const END_BYTES: u64 = 16 << 10;
+const READ_BYTES: u64 = 256 << 20;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Notice {
+    text: String,
+    code: Code,
+}
+
+/// The tasks that have one notice.
+struct Noticed {
+    task_count: u64,
+    first_task: u64,
+}
+
+#[derive(Default)]
+struct Tally {
+    notices: BTreeMap<Notice, Noticed>,
+    is_estimate: bool,
+    /// The last reason of a lost attempt.
+    trouble: Option<String>,
+}
+
+impl Client {
+    /// Returns the sentences that the user of a job must know although its tasks are done, or will
+    /// be. Each says how many tasks it concerns.
+    pub fn notices(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+        Ok(self.coded_notices(whole)?.texts().to_vec())
+    }
+
+    /// Works like [`Client::notices`], with their codes.
+    #[doc(hidden)]
+    pub fn coded_notices(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+        let mut notes = self.notices_without_repairs(whole)?;
+        notes.push(Code::MixedResults, self.mixture(whole)?);
+        Ok(notes)
+    }
+
+    /// Returns the last reason that a worker has given for losing an attempt of a job.
+    pub fn trouble(&self, job: proto::ids::JobId) -> Result<Option<String>, ClientError> {
+        Ok(Some(plain(&self.details(job)?.trouble)).filter(|it| !it.is_empty()))
+    }
+
+    /// Works like [`Client::notices`], but says nothing of repairs.
+    pub fn notices_of_workers(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+        Ok(self.notices_without_repairs(whole)?.texts().to_vec())
+    }
+
+    fn notices_without_repairs(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+        let tally = self.tally(whole)?;
+        let mut notes = tally.sentences();
+        if let Some(reason) = tally.trouble {
+            let lost = count_of(whole.summary().lost_attempts, "lost attempt");
+            notes.push(Code::LostAttempts, [format!("{lost}; the last reason: {reason}")]);
+        }
+        let sentence = |doubt: Doubt, whose: &str| {
+            let tasks = count_of(doubt.task_count, "task");
+            format!("{tasks}{whose}: {}; upgrade all nodes, and run that job again", doubt.reason)
+        };
+        if let Some(doubt) = self.doubt(whole)? {
+            notes.push(Code::OldWorker, [sentence(doubt, "")]);
+        } else if let Some((source, doubt)) = self.doubted_source(whole)? {
+            notes.push(Code::OldWorker, [sentence(doubt, &format!(" of its source {source}"))]);
+        }
+        Ok(notes)
+    }
+
+    pub(crate) fn has_notice(&self, whole: &Lineage, code: Code) -> Result<bool, ClientError> {
+        Ok(self.tally(whole)?.notices.keys().any(|notice| notice.code == code))
+    }
+
+    fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {
+        let mut tally = Tally::default();
+        for (position, part) in whole.counted_parts() {
+            let noticed_count = part.entry.noticed_count;
+            let lost_count = part.summary.lost_attempts;
+            if noticed_count + lost_count == 0 {
+                continue;
+            }
+            // The masters name only a sample of the marked tasks.
+            let Details { trouble, noticed: sample, .. } = self.details(part.id())?;
+            if lost_count > 0 && !trouble.is_empty() {
+                tally.trouble = Some(plain(&trouble));
+            }
+            // A retry may have replaced some of them. We take the sample's share for that of all.
+            let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));
+            let counted = Vec::from_iter(counted.map(|task| task..task + 1));
+            let sample_size = sample.len() as u64;
+            let task_count =
+                noticed_count.max(sample_size) * counted.len() as u64 / sample_size.max(1);
+            self.add_notices(whole, &counted, task_count, &mut tally)?;
+        }
+        Ok(tally)
+    }
+
+    /// Reads the notices of tasks that stand for `task_count` tasks.
+    fn add_notices(
+        &self,
+        whole: &Lineage,
+        tasks: &[Range<u64>],
+        task_count: u64,
+        tally: &mut Tally,
+    ) -> Result<(), ClientError> {
+        let mut sections = self.sections_in(whole, tasks);
+        let mut byte_count = 0;
+        let mut read_count = 0;
+        let mut found = BTreeMap::<Notice, BTreeSet<u64>>::new();
+        while byte_count < READ_BYTES
+            && let Some(section) = sections.next_section()?
+        {
+            for task in section.outputs()? {
+                let stderr = task.outputs.iter().find(|it| it.kind == OutputKind::Stderr);
+                let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
+                let length = output_length(stderr);
+                let end = self.read_output_piece(stderr, length.saturating_sub(END_BYTES))?;
+                let lines = end.trim_ascii_end().rsplit(|it| *it == b'\n');
+                for line in lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())) {
+                    let line = String::from_utf8_lossy(line);
+                    let (code, text) = read_notice(&line);
+                    let notice = Notice { text: plain(text.as_bytes()), code };
+                    found.entry(notice).or_default().insert(task.task_index);
+                }
+                read_count += 1;
+                byte_count += length.min(BLOCK_BYTES as u64);
+            }
+            byte_count += section.byte_count();
+        }
+        for (notice, tasks) in found {
+            let first_task = tasks.first().copied().unwrap_or_default();
+            let noticed =
+                tally.notices.entry(notice).or_insert(Noticed { task_count: 0, first_task });
+            noticed.task_count += task_count * tasks.len() as u64 / read_count;
+            noticed.first_task = noticed.first_task.min(first_task);
+            tally.is_estimate |= read_count < task_count && (tasks.len() as u64) < read_count;
+        }
+        Ok(())
+    }
+
+    /// Says how many tasks each version has done, if there are several.
+    fn mixture(&self, whole: &Lineage) -> Result<Option<String>, ClientError> {
+        let versions = if whole.has_retries() { self.versions(whole)? } else { Vec::new() };
+        let mut counts = BTreeMap::<u32, u64>::new();
+        for (run, part) in whole.outcomes(0..u64::MAX).filter(|it| it.0.state == TaskState::Done) {
+            *counts.entry(versions[part]).or_default() += run.tasks.end - run.tasks.start;
+        }
+        let each = counts
+            .iter()
+            .map(|(it, count)| format!("{} by version {it}", count_of(*count, "task")));
+        let each = each.collect::<Vec<_>>().join(", ");
+        Ok((counts.len() > 1)
+            .then(|| format!("the job was repaired, and its results are mixed: {each}")))
+    }
+}
+
+impl Tally {
+    /// Returns the commonest notices, and the number of the others.
+    fn sentences(&self) -> Notes {
+        let mut all = Vec::from_iter(&self.notices);
+        all.sort_by_key(|(_, tasks)| (std::cmp::Reverse(tasks.task_count), tasks.first_task));
+        // Each worker says this once, with its own example.
+        let mut has_example = false;
+        all.retain(|(notice, _)| {
+            notice.code != Code::DroppedFiles || !std::mem::replace(&mut has_example, true)
+        });
+        let about = if self.is_estimate { "about " } else { "" };
+        let mut notes = Notes::default();
+        for (Notice { text, code }, Noticed { task_count, first_task }) in all.iter().take(SHOWN) {
+            let tasks = match task_count {
+                _ if *code == Code::DroppedFiles => format!("task {first_task}"),
+                1 => format!("1 task (task {first_task})"),
+                _ => format!("{about}{task_count} tasks, such as task {first_task}"),
+            };
+            notes.push(*code, [format!("{tasks}: {text}")]);
+        }
+        let more: u64 = all.iter().skip(SHOWN).map(|(_, tasks)| tasks.task_count).sum();
+        if more > 0 {
+            notes.push(
+                Code::MoreEntries,
+                [format!("{about}{} in `remuda logs --stderr`", count_of(more, "more notice"))],
+            );
+        }
+        notes
+    }
+}
+
+fn count_of(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn plain(text: &[u8]) -> String {
+    format!("{:.500}", String::from_utf8_lossy(text).replace(char::is_control, " "))
+}
