@@ -133,7 +133,7 @@ impl Layout {
         let literal = path.iter().position(|it| *it == b'{').unwrap_or(path.len());
         let (folder, rest) = path
             .split_at(path[..literal].iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1));
-        Ok(Layout { output, folder: crate::home::with_home(folder), rest: rest.to_vec() })
+        Ok(Layout { output, folder: crate::local::home::with_home(folder), rest: rest.to_vec() })
     }
 
     /// Returns the text that [`Layout::parse`] reads as this layout.

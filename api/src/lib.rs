@@ -62,33 +62,22 @@
 
 #[doc(hidden)]
 pub mod admin;
-mod background;
+mod asynchronous;
 pub mod blocking;
-mod cluster;
 mod command;
-mod content;
-mod endings;
 mod error;
-mod feed;
 mod file_rows;
 #[doc(hidden)]
 pub mod flags;
 mod front_end;
-mod home;
-mod job;
 mod layout;
-mod lock;
+mod local;
 #[doc(hidden)]
 pub mod options;
 #[doc(hidden)]
 pub mod remote;
-mod results;
-mod retry;
-mod source;
+mod requests;
 mod submission;
-mod submissions;
-mod transaction;
-mod transfer;
 pub mod view;
 
 #[doc(hidden)]
@@ -96,20 +85,20 @@ pub use client::internal::Code;
 pub use client::{NoteKind, Notes};
 pub use uuid::Uuid;
 
-pub use crate::cluster::Cluster;
+pub use crate::asynchronous::cluster::Cluster;
+pub use crate::asynchronous::content::Content;
+pub use crate::asynchronous::feed::Feed;
+pub use crate::asynchronous::job::Job;
+pub use crate::asynchronous::lock::{Lock, LockMode};
+pub use crate::asynchronous::results::{Log, TaskResult};
 pub use crate::command::{Command, Input};
-pub use crate::content::Content;
 pub use crate::error::{Error, ErrorKind, Result};
-pub use crate::feed::Feed;
-pub use crate::job::Job;
 pub use crate::layout::Layout;
-pub use crate::lock::{Lock, LockMode};
 pub use crate::options::{Limits, Settings};
-pub use crate::results::{Log, TaskResult};
-pub use crate::retry::Retry;
-pub use crate::source::Source;
+pub use crate::requests::retry::Retry;
+pub use crate::requests::source::Source;
+pub use crate::requests::transaction::Transaction;
+pub use crate::requests::transfer::{Stored, Transferred, Upload};
 pub use crate::submission::CheckedCommand;
-pub use crate::transaction::Transaction;
-pub use crate::transfer::{Stored, Transferred, Upload};
 #[doc(hidden)]
 pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow};

@@ -5,7 +5,7 @@ use client::{ClientError, OutputAt};
 
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};
-use crate::source::TaskPath;
+use crate::requests::source::TaskPath;
 
 impl Job {
     /// Returns an output of the task's outcome, or of the attempt that the address names.

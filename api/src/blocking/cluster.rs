@@ -8,8 +8,8 @@ use client::{Client, ClientError};
 use node::keys::{Credentials, KeyPair};
 use proto::ids::JobId;
 
-use crate::background::SlowDrop;
-use crate::endings::{Ending, Endings};
+use crate::asynchronous::background::SlowDrop;
+use crate::asynchronous::endings::{Ending, Endings};
 use crate::error::{Error, Result};
 
 /// A connection to a cluster; the twin of [`crate::Cluster`]. Clones share it.
@@ -56,7 +56,7 @@ impl Cluster {
     pub fn of(mut client: Client, addresses: Vec<String>) -> Cluster {
         // The home of a task is its working folder, whose files may be outputs.
         let is_task = std::env::var_os("REMUDA_TASK").is_some();
-        client.remember_files(crate::home::cache_folder("files").filter(|_| !is_task));
+        client.remember_files(crate::local::home::cache_folder("files").filter(|_| !is_task));
         let client = SlowDrop::new(client);
         let endings = Endings::default();
         Cluster(Arc::new(Connection { client, addresses, endings }))

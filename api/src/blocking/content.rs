@@ -13,8 +13,8 @@ use super::cluster::Cluster;
 use super::files::{check_name, is_link};
 use super::outputs::cut;
 use crate::error::{Error, ErrorKind, Result};
-use crate::source::{Root, Source, task_and_path};
-use crate::transfer::Stored;
+use crate::requests::source::{Root, Source, task_and_path};
+use crate::requests::transfer::Stored;
 
 /// An open file. It stays the same if its name is pointed elsewhere.
 #[derive(Clone, Debug)]

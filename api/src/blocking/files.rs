@@ -14,8 +14,8 @@ use super::cluster::Cluster;
 use crate::error::{Error, ErrorKind, Result};
 use crate::front_end::FrontEnd;
 use crate::remote::{S3Location, Transfers, Watcher};
-use crate::source::{Root, Source};
-use crate::transfer::{Stored, Transferred, Upload};
+use crate::requests::source::{Root, Source};
+use crate::requests::transfer::{Stored, Transferred, Upload};
 use crate::view::Entry;
 
 /// # Files

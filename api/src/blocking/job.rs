@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use super::cluster::Cluster;
 use crate::error::Result;
-use crate::source::Source;
-use crate::submissions;
+use crate::local::submissions;
+use crate::requests::source::Source;
 
 /// A job in a cluster; the twin of [`crate::Job`]. Dropping it leaves the job alone.
 #[derive(Clone, Debug)]

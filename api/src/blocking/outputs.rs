@@ -14,8 +14,8 @@ use super::cluster::Cluster;
 use super::files::{check_name, is_link, refuse_used};
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};
-use crate::source::{Root, Source, task_and_path};
-use crate::transfer::{Stored, Transferred};
+use crate::requests::source::{Root, Source, task_and_path};
+use crate::requests::transfer::{Stored, Transferred};
 use crate::view::Entry;
 
 /// # Keeping outputs

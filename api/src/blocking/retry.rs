@@ -9,7 +9,7 @@ use super::job::Job;
 use super::last_writes::await_cancelled;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
-use crate::retry::Retry;
+use crate::requests::retry::Retry;
 use crate::submission::name_inputs;
 
 /// # Retrying

@@ -8,9 +8,9 @@ use proto::ids::{LogIndex, NodeId};
 use uuid::Uuid;
 
 use super::cluster::Cluster;
+use crate::asynchronous::lock::{Lock, LockMode};
 use crate::error::{Error, Result};
-use crate::lock::{Lock, LockMode};
-use crate::transaction::Transaction;
+use crate::requests::transaction::Transaction;
 use crate::view::{Register, Value};
 
 /// The part of the keyspace that belongs to users.

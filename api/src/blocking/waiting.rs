@@ -11,8 +11,8 @@ use proto::ids::JobId;
 use proto::status::{Cause, JobState, TaskState};
 
 use super::job::Job;
-use crate::background::{block_on, elapsed};
-use crate::endings::Ending;
+use crate::asynchronous::background::{block_on, elapsed};
+use crate::asynchronous::endings::Ending;
 use crate::error::{Error, ErrorKind, Result};
 use crate::view::{self, FailedWorkers, JobStatus, Outcomes, failure_text};
 

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::front_end::FrontEnd;
 use crate::layout::Layout;
 use crate::options::{Limits, Settings};
-use crate::source::Source;
+use crate::requests::source::Source;
 
 /// The description of a job, in the manner of [`std::process::Command`].
 ///

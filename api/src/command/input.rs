@@ -8,7 +8,7 @@ use node::text::{is_url, tidy_path};
 
 use crate::error::{Error, Result};
 use crate::remote::Location;
-use crate::source::{Root, Source};
+use crate::requests::source::{Root, Source};
 
 /// The origin of an input. A path or a string is local unless it is a URL; a [`Source`] is in the
 /// cluster.

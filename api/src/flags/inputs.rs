@@ -47,7 +47,7 @@ pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Input)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::Source;
+    use crate::requests::source::Source;
 
     #[test]
     fn inputs_have_an_explicit_or_derived_name() {

@@ -19,7 +19,7 @@ use super::record::{self, Record};
 use super::{Choice, Claims, Layout, Places, Scope, name_of};
 use crate::blocking::Job;
 use crate::error::{Error, ErrorKind, Result};
-use crate::transfer::Transferred;
+use crate::requests::transfer::Transferred;
 
 struct Fetch<'a> {
     client: &'a Client,

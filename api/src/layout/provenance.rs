@@ -11,7 +11,7 @@ use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
-use crate::submissions::{self, Submission, current_folder};
+use crate::local::submissions::{self, Submission, current_folder};
 
 /// The job from which a file comes. Records of fetched files store it.
 #[derive(Clone, Debug, Serialize, Deserialize)]

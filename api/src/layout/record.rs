@@ -71,7 +71,7 @@ fn place_of(folder: &Path, layout: &Layout, job_name: &str) -> Option<PathBuf> {
     let pattern: PathBuf = folder.join(layout.pattern()).components().collect();
     let key = format!("{:?}", (pattern, &layout.output, job_name));
     let name = Digest::of(BlockKind::Content, key.as_bytes()).file_id().to_string();
-    Some(crate::home::cache_folder("fetched")?.join(name))
+    Some(crate::local::home::cache_folder("fetched")?.join(name))
 }
 
 fn stamp_of(it: &Metadata) -> Stamp {

@@ -65,7 +65,7 @@ pub fn cuda_note() -> Option<String> {
 impl Transfers<'_> {
     pub(crate) fn import_conda(&mut self, file: &Path) -> Result<Pointer> {
         let recipe = Recipe::read(file)?;
-        let Some(cache) = crate::home::cache_folder("conda") else {
+        let Some(cache) = crate::local::home::cache_folder("conda") else {
             fail!("there is no folder to build it in: set XDG_CACHE_HOME");
         };
         let folder = cache.join(recipe.key());

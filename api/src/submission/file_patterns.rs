@@ -47,7 +47,7 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let options =
         glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
     // The name of a file that exists may look like a pattern.
-    let path = crate::home::with_home(pattern.as_bytes());
+    let path = crate::local::home::with_home(pattern.as_bytes());
     let text = path.to_string_lossy();
     let text = if path.exists() { glob::Pattern::escape(&text) } else { text.into_owned() };
     let found = glob::glob_with(&text, options)

@@ -11,7 +11,7 @@ use proto::ids::FileId;
 use crate::command::{Braces, Input, check_task};
 use crate::error::{Error, Result};
 use crate::remote::{ImageSource, Import, Location};
-use crate::source::{Root, Source};
+use crate::requests::source::{Root, Source};
 
 pub(super) enum Drafted {
     /// The client can store it, or find it.

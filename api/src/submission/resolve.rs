@@ -14,7 +14,7 @@ use super::read::ReadCommand;
 use crate::blocking::Cluster;
 use crate::command::{Command, Input};
 use crate::error::{Error, ErrorKind, Result};
-use crate::source::{Root, Source};
+use crate::requests::source::{Root, Source};
 
 /// Returns the cluster. The command line looks for it only when a job needs it.
 pub(super) type Connect<'a> = &'a dyn Fn() -> Result<Cluster>;

@@ -18,10 +18,10 @@ use crate::blocking::Cluster;
 use crate::command::Command;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
-use crate::home::with_home;
+use crate::local::home::with_home;
 use crate::remote::{Location, Transfers, Watcher};
-use crate::source::Source;
-use crate::transfer::Transferred;
+use crate::requests::source::Source;
+use crate::requests::transfer::Transferred;
 
 impl RowInput {
     /// Reads the cells, and fails for the first row whose file is missing.

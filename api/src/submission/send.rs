@@ -16,7 +16,7 @@ use crate::blocking::{Cluster, Job};
 use crate::error::{Error, ErrorKind, Result};
 use crate::front_end::FrontEnd;
 use crate::options::Settings;
-use crate::transfer::Transferred;
+use crate::requests::transfer::Transferred;
 use crate::view::JobStatus;
 
 /// The commands of a flow that have their jobs.
@@ -102,7 +102,7 @@ impl Cluster {
         notes.push(Code::KeptSettings, self.label(job, plan.equal_job(), &command.draft));
         // A gateway's folder says nothing about the projects of its users.
         if command.front_end != FrontEnd::Http {
-            _ = crate::submissions::add(job);
+            _ = crate::local::submissions::add(job);
         }
         notes.append(&self.notes_of_reuse(&plan, &command.draft));
         self.add_notes_of_cluster(job, &command.draft, &mut notes);

@@ -11,7 +11,7 @@ use crate::blocking::Cluster;
 use crate::command::Identity;
 use crate::error::{Error, Result};
 use crate::remote::{Import, Transfers, Watcher};
-use crate::transfer::Transferred;
+use crate::requests::transfer::Transferred;
 
 /// A command whose files all have their UUIDs.
 pub(super) struct StoredCommand {

@@ -498,7 +498,9 @@ fn each_blocking_method_has_an_async_twin() {
     let exceptions = ["Cluster::trust_workers", "Job::scan"];
     let files = rust_files();
     let mut found = Vec::new();
-    for (owner, twin) in [("Cluster", "api/src/cluster.rs"), ("Job", "api/src/job.rs")] {
+    for (owner, twin) in
+        [("Cluster", "api/src/asynchronous/cluster.rs"), ("Job", "api/src/asynchronous/job.rs")]
+    {
         let is_blocking = |it: &&Source| it.path.starts_with("api/src/") && it.path != twin;
         let (blocking, twins) = (
             methods_of(owner, files.iter().filter(is_blocking)),

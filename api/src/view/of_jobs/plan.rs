@@ -1,0 +1,381 @@
+//! The job that a command would submit, as `remuda submit --dry-run` prints it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use client::internal::Code;
+use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Notes, Survey, Tasks, Work};
+use proto::description::{
+    ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
+    STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::error::Result;
+use crate::file_rows::has_file_columns;
+use crate::options::Settings;
+use crate::submission::{CheckedCommand, Needed, PendingSource};
+use crate::view::numbers::seconds;
+use crate::view::words::ProgramOrigin;
+
+/// The job that a command would submit.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The job's name; empty if it has none.
+    pub name: String,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The number of the first task, unless tasks come from lines.
+    pub first_index: Option<u64>,
+    /// The difference between consecutive numbers, unless tasks come from lines.
+    pub step: Option<u64>,
+    /// The program, unless the tasks do nothing.
+    pub program: Option<String>,
+    /// The source of the program: the workers (including the folder in which tasks start), this
+    /// machine, or a script.
+    pub program_from: Option<ProgramOrigin>,
+    /// The program's arguments.
+    pub arguments: Vec<String>,
+    /// The inputs under `$REMUDA_INPUTS`.
+    pub inputs: Vec<PlannedInput>,
+    /// The addresses of the registers near which tasks would run.
+    pub registers: Vec<u64>,
+    /// The patterns of further outputs.
+    pub outputs: Vec<String>,
+    /// The variables and their values.
+    pub environment: BTreeMap<String, String>,
+    /// The CPUs per task; 0 for all CPUs of a worker.
+    pub cpus: f64,
+    /// The named resources and their amounts.
+    pub resources: BTreeMap<String, u64>,
+    /// The memory limit, if there is one.
+    pub memory_bytes: Option<u64>,
+    /// The time limit of an attempt, if there is one.
+    #[serde(rename = "time_limit_seconds", serialize_with = "seconds")]
+    #[schemars(with = "Option<f64>")]
+    pub time_limit: Option<Duration>,
+    /// The number of further attempts of a failed task.
+    pub retries: u32,
+    /// The limit on the worker deaths during one task.
+    pub max_crashes: u32,
+    /// The limit on failed tasks, if there is one.
+    pub max_fails: Option<u64>,
+    /// Jobs with a higher priority are dispatched first.
+    pub priority: i32,
+    /// True if the job would wait until it is released.
+    pub held: bool,
+    /// True if the working folders are kept.
+    pub keep_scratch: bool,
+    /// True if the patterns of outputs match only what a task has made or changed.
+    pub only_changed: bool,
+    /// True if each task may overwrite its inputs.
+    pub writable_inputs: bool,
+    /// The chosen numbers of `--array`, unless they are a plain range.
+    pub numbers: Option<String>,
+    /// The columns of `--table` that the job uses.
+    pub columns: Option<Vec<String>>,
+    /// The folder of `--workdir`.
+    pub workdir: Option<String>,
+    /// The folder of `--in-place`.
+    pub in_place: Option<String>,
+    /// The source of `--stdin`.
+    pub stdin: Option<String>,
+    /// The jobs that must be done first.
+    pub after: Vec<String>,
+    /// The jobs that must have ended first.
+    pub after_any: Vec<String>,
+    /// The jobs of `after` for which each task waits only for its own.
+    pub after_each: Vec<String>,
+    /// The limits of `--at-most` by name; the job's own limit has an empty name.
+    pub at_most: BTreeMap<String, u64>,
+    /// The time between SIGTERM and SIGKILL.
+    #[serde(rename = "grace_seconds", serialize_with = "seconds")]
+    #[schemars(with = "f64")]
+    pub grace: Duration,
+    /// The time that a worker must have left.
+    #[serde(rename = "time_request_seconds", serialize_with = "seconds")]
+    #[schemars(with = "Option<f64>")]
+    pub time_request: Option<Duration>,
+    /// The factor of `--duplicate-after`, or 0.
+    pub duplicate_after: u32,
+    /// The names of the secrets that tasks get.
+    pub secrets: Vec<String>,
+    /// True if tasks get a key of the owner.
+    pub access: bool,
+    /// The container image.
+    pub image: Option<String>,
+    /// The conda environment.
+    pub conda: Option<String>,
+    /// The plain options that differ from their defaults.
+    pub options: Settings,
+    /// The most files to upload. Data that the cluster already has is not sent again.
+    pub upload_files: u64,
+    /// The total size of these files.
+    pub upload_bytes: u64,
+    /// The size of a program or script that would be uploaded.
+    #[serde(skip)]
+    pub program_bytes: Option<u64>,
+    /// The file of the lines, if it is uploaded as it is.
+    #[serde(skip)]
+    pub lines_file: Option<PathBuf>,
+    /// The commands of the first tasks, if they have placeholders.
+    #[serde(skip)]
+    pub first_commands: Vec<String>,
+    /// With reuse: the tasks that would run, by the codes of their reasons. Null if that cannot be told.
+    pub tasks_to_run: Option<BTreeMap<String, u64>>,
+    /// Warnings for people about likely mistakes, and about the entries of uploaded folders.
+    pub notes: Vec<String>,
+    /// The code of each note.
+    pub note_codes: Vec<&'static str>,
+}
+
+/// An input of a planned job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PlannedInput {
+    /// Its path under `$REMUDA_INPUTS`.
+    pub name: String,
+    /// Its local path or its address.
+    pub source: String,
+    /// The number of files, unless the input is already in the cluster.
+    pub files: Option<u64>,
+    /// The total size of these files.
+    pub bytes: Option<u64>,
+}
+
+impl CheckedCommand {
+    /// Describes the job, and measures its uploads. This blocks while it walks the local folders.
+    pub fn plan(&self) -> Result<Plan> {
+        self.plan_in_flow(&[])
+    }
+
+    /// `names` are those of the commands in its flow.
+    pub(crate) fn plan_in_flow(&self, names: &[String]) -> Result<Plan> {
+        let name_of = &|needed| match needed {
+            Needed::Job(job) => job.to_string(),
+            Needed::Step(position) => names[position].clone(),
+        };
+        let (mut survey, remarks) = self.draft.survey_with_notes()?;
+        for (position, input) in &self.pending {
+            let extent = if let PendingSource::Rows(rows) = &input.source {
+                Some(rows.extent)
+            } else {
+                None
+            };
+            survey.inputs.insert(*position, extent);
+        }
+        let mut notes = self.notes.clone();
+        notes.push(Code::Upload, remarks.iter().map(|text| self.front_end.spell(text)));
+        let plan = plan(self, &survey, &notes, name_of);
+        Ok(Plan { first_commands: self.first_commands()?, ..plan })
+    }
+
+    fn first_commands(&self) -> Result<Vec<String>> {
+        const SHOWN: usize = 3;
+        /// A longer list is not read into memory for this.
+        const LISTED_TASKS: u64 = 1_000_000;
+        let Work::Command { program, arguments } = &self.draft.draft().work else {
+            return Ok(Vec::new());
+        };
+        if self.task_count() > LISTED_TASKS || !arguments.iter().any(|word| word.contains(&b'{')) {
+            return Ok(Vec::new());
+        }
+        let tasks = self.draft.tasks()?;
+        let command_at = |origin| {
+            let mut values = tasks.values(origin, self.draft.options().columns.as_deref());
+            if has_file_columns(&self.draft.labels().header) {
+                let name =
+                    tasks.at_origin(origin).1.and_then(|row| row.split(|byte| *byte == 0).nth(1));
+                // Only the worker knows the folder of its copy.
+                values.add("{input:file}".to_owned(), [b".../", name.unwrap_or_default()].concat());
+            }
+            let words =
+                Vec::from_iter(arguments.iter().filter_map(|word| values.fill(word, usize::MAX)));
+            format!("{} {}", describe(program).0, crate::view::command_line(&words))
+        };
+        Ok(tasks.origins.iter().cloned().flatten().take(SHOWN).map(command_at).collect())
+    }
+}
+
+type NameOf<'a> = &'a dyn Fn(Needed) -> String;
+
+fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameOf<'_>) -> Plan {
+    let draft = &command.draft;
+    let options = command.draft.options();
+    let after = |is_any_end| {
+        command
+            .dependencies
+            .after
+            .iter()
+            .filter(|it| it.is_any_end == is_any_end)
+            .map(|it| name_of(it.job))
+            .collect()
+    };
+    let files = file_inputs(command, survey);
+    let own = |name: &str| Some(files.iter().find(|input| input.name == name)?.source.clone());
+    let settings = draft.settings();
+    let whole = survey.whole();
+    let (program, arguments) = match &draft.draft().work {
+        Work::Noop(_) => (None, Vec::new()),
+        Work::Command { program, arguments } => {
+            (Some(describe(program)), arguments.iter().map(|it| lossy(it)).collect())
+        }
+    };
+    let (program, program_from) = program.unzip();
+    let (array, lines_file) = match &draft.draft().tasks {
+        Tasks::Array { array, .. } => (Some(array), None),
+        Tasks::EachLine(LinesFrom::Local(path)) => (None, Some(path.clone())),
+        Tasks::EachLine(LinesFrom::Memory(_)) => (None, None),
+    };
+    let (first_index, step) = array.map(|it| (it.first, it.step)).unzip();
+    Plan {
+        name: settings.name.clone(),
+        tasks: draft.task_count(),
+        first_index,
+        step,
+        program,
+        program_from,
+        arguments,
+        inputs: inputs(command, &files, name_of),
+        registers: settings.registers.clone(),
+        outputs: settings.outputs.clone(),
+        environment: settings
+            .environment
+            .iter()
+            .filter(|it| it.0 != UMASK_VARIABLE && it.0 != FOR_GET_VARIABLE)
+            .cloned()
+            .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
+            .collect(),
+        cpus: if settings.cpu_milli == ALL_CPUS {
+            0.0
+        } else {
+            f64::from(settings.cpu_milli) / 1_000.0
+        },
+        resources: settings.resources.clone(),
+        memory_bytes: Some(settings.memory_bytes).filter(|it| *it > 0),
+        time_limit: settings.time_limit.map(|it| it.to_std()),
+        retries: settings.retries,
+        max_crashes: settings.max_crashes,
+        max_fails: settings.max_fails,
+        priority: settings.priority,
+        held: settings.is_held,
+        keep_scratch: settings.keep_scratch,
+        only_changed: options.keeps_only_changed,
+        writable_inputs: settings.writable_inputs,
+        numbers: settings.retry.as_ref().map(|it| numbers(&it.tasks, first_index.unwrap_or(0))),
+        columns: options.columns.as_ref().map(|all| all.iter().map(|it| it.1.clone()).collect()),
+        workdir: own(WORKDIR_INPUT),
+        in_place: if let Start::InPlace(path) = &options.start { Some(lossy(path)) } else { None },
+        stdin: own(STDIN_INPUT)
+            .map(|it| if it.starts_with("/proc/self/fd/") { "-".into() } else { it }),
+        after: after(false),
+        after_any: after(true),
+        after_each: command.dependencies.after_each.iter().map(|job| name_of(*job)).collect(),
+        at_most: options.at_most.iter().cloned().collect(),
+        grace: options.grace.unwrap_or(DEFAULT_GRACE).to_std(),
+        duplicate_after: options.duplicate_after,
+        secrets: options.secrets.iter().cloned().collect(),
+        image: own(IMAGE_INPUT).filter(|_| options.has_image),
+        conda: own(CONDA_INPUT).filter(|_| options.has_conda),
+        access: options.has_access,
+        time_request: options.time_request.map(|it| it.to_std()),
+        options: Settings::of(settings, options),
+        upload_files: whole.files,
+        upload_bytes: whole.bytes,
+        program_bytes: survey.program.map(|it| it.bytes),
+        lines_file,
+        first_commands: Vec::new(),
+        tasks_to_run: None,
+        notes: notes.texts().to_vec(),
+        note_codes: notes.code_names(),
+    }
+}
+
+fn describe(program: &DraftProgram) -> (String, ProgramOrigin) {
+    match program {
+        DraftProgram::Installed(path) => match path.strip_prefix(IN_START_FOLDER) {
+            Some(inside) => (format!("./{}", lossy(inside)), ProgramOrigin::Worker),
+            None => (lossy(path), ProgramOrigin::Worker),
+        },
+        DraftProgram::Local(path) => (path.display().to_string(), ProgramOrigin::Upload),
+        DraftProgram::Script(_) => ("script".to_owned(), ProgramOrigin::Script),
+    }
+}
+
+/// Returns all inputs but the results of jobs.
+fn file_inputs(command: &CheckedCommand, survey: &Survey) -> Vec<PlannedInput> {
+    let unmeasured = |name: &str, source| PlannedInput {
+        name: name.to_owned(),
+        source,
+        files: None,
+        bytes: None,
+    };
+    let mut inputs = Vec::from_iter(
+        command.draft.draft().inputs.iter().map(|input| unmeasured(&input.name, source(input))),
+    );
+    for (position, input) in &command.pending {
+        let source = match &input.source {
+            PendingSource::Import(import) => {
+                inside(import.to_string().trim_end_matches('/'), input.entry.as_bytes())
+            }
+            PendingSource::Rows(rows) => lossy(&rows.template),
+        };
+        inputs.insert(*position, unmeasured(&input.name, source));
+    }
+    for (input, extent) in inputs.iter_mut().zip(&survey.inputs) {
+        input.files = extent.map(|extent| extent.files);
+        input.bytes = extent.map(|extent| extent.bytes);
+    }
+    inputs
+}
+
+fn inputs(
+    command: &CheckedCommand,
+    files: &[PlannedInput],
+    name_of: NameOf<'_>,
+) -> Vec<PlannedInput> {
+    let draft = &command.draft;
+    let results = command.dependencies.results.iter().map(|it| PlannedInput {
+        name: it.name.clone(),
+        source: format!("job:{}/{}", name_of(it.job), it.path).trim_end_matches('/').to_owned(),
+        files: None,
+        bytes: None,
+    });
+    files
+        .iter()
+        .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
+        .filter(|it| !draft.options().is_software(&it.name))
+        .cloned()
+        .chain(results)
+        .collect()
+}
+
+/// Formats runs of positions as `--array` takes them.
+fn numbers(runs: &[std::ops::Range<u64>], base: u64) -> String {
+    let run = |run: &std::ops::Range<u64>| match run.end - run.start {
+        1 => (base + run.start).to_string(),
+        _ => format!("{}-{}", base + run.start, base + (run.end - 1)),
+    };
+    runs.iter().map(run).collect::<Vec<_>>().join(",")
+}
+
+fn lossy(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// Formats an input's source as the user would write it.
+fn source(input: &DraftInput) -> String {
+    let whole = match &input.from {
+        InputFrom::Local(path) => path.display().to_string(),
+        InputFrom::Name { name, path } => inside(&format!("name:{name}"), path),
+        InputFrom::File { file, path } => inside(&format!("file:{file}"), path),
+    };
+    inside(&whole, input.entry.as_bytes())
+}
+
+fn inside(root: &str, path: &[u8]) -> String {
+    if path.is_empty() { root.to_owned() } else { format!("{root}/{}", lossy(path)) }
+}
