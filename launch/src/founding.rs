@@ -5,7 +5,7 @@ use std::path::Path;
 use client::internal::Code;
 use consensus::DiskError;
 use master::MasterError;
-use master::logic::replicated::access::LocalKeys;
+use master::logic::replicated::people::access::LocalKeys;
 use node::config::Loaded;
 use proto::ids::ClusterId;
 use terminal::failure::{Context, Failure};

@@ -21,7 +21,7 @@ use proto::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::error::MasterError;
-use crate::logic::replicated::access::{Access, LocalKeys};
+use crate::logic::replicated::people::access::{Access, LocalKeys};
 use crate::setup::{consensus_folder, fixed_address, found_with};
 
 /// The time for which an answer counts.

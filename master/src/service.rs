@@ -20,8 +20,8 @@ use proto::time::{Duration, Instant};
 
 use crate::config::Config;
 use crate::error::MasterError;
-use crate::logic::replicated::access::Access;
 use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::people::access::Access;
 use crate::logic::{Effect, Event, Master, MasterParams};
 use crate::setup::{SearchLimit, become_member, consensus_folder};
 

@@ -21,8 +21,8 @@ use proto::time::Duration;
 use crate::backup_file::Backup;
 use crate::config::Config;
 use crate::error::MasterError;
-use crate::logic::replicated::access::{Access, LocalKeys};
 use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::people::access::{Access, LocalKeys};
 
 /// How long a new master waits for a reply from one address before it tries the next.
 const DISCOVERY: Duration = Duration::from_secs(2);

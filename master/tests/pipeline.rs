@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use consensus::{Disk, Identity, Member, MemberId};
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::merges::{LISTED_KEY, MERGE_AT_KEY};
+use master::logic::replicated::data::merges::{LISTED_KEY, MERGE_AT_KEY};
 use master::logic::{Effect, Event, Master, MasterParams};
 use node::files::{Files, RealFiles};
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
@@ -356,7 +356,7 @@ fn due_jobs_are_forgotten_with_at_most_one_entry_per_minute() {
         }
     }
     let second = Duration::from_secs(1);
-    let retention = Duration::from_micros(master::logic::replicated::retention::RETENTION_US);
+    let retention = Duration::from_micros(master::logic::replicated::work::retention::RETENTION_US);
     let listed = |driven: &TestMaster| driven.master.cluster().jobs.len();
     driven.now += retention - Duration::from_secs(10);
     driven.handle(Event::Tick);

@@ -3,9 +3,9 @@
 //! The simulated network encrypts nothing. It proves a sender's key by deriving it from the routing
 //! ID.
 
+use master::logic::replicated::applying::commands::{ClientChange, Command, RequestKey};
+use master::logic::replicated::applying::output::Output;
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::commands::{ClientChange, Command, RequestKey};
-use master::logic::replicated::output::Output;
 use proto::access::{Permit, PublicKey};
 use proto::ids::{LogIndex, NodeId, RequestId};
 use proto::messages::access::{AccessInvite, AccessJoin, ClusterSecure};

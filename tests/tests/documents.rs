@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use master::logic::replicated::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
+use master::logic::replicated::work::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 use node::config;
 use proto::time::Duration;
 use serde::Serialize;
@@ -158,7 +158,7 @@ fn defaults() -> Vec<(&'static str, String)> {
         ("`--time-limit`", none(job.time_limit.is_none())),
         ("`--mem`", none(job.memory_bytes == 0)),
         ("`--cpus`", (DEFAULT_CPU_MILLI / 1000).to_string()),
-        ("replicas of files", master::logic::replicated::ring::REPLICAS.to_string()),
+        ("replicas of files", master::logic::replicated::data::ring::REPLICAS.to_string()),
         ("retention of finished jobs without a name", format!("{} days", hours(RETENTION_US) / 24)),
         ("finished jobs per owner, named and unnamed each", FINISHED_JOBS.to_string()),
         ("minimum retention of jobs above that quota", format!("{} hour", hours(YOUNGEST_US))),
@@ -178,7 +178,7 @@ fn defaults() -> Vec<(&'static str, String)> {
         ),
         (
             "garbage collection interval while there may be garbage (`remuda cluster setting sweep_period_s`)",
-            format!("{} hour", master::logic::replicated::collections::PERIOD_S / 3_600),
+            format!("{} hour", master::logic::replicated::data::collections::PERIOD_S / 3_600),
         ),
         (
             "replica check of all blocks of a storage node (`pass_period_s`)",

@@ -1,9 +1,9 @@
 //! `remuda cluster setting`.
 
 use client::logic::jobs::Write;
-use master::logic::replicated::collections::{KEEP_REPEATED_FILES_KEY, PERIOD_KEY, PERIOD_S};
-use master::logic::replicated::merges::{MERGE_AT, MERGE_AT_KEY};
-use master::logic::replicated::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
+use master::logic::replicated::data::collections::{KEEP_REPEATED_FILES_KEY, PERIOD_KEY, PERIOD_S};
+use master::logic::replicated::data::merges::{MERGE_AT, MERGE_AT_KEY};
+use master::logic::replicated::work::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
 use proto::status::Role;
 use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use master::logic::replicated::access::LocalKeys;
+use master::logic::replicated::people::access::LocalKeys;
 use node::keys::{Credentials, KeyFile, KeyPair, NODE_FILE};
 use proto::access::{check_name, with_key};
 use proto::status::{KeyRole, Role};

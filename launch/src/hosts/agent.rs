@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use master::logic::replicated::access::LocalKeys;
+use master::logic::replicated::people::access::LocalKeys;
 use node::config::NodeConfig;
 use node::keys::{Credentials, NODE_FILE};
 use proto::status::Role;

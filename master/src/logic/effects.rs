@@ -6,8 +6,8 @@ use proto::ids::{Incarnation, NodeId, RequestId};
 use proto::record::set_request_id;
 use proto::time::Duration;
 
-use super::replicated::access::Access;
 use super::replicated::cluster::Cluster;
+use super::replicated::people::access::Access;
 
 /// The identity and parameters of a master.
 #[derive(Clone, Debug)]

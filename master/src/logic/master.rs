@@ -27,9 +27,9 @@ use super::memory::storage_watch::StorageWatch;
 use super::memory::unresponsive::UnresponsiveWorkers;
 use super::memory::upload_holds::UploadHolds;
 use super::memory::windows::Windows;
+use super::replicated::applying::commands::Command;
 use super::replicated::cluster::{Cluster, FORMAT};
-use super::replicated::commands::Command;
-use super::replicated::registration::Registration;
+use super::replicated::machines::registration::Registration;
 use super::requests::roots::Roots;
 
 /// How long the leader waits before it proposes the next data format again.

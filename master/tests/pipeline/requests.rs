@@ -92,7 +92,7 @@ fn a_watch_is_answered_when_a_job_ends_or_it_times_out() {
     let job_uuid = JobId(2).to_wire();
     driven.say(CLIENT, encode(&JobCancel { job_uuid, ..JobCancel::default() }, &[]));
     let news = driven.heard(CLIENT, |_, news: JobNews| (news.job_uuid, news.kept_for_us));
-    assert_eq!(news, (job_uuid, master::logic::replicated::retention::RETENTION_US));
+    assert_eq!(news, (job_uuid, master::logic::replicated::work::retention::RETENTION_US));
     assert_eq!(driven.heard(CLIENT, |_, end: ListEnd| end.count), 1);
 }
 

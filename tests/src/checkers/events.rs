@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use master::logic::replicated::applying::history::Event;
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::history::Event;
 use proto::status::EventKind;
 
 use super::violation::{Violation, check};

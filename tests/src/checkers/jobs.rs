@@ -12,7 +12,7 @@ use std::ops::Range;
 use client::logic::answers::JobSummary;
 use consensus::StateMachine;
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::jobs::Job;
+use master::logic::replicated::work::jobs::Job;
 use proto::ids::{JobId, NodeId, TaskIndex};
 use proto::status::{Cause, JobState};
 
@@ -353,8 +353,8 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
-    use ::master::logic::replicated::submissions::Resolved;
-    use ::master::logic::replicated::tasks::TaskSet;
+    use ::master::logic::replicated::work::submissions::Resolved;
+    use ::master::logic::replicated::work::tasks::TaskSet;
     use proto::description::{JobDescription, Noop, Runtime};
     use proto::ids::LogIndex;
     use proto::time::Duration;

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::grants::OPEN_GRANTS;
-use master::logic::replicated::jobs::Job;
+use master::logic::replicated::work::grants::OPEN_GRANTS;
+use master::logic::replicated::work::jobs::Job;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 

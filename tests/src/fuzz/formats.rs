@@ -1,7 +1,7 @@
 //! Decodes the formats that travel inside messages and stored files.
 
 use master::backup_file::Backup;
-use master::logic::replicated::commands::Command;
+use master::logic::replicated::applying::commands::Command;
 use proto::description::{FullDescription, JobDescription, Noop, Runtime};
 use proto::live_set::LiveSetPage;
 use proto::manifest::Manifest;

@@ -7,7 +7,7 @@ use client::logic::client::{Client, Done};
 use client::logic::jobs::{Request as Question, Write};
 use client::logic::session::CallFailure;
 use fastrand::Rng;
-use master::logic::replicated::merges::MERGE_AT_KEY;
+use master::logic::replicated::data::merges::MERGE_AT_KEY;
 use node::logic::network::NetworkEffect;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};

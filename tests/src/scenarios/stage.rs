@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use master::logic::replicated::cluster::Cluster;
-use master::logic::replicated::jobs::Job;
+use master::logic::replicated::work::jobs::Job;
 use proto::description::Noop;
 use proto::ids::JobId;
 use proto::record::{Message, Record};

@@ -1,7 +1,7 @@
 //! Tracks the ring of storage nodes and checks the final placement of blocks.
 
 use ::master::logic::replicated::cluster::Cluster;
-use ::master::logic::replicated::ring::{Membership, REPLICAS, Rings};
+use ::master::logic::replicated::data::ring::{Membership, REPLICAS, Rings};
 use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::ring::{Member, PARTITION_COUNT, Ring};
 

@@ -12,8 +12,8 @@ use proto::messages::task::TaskRun;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-use crate::logic::replicated::nodes::Nodes;
-use crate::logic::replicated::profiles::Profiles;
+use crate::logic::replicated::machines::nodes::Nodes;
+use crate::logic::replicated::machines::profiles::Profiles;
 
 /// The workers that have a session with this master.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +107,7 @@ mod tests {
     use proto::ids::Incarnation;
 
     use super::*;
-    use crate::logic::replicated::registration::Registration;
+    use crate::logic::replicated::machines::registration::Registration;
 
     fn with_two_groups() -> Nodes {
         let mut nodes = Nodes::default();

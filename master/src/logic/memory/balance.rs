@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::NodeId;
 
-use crate::logic::replicated::grants::Grants;
-use crate::logic::replicated::nodes::{Node, Nodes};
+use crate::logic::replicated::machines::nodes::{Node, Nodes};
+use crate::logic::replicated::work::grants::Grants;
 
 /// The maximum number of workers that one entry moves.
 const MOVES: usize = 64;

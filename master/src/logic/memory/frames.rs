@@ -16,7 +16,7 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
-use crate::logic::replicated::commands::{ReportedRun, ReportedSegment};
+use crate::logic::replicated::applying::commands::{ReportedRun, ReportedSegment};
 
 /// The maximum number of records in one frame.
 const FRAME_RECORDS: u32 = 4_096;

@@ -17,9 +17,9 @@ use proto::ids::{Epoch, Incarnation, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-use crate::logic::replicated::commands::Command;
-use crate::logic::replicated::grants::Grants;
-use crate::logic::replicated::nodes::{Group, Nodes};
+use crate::logic::replicated::applying::commands::Command;
+use crate::logic::replicated::machines::nodes::{Group, Nodes};
+use crate::logic::replicated::work::grants::Grants;
 
 /// The duration of a balancer's lease, counted from the time of its request.
 pub const LEASE: Duration = Duration::from_millis(900);

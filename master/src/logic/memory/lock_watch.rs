@@ -9,7 +9,7 @@ use proto::ids::LogIndex;
 use proto::messages::lock::LockRenew;
 use proto::time::{Duration, Instant};
 
-use crate::logic::replicated::locks::Locks;
+use crate::logic::replicated::coordination::locks::Locks;
 
 /// How often the leader looks for expired claims while any claim exists.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ mod tests {
     use proto::ids::NodeId;
 
     use super::*;
-    use crate::logic::replicated::locks::Claim;
+    use crate::logic::replicated::coordination::locks::Claim;
 
     #[test]
     fn a_claim_expires_ten_seconds_after_its_renewal_or_the_start_of_the_term() {

@@ -20,7 +20,7 @@ use proto::time::{Duration, Instant};
 
 use crate::logic::effects::{Effect, MasterParams};
 use crate::logic::replicated::cluster::FORMAT;
-use crate::logic::replicated::nodes::Nodes;
+use crate::logic::replicated::machines::nodes::Nodes;
 
 /// The link on which a new master asks to join.
 const JOIN_LINK: Link = Link(0);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proto::ids::{Incarnation, NodeId};
 
-use crate::logic::replicated::nodes::Nodes;
+use crate::logic::replicated::machines::nodes::Nodes;
 
 #[derive(Debug, Default)]
 pub(crate) struct StoppedWorkers(BTreeMap<NodeId, Incarnation>);

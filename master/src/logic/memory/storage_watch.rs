@@ -15,8 +15,8 @@ use proto::ids::{NodeId, RingVersion, StoreId};
 use proto::messages::node::StorageProgress;
 use proto::time::{Duration, Instant};
 
-use crate::logic::replicated::commands::Command;
-use crate::logic::replicated::ring::{Rings, StorageNews};
+use crate::logic::replicated::applying::commands::Command;
+use crate::logic::replicated::data::ring::{Rings, StorageNews};
 
 /// How long a storage node may accept blocks after a report. Long enough to tolerate a few missed
 /// reports.

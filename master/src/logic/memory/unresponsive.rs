@@ -10,7 +10,7 @@ use proto::ids::{Incarnation, NodeId};
 use proto::messages::node::SilentWorker;
 use proto::time::{Duration, Instant};
 
-use crate::logic::replicated::nodes::Nodes;
+use crate::logic::replicated::machines::nodes::Nodes;
 
 /// The minimum interval between two entries that mark the same worker as unresponsive. A worker
 /// that cannot reach its primary registers with the masters every ten seconds, which clears the
@@ -49,7 +49,7 @@ mod tests {
     use proto::wire::WireUuid;
 
     use super::*;
-    use crate::logic::replicated::registration::Registration;
+    use crate::logic::replicated::machines::registration::Registration;
 
     #[test]
     fn a_worker_is_logged_as_unresponsive_at_most_once_per_interval() {

@@ -29,38 +29,38 @@ use proto::released::Notices;
 use proto::status::{ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
-use super::access::{Access, Actor, Tokens};
-use super::attempt_logs::AttemptLogs;
-use super::backups::Backups;
-use super::checkpoints::Checkpoints;
-use super::collections::Collections;
-use super::commands::{
+use crate::logic::replicated::applying::commands::{
     ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
 };
-use super::dependencies::{Dependencies, Retries};
-use super::entry::Entry;
-use super::expiry::Expiry;
-pub use super::grants::FeedEntry;
-use super::grants::Grants;
-use super::history::History;
-use super::jobs::Job;
-use super::keyspace::Keyspace;
-use super::limited::Limited;
-use super::locks::Locks;
-use super::losses::Losses;
-use super::merges::SegmentMerges;
-use super::nodes::Nodes;
-use super::open_jobs::OpenJobs;
-use super::output::{AnsweredRun, Output};
-use super::profiles::Profiles;
-use super::read_jobs::ReadJobs;
-use super::registration::Registration;
-use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
-use super::reuses::Reuses;
-use super::ring::Rings;
-use super::secrets::Secrets;
-use super::sessions::{Admission, Sessions};
-use super::submissions::{Submission, digest};
+use crate::logic::replicated::applying::entry::Entry;
+use crate::logic::replicated::applying::history::History;
+use crate::logic::replicated::applying::output::{AnsweredRun, Output};
+use crate::logic::replicated::applying::sessions::{Admission, Sessions};
+use crate::logic::replicated::coordination::keyspace::Keyspace;
+use crate::logic::replicated::coordination::locks::Locks;
+use crate::logic::replicated::data::backups::Backups;
+use crate::logic::replicated::data::collections::Collections;
+use crate::logic::replicated::data::losses::Losses;
+use crate::logic::replicated::data::merges::SegmentMerges;
+use crate::logic::replicated::data::ring::Rings;
+use crate::logic::replicated::machines::nodes::Nodes;
+use crate::logic::replicated::machines::profiles::Profiles;
+use crate::logic::replicated::machines::registration::Registration;
+use crate::logic::replicated::people::access::{Access, Actor, Tokens};
+use crate::logic::replicated::people::secrets::Secrets;
+use crate::logic::replicated::work::attempt_logs::AttemptLogs;
+use crate::logic::replicated::work::checkpoints::Checkpoints;
+use crate::logic::replicated::work::dependencies::{Dependencies, Retries};
+use crate::logic::replicated::work::expiry::Expiry;
+pub use crate::logic::replicated::work::grants::FeedEntry;
+use crate::logic::replicated::work::grants::Grants;
+use crate::logic::replicated::work::jobs::Job;
+use crate::logic::replicated::work::limited::Limited;
+use crate::logic::replicated::work::open_jobs::OpenJobs;
+use crate::logic::replicated::work::read_jobs::ReadJobs;
+use crate::logic::replicated::work::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
+use crate::logic::replicated::work::reuses::Reuses;
+use crate::logic::replicated::work::submissions::{Submission, digest};
 
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;

@@ -9,9 +9,11 @@ use proto::record::encode;
 use proto::status::{Cause, ProgramKind, Role, TaskState};
 
 use super::cluster::Cluster;
-use super::commands::{ClientChange, Command, ReportedRun, ReportedSegment, RequestKey};
-use super::output::Output;
-use super::registration::Registration;
+use crate::logic::replicated::applying::commands::{
+    ClientChange, Command, ReportedRun, ReportedSegment, RequestKey,
+};
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::machines::registration::Registration;
 
 /// The UUID of the only worker.
 pub(crate) const WORKER: NodeId = NodeId(7);

@@ -11,8 +11,8 @@ use proto::time::Duration;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::{Backup, Master};
 use crate::logic::memory::reply_target::{ExpectedReply, ReplyTarget};
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::output::Output;
 
 const PIECE_BYTES: usize = 1 << 20;
 

@@ -5,7 +5,7 @@ use proto::time::{Duration, Instant};
 use crate::logic::effects::Effect;
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::ReplyTarget;
-use crate::logic::replicated::commands::Command;
+use crate::logic::replicated::applying::commands::Command;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -8,9 +8,9 @@ use proto::time::{Duration, Instant};
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::ReplyTarget;
+use crate::logic::replicated::applying::commands::Command;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::collections::FIRST_BACKOFF_US;
-use crate::logic::replicated::commands::Command;
+use crate::logic::replicated::data::collections::FIRST_BACKOFF_US;
 
 impl Master {
     /// Proposes the entry that is due, if there is one.

@@ -15,8 +15,8 @@ use proto::status::Reason;
 
 use super::query_context::{ANSWER_STEPS, QueryContext};
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::jobs::{Attempts, Job};
-use crate::logic::replicated::nodes::Node;
+use crate::logic::replicated::machines::nodes::Node;
+use crate::logic::replicated::work::jobs::{Attempts, Job};
 
 /// The maximum number of awaited jobs in a reply.
 const AWAITED: usize = 16;

@@ -11,7 +11,7 @@ use super::backups::{KEPT, piece_of};
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, ReplyTarget};
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::output::Output;
 
 /// The most lists that a master keeps for their readers at once.
 const LISTS: usize = 4;

@@ -10,8 +10,8 @@ use proto::time::Instant;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingLockRenewal, ReplyTarget};
-use crate::logic::replicated::commands::Command;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::commands::Command;
+use crate::logic::replicated::applying::output::Output;
 
 /// The most claims on all locks together. Each one costs the leader a renewal every two seconds.
 const CLAIMS: u64 = 10_000;

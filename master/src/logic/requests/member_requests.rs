@@ -12,8 +12,8 @@ use super::routing::client_command;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, ReplyTarget};
-use crate::logic::replicated::commands::ClientChange;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::commands::ClientChange;
+use crate::logic::replicated::applying::output::Output;
 
 impl Master {
     pub(crate) fn list_members(&self, peer: Peer, request: RequestId, effects: &mut Vec<Effect>) {

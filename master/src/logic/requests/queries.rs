@@ -34,10 +34,10 @@ use super::query_context::{
     ANSWER_BYTES, ANSWER_RECORDS, Answer, QueryContext, job, limit, list_end, ranges_of,
 };
 use super::zones;
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::job_status::job_status;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::work::job_status::job_status;
+use crate::logic::replicated::work::jobs::Job;
 
 /// The number of segment ranges after which a reply ends, which take 8 MiB.
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();

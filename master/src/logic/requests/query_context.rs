@@ -7,10 +7,10 @@ use proto::time::Duration;
 
 use crate::logic::memory::segment_copies::SegmentCopies;
 use crate::logic::memory::storage_watch::StorageWatch;
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::segments::Segment;
+use crate::logic::replicated::data::segments::Segment;
+use crate::logic::replicated::work::jobs::Job;
 
 /// The size of keys and values after which a reply ends. Small enough that the replies to several
 /// concurrent queries stay within the limit on queued data for one client.

@@ -13,7 +13,7 @@ use super::query_context::{Answer, QueryContext, list_end};
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::open_queries::{Key, Parked, PendingQuery};
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::output::Output;
 
 const FULL: &str = "too many questions wait at this master";
 

@@ -24,11 +24,11 @@ use crate::logic::master::Master;
 use crate::logic::memory::leases::{LEASE, ProposalOutcome};
 use crate::logic::memory::open_queries::PendingQuery;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget, WaitingPeer};
+use crate::logic::replicated::applying::output::{AnsweredRun, Output};
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::job_status::job_status;
-use crate::logic::replicated::jobs::verdict_run;
-use crate::logic::replicated::output::{AnsweredRun, Output};
-use crate::logic::replicated::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
+use crate::logic::replicated::work::job_status::job_status;
+use crate::logic::replicated::work::jobs::verdict_run;
+use crate::logic::replicated::work::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
 
 /// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;

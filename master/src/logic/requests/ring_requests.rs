@@ -22,11 +22,11 @@ use super::zones;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingStorageReport, ReplyTarget};
-use crate::logic::replicated::commands;
-use crate::logic::replicated::commands::{ClientChange, Command};
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::output::needs_format;
-use crate::logic::replicated::ring::ShardMove;
+use crate::logic::replicated::applying::commands;
+use crate::logic::replicated::applying::commands::{ClientChange, Command};
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::applying::output::needs_format;
+use crate::logic::replicated::data::ring::ShardMove;
 
 impl Master {
     /// Handles a storage node's progress report.

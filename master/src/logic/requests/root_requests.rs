@@ -12,7 +12,7 @@ use proto::wire::bytes_of;
 use super::roots::Roots;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::output::Output;
 
 impl Master {
     /// Sends one page of the roots. The request for the first page fixes the log index of the list.

@@ -8,7 +8,7 @@ use proto::time::{Duration, Instant};
 use crate::logic::effects::Effect;
 use crate::logic::master::{Master, RosterWatch};
 use crate::logic::memory::reply_target::ReplyTarget;
-use crate::logic::replicated::commands::Command;
+use crate::logic::replicated::applying::commands::Command;
 
 /// How long a worker may be unresponsive. If it returns later, it registers again.
 const SILENCE: Duration = Duration::from_secs(7 * 86_400);

@@ -37,15 +37,15 @@ use crate::logic::memory::leases::{Renewal, group_of};
 use crate::logic::memory::open_queries::PendingQuery;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget};
 use crate::logic::memory::windows::OPEN_REQUESTS;
-use crate::logic::replicated::commands::{
+use crate::logic::replicated::applying::commands::{
     ClientChange, Command, Compare, ReportedRun, RequestKey, Write,
 };
-use crate::logic::replicated::nodes::{Group, Node};
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::output::needs_format;
-use crate::logic::replicated::registration::Registration;
-use crate::logic::replicated::submissions::{Submission, canonical};
-use crate::logic::replicated::{commands, handlers};
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::applying::output::needs_format;
+use crate::logic::replicated::machines::nodes::{Group, Node};
+use crate::logic::replicated::machines::registration::Registration;
+use crate::logic::replicated::work::submissions::{Submission, canonical};
+use crate::logic::replicated::{applying::commands, applying::handlers};
 
 impl Master {
     /// Handles one record.

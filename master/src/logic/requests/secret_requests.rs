@@ -12,10 +12,10 @@ use super::queries::listing;
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::{ExpectedReply, ReplyTarget};
-use crate::logic::replicated::access::not_allowed;
-use crate::logic::replicated::access_changes::text;
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::secrets::Secret;
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::people::access::not_allowed;
+use crate::logic::replicated::people::access_changes::text;
+use crate::logic::replicated::people::secrets::Secret;
 
 const OPEN: &str = "this cluster is open, so everybody who reaches it could read a secret: close it \
                     with `remuda cluster secure`, or use `remuda dev --closed`";

@@ -12,9 +12,9 @@ use proto::time::Instant;
 use crate::logic::effects::Effect;
 use crate::logic::master::Master;
 use crate::logic::memory::probes::Reach;
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::registration::Registration;
-use crate::logic::replicated::ring::{Membership, NodeRingState};
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::data::ring::{Membership, NodeRingState};
+use crate::logic::replicated::machines::registration::Registration;
 
 /// The reason why a storage node gets no blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]

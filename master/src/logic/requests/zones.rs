@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::ids::{MachineId, NodeId};
 use proto::status::ErrorCode;
 
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::machines::registration::Registration;
 
 /// Begins the name of a zone that no user has chosen.
 const PREFIX: &str = "machine:";

@@ -5,7 +5,7 @@ use proto::ids::LogIndex;
 use proto::status::Role;
 
 use super::*;
-use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::machines::registration::Registration;
 
 /// Creates `count` groups. `workers` gives the group and slot count of each worker.
 fn groups(count: u64, workers: &[(u64, u32)]) -> Nodes {

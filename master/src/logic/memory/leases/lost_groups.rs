@@ -10,9 +10,9 @@ use proto::time::{Duration, Instant};
 
 use super::{ALL_GROUPS, BackOff, Leases, Proposal, Proposed};
 use crate::logic::memory::balance;
-use crate::logic::replicated::commands::Command;
-use crate::logic::replicated::grants::Grants;
-use crate::logic::replicated::nodes::{Node, Nodes};
+use crate::logic::replicated::applying::commands::Command;
+use crate::logic::replicated::machines::nodes::{Node, Nodes};
+use crate::logic::replicated::work::grants::Grants;
 
 /// How long all leases must have been held before workers are moved. Also the minimum time between
 /// two entries that move workers.

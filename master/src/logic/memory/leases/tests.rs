@@ -5,8 +5,8 @@ mod lost_groups;
 use proto::ids::LogIndex;
 
 use super::*;
-use crate::logic::replicated::nodes::Node;
-use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::machines::nodes::Node;
+use crate::logic::replicated::machines::registration::Registration;
 
 const PRIMARY: NodeId = NodeId(1);
 

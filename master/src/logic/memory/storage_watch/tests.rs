@@ -5,7 +5,7 @@ use proto::status::Role;
 
 use super::*;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::machines::registration::Registration;
 
 const GRACE: Duration = Duration::from_secs(300);
 

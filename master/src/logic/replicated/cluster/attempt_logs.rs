@@ -10,9 +10,9 @@ use proto::status::Cause;
 use proto::wire::bytes_of;
 
 use super::Cluster;
-use crate::logic::replicated::attempt_logs::{Log, with_files};
-use crate::logic::replicated::collections::KEEP_REPEATED_FILES_KEY;
-use crate::logic::replicated::commands::ReportedRun;
+use crate::logic::replicated::applying::commands::ReportedRun;
+use crate::logic::replicated::data::collections::KEEP_REPEATED_FILES_KEY;
+use crate::logic::replicated::work::attempt_logs::{Log, with_files};
 
 /// The number of attempts to keep per task. The oldest are dropped first.
 const PER_TASK: usize = 5;

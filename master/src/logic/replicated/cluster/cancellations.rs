@@ -9,10 +9,10 @@ use std::sync::Arc;
 use proto::ids::JobId;
 
 use super::Cluster;
-use crate::logic::replicated::entry::Entry;
-use crate::logic::replicated::grants::FeedEntry;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::tasks::outside;
+use crate::logic::replicated::applying::entry::Entry;
+use crate::logic::replicated::work::grants::FeedEntry;
+use crate::logic::replicated::work::jobs::Job;
+use crate::logic::replicated::work::tasks::outside;
 
 /// The number of requests that the feed keeps. A balancer that is further behind fetches the
 /// complete feed.

@@ -14,10 +14,10 @@ use proto::status::{ErrorCode, RootKind};
 use proto::wire::WireUuid;
 
 use super::Cluster;
-use crate::logic::replicated::checkpoints::{Checkpoint, Key};
-use crate::logic::replicated::entry::Entry;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::entry::Entry;
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::work::checkpoints::{Checkpoint, Key};
+use crate::logic::replicated::work::jobs::Job;
 
 /// The most checkpoints, which take about 70 MB (computed).
 const CHECKPOINTS: usize = 500_000;

@@ -7,14 +7,14 @@ use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
-use crate::logic::replicated::collections::{
+use crate::logic::replicated::applying::commands::ReportedRun;
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::data::collections::{
     Collections, FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US,
 };
-use crate::logic::replicated::commands::ReportedRun;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::merges::internal_job;
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::submissions::digest;
+use crate::logic::replicated::data::merges::internal_job;
+use crate::logic::replicated::work::jobs::Job;
+use crate::logic::replicated::work::submissions::digest;
 
 /// The maximum backoff.
 const MAX_BACKOFF_US: u64 = 600 * SECOND_US;

@@ -11,9 +11,9 @@ use proto::status::{ErrorCode, JobState};
 use proto::wire::bytes_of;
 
 use super::Cluster;
-use crate::logic::replicated::dependencies::Dependent;
-use crate::logic::replicated::jobs::{Job, NOT_READY};
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::work::dependencies::Dependent;
+use crate::logic::replicated::work::jobs::{Job, NOT_READY};
 
 /// The maximum number of items in one `awaited_list`, about 1 MiB.
 const LISTED: usize = 20_000;

@@ -11,9 +11,9 @@ use proto::ids::{JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
-use crate::logic::replicated::jobs::{Job, NOT_READY};
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::tasks::TaskSet;
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::work::jobs::{Job, NOT_READY};
+use crate::logic::replicated::work::tasks::TaskSet;
 
 /// The most followers of one job that still wait. Each report of that job visits them.
 const FOLLOWERS: usize = 64;

@@ -8,7 +8,9 @@ use imbl::OrdMap;
 use proto::ids::{Epoch, JobId, LogIndex};
 
 use super::Cluster;
-use crate::logic::replicated::grants::{FIRST_GROUP, FeedEntry, GrantKey, OPEN_GRANTS, receivers};
+use crate::logic::replicated::work::grants::{
+    FIRST_GROUP, FeedEntry, GrantKey, OPEN_GRANTS, receivers,
+};
 
 /// The number of ended jobs that the feed keeps. A balancer that is further behind must fetch the
 /// complete feed.

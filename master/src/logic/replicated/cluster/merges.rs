@@ -7,13 +7,13 @@ use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::merges::{
+use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::data::merges::{
     FIRST_BACKOFF_US, LISTED_KEY, MAX_BACKOFF_US, MERGE_AT, MERGE_AT_KEY, Merge, internal_job,
 };
-use crate::logic::replicated::output::Output;
-use crate::logic::replicated::segments::FULL;
-use crate::logic::replicated::submissions::digest;
+use crate::logic::replicated::data::segments::FULL;
+use crate::logic::replicated::work::jobs::Job;
+use crate::logic::replicated::work::submissions::digest;
 
 /// The total number of listed segments at which workers are slowed down while a merge is running. A
 /// segment and its ranges take a few hundred bytes on each master, so this is about 20 MiB.

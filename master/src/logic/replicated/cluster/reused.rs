@@ -8,8 +8,8 @@ use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::status::JobState;
 
 use super::Cluster;
-use crate::logic::replicated::entry::Entry;
-use crate::logic::replicated::jobs::{Job, Ungranted};
+use crate::logic::replicated::applying::entry::Entry;
+use crate::logic::replicated::work::jobs::{Job, Ungranted};
 
 impl Cluster {
     /// Makes a new job one that is granted from a set. It ends at once if it reuses all its tasks.

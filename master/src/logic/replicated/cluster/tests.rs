@@ -18,8 +18,8 @@ use proto::status::{ProgramKind, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
 use super::*;
-use crate::logic::replicated::commands::Write;
-use crate::logic::replicated::registration::Registration;
+use crate::logic::replicated::applying::commands::Write;
+use crate::logic::replicated::machines::registration::Registration;
 use crate::logic::replicated::test_cluster::{job_record, reported};
 
 /// A cluster to which a test applies entries one at a time.
@@ -331,7 +331,7 @@ fn a_large_job_is_granted_in_parts() {
         });
         counts.sum()
     };
-    let part = crate::logic::replicated::grants::GRANT_TASKS;
+    let part = crate::logic::replicated::work::grants::GRANT_TASKS;
     assert_eq!(granted(&driven.cluster), part);
     driven.report(reported(id, 0..part / 2, 1, TaskState::Done));
     assert_eq!(granted(&driven.cluster), 2 * part);

@@ -12,10 +12,10 @@ use proto::ids::{JobId, LogIndex};
 use proto::status::JobState;
 
 use super::Cluster;
-use crate::logic::replicated::expiry::Standing;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::retention::{RETENTION_US, YOUNGEST_US};
-use crate::logic::replicated::tasks::TaskSet;
+use crate::logic::replicated::work::expiry::Standing;
+use crate::logic::replicated::work::jobs::Job;
+use crate::logic::replicated::work::retention::{RETENTION_US, YOUNGEST_US};
+use crate::logic::replicated::work::tasks::TaskSet;
 
 impl Cluster {
     /// Returns the first job of the whole that `id` belongs to. A retry that has outlived its first

@@ -10,9 +10,9 @@ use proto::record::{Record, encode};
 use proto::status::{ErrorCode, EventKind, JobState};
 use proto::wire::{WireUuid, bytes_of};
 
+use crate::logic::replicated::applying::history::{Event, KEPT_MINUTES};
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::history::{Event, KEPT_MINUTES};
-use crate::logic::replicated::output::Output;
 use crate::logic::requests::query_context::QueryContext;
 
 pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, Output> {

@@ -7,9 +7,9 @@ use proto::messages::part::{DetailQuery, JobDetails, PartEntry, PartList, PartQu
 use proto::record::{Record, encode};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::job_status::job_status_as;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::work::job_status::job_status_as;
 use crate::logic::requests::query_context::{ANSWER_RECORDS, QueryContext, job};
 
 /// The most runs of a retry in an answer. For more, the client reads the description.

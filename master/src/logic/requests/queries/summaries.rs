@@ -11,9 +11,9 @@ use proto::record::{Record, encode};
 use proto::status::JobState;
 use proto::wire::bytes_of;
 
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::job_status::job_status;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::work::job_status::job_status;
 use crate::logic::requests::query_context::{
     ANSWER_RECORDS, ANSWER_STEPS, QueryContext, job, limit,
 };

@@ -4,7 +4,7 @@ use proto::ids::LogIndex;
 use proto::messages::job::ListEnd;
 
 use super::*;
-use crate::logic::replicated::commands::Write;
+use crate::logic::replicated::applying::commands::Write;
 
 /// Returns the keys of a page, and whether more pages follow.
 fn page(cluster: &Cluster, after: &[u8], limit: usize) -> (Vec<Vec<u8>>, bool) {

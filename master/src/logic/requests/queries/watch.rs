@@ -8,10 +8,10 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
+use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::job_status::job_status;
-use crate::logic::replicated::jobs::Job;
-use crate::logic::replicated::output::Output;
+use crate::logic::replicated::work::job_status::job_status;
+use crate::logic::replicated::work::jobs::Job;
 use crate::logic::requests::query_context::{
     ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of,
 };

@@ -1,8 +1,8 @@
 //! Tests of hold, release, priority and forget, and of the automatic forgetting of finished jobs.
 
 use super::*;
-use crate::logic::replicated::commands::JobChange;
-use crate::logic::replicated::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
+use crate::logic::replicated::applying::commands::JobChange;
+use crate::logic::replicated::work::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 
 fn ask(driven: &mut AppliedCluster, request: u64, change: ClientChange) -> Output {
     let requester =

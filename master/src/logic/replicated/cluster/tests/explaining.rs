@@ -4,8 +4,8 @@ use proto::messages::job::{ExplainReply, Explanation};
 use proto::status::Reason;
 
 use super::*;
-use crate::logic::replicated::commands::JobChange;
-use crate::logic::replicated::grants::GRANT_TASKS;
+use crate::logic::replicated::applying::commands::JobChange;
+use crate::logic::replicated::work::grants::GRANT_TASKS;
 use crate::logic::requests::explain::explain;
 use crate::logic::requests::query_context::QueryContext;
 

@@ -6,8 +6,8 @@ use consensus::StateMachine;
 use proto::ids::Epoch;
 
 use super::*;
-use crate::logic::replicated::commands::JobChange;
-use crate::logic::replicated::grants::GRANT_TASKS;
+use crate::logic::replicated::applying::commands::JobChange;
+use crate::logic::replicated::work::grants::GRANT_TASKS;
 
 const JOB: JobId = JobId(5);
 

@@ -9,8 +9,8 @@ use proto::ring::{Member, Ring};
 use proto::status::{RingState, RingUse};
 
 use super::*;
-use crate::logic::replicated::commands::RingChange;
-use crate::logic::replicated::ring::ShardMove;
+use crate::logic::replicated::applying::commands::RingChange;
+use crate::logic::replicated::data::ring::ShardMove;
 
 /// The contents of a `ring_reply`.
 struct DecodedRing {

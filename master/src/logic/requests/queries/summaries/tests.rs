@@ -8,8 +8,8 @@ use proto::status::{Cause, TaskState};
 use proto::wire::items_of;
 
 use super::*;
-use crate::logic::replicated::jobs::Failure;
 use crate::logic::replicated::test_cluster::{TestCluster, reported};
+use crate::logic::replicated::work::jobs::Failure;
 
 const JOB: JobId = JobId(1);
 
