@@ -240,5 +240,5 @@ test-containers: setup-tests ## build the images, and kill one container of each
 	  timeout $(BUILD_TIMEOUT) $(call build_with_test,processes) && \
 	  timeout 1800 deploy/images/build target/debug/remuda test && \
 	  timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- --ignored --exact \
-	    phases::phase_4_survives_one_container_of_each_tier; \
+	    deployment::phases::phase_4_survives_one_container_of_each_tier; \
 	else echo "skipped: there is no Docker engine"; fi

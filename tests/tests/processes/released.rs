@@ -15,11 +15,11 @@ use proto::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
-use crate::http::Dashboard;
-use crate::lab::{Equipment, Lab};
-use crate::third_party::repository;
-use crate::work::{ended, until_it_goes_on};
+use crate::interfaces::third_party::repository;
+use crate::support::cluster::{Cluster, CommandOutput, LONG, kill, program};
+use crate::support::http::Dashboard;
+use crate::support::lab::{Equipment, Lab};
+use crate::support::work::{ended, until_it_goes_on};
 
 /// The data formats of the releases, 0.1.0 to 0.4.0.
 const RELEASED: [u32; 4] = [1, 2, 3, 4];

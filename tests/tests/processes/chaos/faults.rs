@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::machines::{Machines, PORT};
 use super::users::SICK;
-use crate::cluster::{Frozen, LONG};
+use crate::support::cluster::{Frozen, LONG};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {

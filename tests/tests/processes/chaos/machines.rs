@@ -7,11 +7,11 @@ use std::os::fd::AsFd;
 use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::closed_site::Site;
-use crate::cluster::Frozen;
-use crate::false_clock;
-use crate::namespaces::Network;
-use crate::small_disk::SmallDisk;
+use crate::support::closed_site::Site;
+use crate::support::cluster::Frozen;
+use crate::support::false_clock;
+use crate::support::namespaces::Network;
+use crate::support::small_disk::SmallDisk;
 
 /// The number of nodes in each tier.
 const TIERS: [(&str, usize); 4] = [("master", 3), ("storage", 3), ("balancer", 2), ("worker", 2)];

@@ -18,8 +18,8 @@ use proto::time::Duration;
 use self::faults::Fault;
 use self::machines::Machines;
 use self::users::{KnownJob, Users};
-use crate::namespaces::Network;
-use crate::register_history::{Ends, check_history};
+use crate::support::namespaces::Network;
+use crate::support::register_history::{Ends, check_history};
 
 pub(crate) fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |it| it.parse().expect("a whole number"))

@@ -9,8 +9,8 @@ use cluster_tests::wait::until;
 use node::clock::Clock;
 use proto::time::{Duration, Instant};
 
-use crate::closed_site::Site;
-use crate::cluster::{Cluster, LONG};
+use crate::support::closed_site::Site;
+use crate::support::cluster::{Cluster, LONG};
 
 const TASKS: u64 = 12;
 

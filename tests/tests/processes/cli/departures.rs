@@ -7,7 +7,7 @@ use cluster_tests::wait::until;
 use serde_json::Value;
 
 use super::documented;
-use crate::cluster::{Cluster, CommandOutput, LONG, Listed, kill};
+use crate::support::cluster::{Cluster, CommandOutput, LONG, Listed, kill};
 
 const SHAPE: &[&str] = &[
     "--masters",

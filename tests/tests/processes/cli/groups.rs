@@ -1,7 +1,7 @@
 //! Tests the node listing of a cluster with two balancer groups.
 
-use crate::cluster::Cluster;
-use crate::groups::until_shared;
+use crate::deployment::groups::until_shared;
+use crate::support::cluster::Cluster;
 
 use super::session;
 

@@ -18,7 +18,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use cluster_tests::wait::until;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::{Cluster, CommandOutput, LONG, program};
+use crate::support::cluster::{Cluster, CommandOutput, LONG, program};
 use session::Session;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

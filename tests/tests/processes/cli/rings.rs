@@ -5,7 +5,7 @@ use cluster_tests::wait::until;
 use serde_json::Value;
 
 use super::{SMALL, write};
-use crate::cluster::{Cluster, CommandOutput, Frozen, LONG, Listed};
+use crate::support::cluster::{Cluster, CommandOutput, Frozen, LONG, Listed};
 
 const THREE: &[&str] = &[
     "--masters",
@@ -105,7 +105,7 @@ fn a_drained_node_has_moved_all_its_blocks_away() {
         let blocks = nodes.find(|it| it["node"] == leaving.node.as_str())?["blocks"].as_u64();
         (blocks == Some(0)).then_some(())
     });
-    crate::cluster::kill(leaving.pid.expect("it runs"));
+    crate::support::cluster::kill(leaving.pid.expect("it runs"));
     cluster.run(&["get", "name:data", "copy"]).ok();
     for at in 0..20 {
         let copied = std::fs::read_to_string(place.join(format!("copy/{at}")));

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cluster::{Cluster, CommandOutput};
+use crate::support::cluster::{Cluster, CommandOutput};
 
 /// The length of a UUID in characters.
 const UUID: usize = 36;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::flow::{NAMES, Outcome, Whole};
 use super::model::Life;
-use crate::http::Dashboard;
+use crate::support::http::Dashboard;
 
 fn state(outcome: &Outcome) -> &'static str {
     match outcome {

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use super::model::Life;
-use crate::lab::DISK_BYTES;
+use crate::support::lab::DISK_BYTES;
 
 impl Life {
     fn storage_nodes(&mut self) -> [String; 2] {

@@ -22,7 +22,7 @@ use proto::time::Duration;
 
 use self::model::Life;
 use crate::chaos::number;
-use crate::lab::Equipment;
+use crate::support::lab::Equipment;
 
 type Step = (&'static str, fn(&mut Life));
 

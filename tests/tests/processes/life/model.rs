@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::flow::Flow;
 use super::sheet::Sheet;
-use crate::lab::{Equipment, Lab};
+use crate::support::lab::{Equipment, Lab};
 
 /// The bytes of trees, segments and live sets that the model does not count.
 const SLACK_BYTES: u64 = 400_000;

@@ -4,8 +4,8 @@ use cluster_tests::{Need, has};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::closed_site::Site;
-use crate::false_clock;
+use crate::support::closed_site::Site;
+use crate::support::false_clock;
 
 /// Returns the findings of one check that are in this state, each as `NAME: TEXT`.
 fn findings(diagnosis: &Value, check: &str, state: &str) -> Vec<String> {

@@ -4,9 +4,9 @@
 use cluster_tests::{Need, has};
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
-use crate::cluster::Frozen;
-use crate::small_disk::SmallDisk;
+use crate::support::closed_site::Site;
+use crate::support::cluster::Frozen;
+use crate::support::small_disk::SmallDisk;
 
 impl Site {
     /// Restarts a node with a setting that makes it sick, and then without.

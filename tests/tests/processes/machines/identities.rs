@@ -2,8 +2,8 @@
 
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
-use crate::cluster::Frozen;
+use crate::support::closed_site::Site;
+use crate::support::cluster::Frozen;
 
 /// Copies the data folder of a running node to `NAME.old`.
 fn snapshot(site: &Site, name: &str) {

@@ -2,8 +2,8 @@
 
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
-use crate::cluster::Frozen;
+use crate::support::closed_site::Site;
+use crate::support::cluster::Frozen;
 
 /// A task that marks its start and its end, and runs until the file `marks.go` exists.
 const TASK: &str = "-- sh -c 'echo start $REMUDA_ATTEMPT >>$MARKS; \

@@ -10,7 +10,7 @@ mod reach;
 mod sick_workers;
 mod storage;
 
-use crate::closed_site::Site;
+use crate::support::closed_site::Site;
 
 impl Site {
     /// Waits until `remuda health` fails, with a line that has the node's name and then `words`.

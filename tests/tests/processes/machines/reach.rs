@@ -4,7 +4,7 @@ use cluster_tests::{Need, has};
 
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
+use crate::support::closed_site::Site;
 
 /// Returns the setting with which a node announces a port on which nothing listens.
 fn wrong_address(site: &Site) -> (String, String) {

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
+use crate::support::closed_site::Site;
 
 /// Installs a filter that refuses the system calls from Linux 5.3 on, and `PR_GET_AUXV` of 6.4, and
 /// runs its arguments. These calls have the same numbers on all architectures.

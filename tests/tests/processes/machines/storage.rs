@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
+use crate::support::closed_site::Site;
 
 fn two_storage_nodes() -> Site {
     let mut site = Site::closed();

@@ -1,6 +1,6 @@
 //! Tests what a run sends to a cluster, and what it writes here.
 
-use crate::cluster::Cluster;
+use crate::support::cluster::Cluster;
 
 #[track_caller]
 fn prints(inputs: &str, script: &str, wanted: &str) {

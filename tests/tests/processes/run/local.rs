@@ -1,6 +1,6 @@
 //! Tests runs on this machine, without a cluster of the user's.
 
-use crate::closed_site::Site;
+use crate::support::closed_site::Site;
 
 #[track_caller]
 fn prints(script: &str, wanted: &str) {

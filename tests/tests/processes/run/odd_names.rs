@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use cluster_tests::needs::{Need, has};
 use rustix::process::Signal;
 
-use crate::closed_site::Site;
-use crate::cluster::Cluster;
-use crate::lab::{Equipment, Lab};
+use crate::support::closed_site::Site;
+use crate::support::cluster::Cluster;
+use crate::support::lab::{Equipment, Lab};
 
 const SEED: u64 = 1;
 

@@ -1,6 +1,6 @@
 //! Runs scripts in a project's folder, with a state folder of their own.
 
-use crate::cluster::Cluster;
+use crate::support::cluster::Cluster;
 
 /// The script ends when the private servers have ended by themselves, and have removed their data.
 const BEGINNING: &str = r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state REMUDA_RUN_IDLE=1s LC_ALL=C

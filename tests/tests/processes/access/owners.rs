@@ -1,0 +1,152 @@
+//! Tests a closed cluster with several people: ownership, shares, limits and system users.
+
+use cluster_tests::needs::{Need, has};
+
+use crate::support::closed_site::Site;
+
+/// Prints the running tasks of anna and bob.
+const RUNNING: &str = "remuda df | awk '$1 == \"anna\" || $1 == \"bob\" { print $4 }' | paste -s";
+
+#[test]
+fn only_the_owner_and_admins_change_a_job_or_a_name() {
+    let site = Site::closed();
+    site.welcome("anna");
+    site.welcome("bob");
+    site.ok("as anna remuda submit --hold -- true; seq 30000 > data; as anna remuda put data set");
+    for change in
+        ["cancel last", "release last", "priority last 5", "forget last", "rm set", "put data set"]
+    {
+        site.says(&format!("as bob remuda {change}"), 1, "anna");
+    }
+    site.says("as anna remuda priority last 5 --across-owners", 1, "only an admin");
+    site.says("as anna remuda access set anna --weight 9", 1, "only an admin");
+    site.prints(
+        "as bob remuda cat name:set | wc -l; as bob remuda status | grep -c anna",
+        "30000\n1\n",
+    );
+
+    site.ok("remuda access set anna --max-jobs 1 --max-bytes 100K");
+    site.says("as anna remuda submit -- true", 1, "limit of 1 unfinished jobs");
+    site.ok("remuda cancel last; as anna submit -- true; remuda ring sweep --wait");
+    site.prints("remuda df | grep -c '^anna .* 16[0-9].[0-9] KiB of 100.0 KiB'", "1\n");
+    site.says("as anna remuda submit -- true", 1, "the limit is 102400");
+    site.says("as anna remuda put data more", 1, "the limit is 102400");
+    site.ok("as bob submit -- true; as anna remuda rm set; remuda ring sweep --wait; as anna submit -- true");
+}
+
+#[test]
+fn a_note_says_if_a_name_leads_to_the_job_of_somebody_else() {
+    let site = Site::closed();
+    site.welcome("anna");
+    site.ok("as anna submit --name j -- true; submit --name j -- true; submit --name k -- true");
+    for command in ["logs j", "wait j", "get job:j here", "submit --input job:j -- true"] {
+        site.says(&format!("as anna remuda {command}"), 0, "; yours is job");
+    }
+    site.says("remuda logs last", 0, "of anna, who has submitted last");
+    site.prints("as anna remuda logs k 2>&1; remuda logs j 2>&1", "");
+}
+
+#[test]
+fn an_admin_destroys_no_job_by_a_name_that_another_owner_has_too() {
+    let site = Site::closed();
+    site.welcome("anna");
+    let submit = "remuda submit --hold --name fit -- true";
+    let own = site.ok(submit);
+    let other = site.ok(&format!("as anna {submit}"));
+    let both = format!("your job {} and of job {} of anna", own.trim(), other.trim());
+    site.says("remuda cancel fit", 2, &both);
+    site.says("remuda cancel fit/0", 2, &both);
+    site.ok("remuda release fit; remuda wait fit; as anna remuda cancel fit");
+    site.says("remuda forget fit", 2, &both);
+    site.says("submit --name fit -- true; remuda forget fit", 2, other.trim());
+    site.ok(&format!("remuda forget {other}remuda forget fit"));
+    site.ok("as anna submit --name hers -- true; remuda forget hers");
+}
+
+#[test]
+fn slots_are_shared_among_owners_by_weight() {
+    let site = Site::closed();
+    site.welcome("anna");
+    site.welcome("bob");
+    // These are more jobs than one plan of a balancer holds.
+    let file = site.home.place().join("home-anna/remuda/default.toml");
+    let anna =
+        client::Client::connect(client::find::read_cluster_file(&file).unwrap().addresses).unwrap();
+    for _ in 0..300 {
+        let program = client::DraftProgram::Installed(b"sleep".to_vec());
+        let draft =
+            client::Draft::new(client::Work::Command { program, arguments: vec![b"1".to_vec()] });
+        anna.submit(
+            anna.upload(draft.check().unwrap(), client::new_job_id().unwrap(), &mut |_| {})
+                .unwrap(),
+        )
+        .unwrap();
+    }
+    site.ok("as anna remuda submit --name urgent --priority 100 --array 1-1000 -- sleep 1");
+    site.ok("as bob remuda submit --name modest --array 1-1000 -- sleep 1");
+    site.await_ok(&format!("test \"$({RUNNING})\" = $'2\\t2'"));
+    site.ok("remuda access set bob --weight 3");
+    site.await_ok(&format!("test \"$({RUNNING})\" = $'1\\t3'"));
+    site.await_ok("remuda explain modest | grep -q 'the share of bob is 75%'");
+    site.ok("remuda priority urgent 1 --across-owners");
+    site.await_ok(&format!("test \"$({RUNNING})\" = $'4\\t0'"));
+}
+
+#[test]
+fn a_personal_worker_needs_no_invitation_and_runs_only_its_owners_tasks() {
+    let mut site = Site::closed();
+    site.welcome("anna");
+    site.stop("worker-1", rustix::process::Signal::TERM);
+    site.serve(
+        "worker-2",
+        "XDG_CONFIG_HOME=$PWD/home-anna TMPDIR=$PWD remuda serve worker --cluster default",
+    );
+    site.ok("remuda submit --name foreign -- true");
+    site.prints("as anna run -- echo mine", "mine\n");
+    site.await_ok("remuda explain foreign | grep -q 'personal workers of other people'");
+    site.await_ok("remuda health 2>&1 | grep -q 'all workers are personal'");
+    site.ok("remuda revoke anna");
+    site.await_log("balancer-1", "was revoked");
+}
+
+#[test]
+fn a_worker_that_is_root_runs_tasks_as_their_owners() {
+    if !has(Need::Root) || !has(Need::Netns) {
+        return;
+    }
+    let mut site = Site::closed();
+    site.welcome("anna");
+    // Only this worker sees the new user, in a mount namespace of its own.
+    site.ok(r#"cp /etc/passwd /etc/group .
+        echo 'ann:x:54321:54321::/home/ann:/bin/sh' >> passwd
+        echo 'project:x:54322:ann' >> group
+        echo 'for it in passwd group; do mount --bind $it /etc/$it; done; exec env "$@"' > users.sh
+        mkdir folder; echo a > folder/file; chmod 600 folder/file"#);
+    site.stop("worker-1", rustix::process::Signal::TERM);
+    site.invite(
+        "worker-2",
+        "REMUDA_WORKER_USER=owner REMUDA_WORKER_SLOTS=1 unshare -m sh users.sh",
+    );
+    let report = "as anna run -- sh -c 'id -un; id -G; test $HOME = $PWD || echo $HOME'";
+    site.prints(report, "nobody\n65534\n");
+    site.ok("remuda access set anna --system-user ann");
+    site.prints(report, "ann\n54321 54322\n/home/ann\n");
+    site.prints("as anna run --input folder -- sh -c 'cat $REMUDA_INPUTS/folder/file'", "a\n");
+    site.prints("as anna run --workdir folder -- sh -c 'echo b >> file; cat file'", "a\nb\n");
+    site.prints(
+        "run -- sh -c 'cat /proc/$PPID/environ /proc/self/environ | grep -ac JOIN || true'",
+        "0\n",
+    );
+    site.says(
+        "submit -- cat $PWD/worker-2/key.toml || { remuda logs last >&2; exit 7; }",
+        7,
+        "denied",
+    );
+    for (user, words) in
+        [("root", "below 1000"), ("daemon", "below 1000"), ("no-such-user", "has no user")]
+    {
+        site.ok(&format!("remuda access set anna --system-user {user}"));
+        site.says("as anna submit -- true || { remuda logs last >&2; exit 7; }", 7, words);
+    }
+    site.prints("run -- id -un", "nobody\n");
+}

@@ -1,0 +1,8 @@
+//! Tests the libraries, HTTP and the commands of the manual.
+
+pub(crate) mod client_api;
+pub(crate) mod dashboard;
+pub(crate) mod gateway;
+pub(crate) mod manual;
+pub(crate) mod rust_api;
+pub(crate) mod third_party;

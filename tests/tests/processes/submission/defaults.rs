@@ -1,0 +1,107 @@
+//! Tests what newcomers type with `submit`, and what the other commands then show them.
+
+use crate::support::cluster::Cluster;
+
+fn cluster(inputs: &str) -> Cluster {
+    Cluster::start(&[
+        "--masters",
+        "1",
+        "--storage",
+        "1",
+        "--workers",
+        "1",
+        "--slots",
+        "1",
+        "--inputs",
+        inputs,
+    ])
+}
+
+#[test]
+fn dropped_files_get_one_notice_and_meant_ones_none() {
+    for inputs in ["auto", "materialise"] {
+        cluster(inputs).prints(
+            r#"mkdir p; cd p; echo a >a; left() { remuda submit --wait "$@" 2>&1 >/dev/null | sed 's/.*task left //'; }
+            left --array 1-3 -- sh -c 'mkdir d; touch d/b'; remuda logs --stderr | wc -l
+            left --workdir . -- cp a c; left --workdir . --writable-inputs -- sed -i s/a/long/ a
+            left --workdir . -- cat a; left --output '{a,b}' -- touch b c; left -- touch outputs/b c
+            left -- sh -c 'touch .cache $TMPDIR/b'; left --in-place -- touch b"#,
+            "\"d/b\"\n1\n\"c\"\n\"a\"\n");
+    }
+}
+
+#[test]
+fn get_keeps_the_files_that_it_names() {
+    for inputs in ["auto", "materialise"] {
+        cluster(inputs).prints(
+            r#"mkdir -p p/in/x; cd p; echo a >a.png; echo b >in/x/b.gif; echo old >old.jpg
+            submit() { remuda submit "$@" >/dev/null; }
+            submit --each-file '**/*.{png,gif}' --get '../1/{dir}/{stem}.jpg' -- cp {file} {stem}.jpg
+            submit --workdir . --get '../2/{task}.jpg' -- sh -c 'cp a.png new; ln -s new 0.jpg'
+            submit --workdir . --get '../3/old.jpg' -- sed -i s/old/new/ old.jpg
+            submit --each-file a.png in/x/b.gif --get '../4/{dir}/' -- cp {file} copy
+            submit --output log --get 'd=../5/{task}' -- sh -c 'mkdir d; echo c | tee d/c log'
+            cd ..; grep -r . [1-5] | sort"#,
+            "1/a.jpg:a\n1/in/x/b.jpg:b\n2/0.jpg:a\n3/old.jpg:new\n4/copy:a\n4/in/x/copy:b\n5/0/c:c\n");
+    }
+}
+
+#[test]
+fn get_changes_neither_what_a_job_has_chosen_to_keep_nor_its_reuse() {
+    cluster("auto").prints(
+        r#"submit() { remuda submit --array 0-1 "$@" -- sh -c 'touch {index}.bam; echo >outputs/log; test {index} = 0 || cp {index}.bam outputs'; }
+        first=$(submit --reuse --get 'one/{task}.bam' --get 'all/{task}/'); find one all -type f | sort
+        test $(submit --reuse) = $first
+        first=$(submit --name n --reuse tasks --wait)
+        test $(submit --name n --reuse tasks --get 'two/{task}.bam') = $first; ls two"#,
+        "all/0/log\nall/1/1.bam\nall/1/log\none/1.bam\n1.bam\n");
+}
+
+#[test]
+fn jobs_and_tasks_can_be_told_apart() {
+    cluster("auto").prints(
+        r#"touch a; remuda submit --each-file a --wait -- wc -l {file} >/dev/null; remuda jobs | grep -o 'wc.*'
+        try() { remuda submit --param n=0..4:4 "$@" -- expr {n} + 0; }
+        try --dry-run | grep example; try --wait >/dev/null || remuda logs --tag; remuda logs --failed
+        remuda retry --failed last --wait >/dev/null || remuda submit --hold -- true >/dev/null
+        remuda forget --all | wc -l; remuda jobs | awk 'NR > 1 { print $NF }'"#,
+        "wc -l {file}\nexample  expr 0 + 0\nexample  expr 4 + 0\nn=0\t0\nn=4\t4\n0\n2\ntrue\n");
+}
+
+#[test]
+fn what_tasks_lack_of_the_shell_is_named() {
+    cluster("auto").prints(
+        r#"mkdir venv; ln -s /bin/true venv/cat; notes() { remuda submit --hold "$@" 2>&1 >/dev/null | wc -l; }
+        export REMUDA_CLUSTER=$PWD/.remuda
+        seq 2 | { read; notes -- echo; notes -- echo $REPLY; }
+        PATH=$PWD/venv:$PATH; notes -- cat; notes --env PATH -- cat; notes -- ls
+        (cd venv; remuda dev status 2>&1 | grep -c 'a folder above')
+        trap 'remuda dev stop' EXIT; restart() { remuda dev stop; remuda dev --detach "$@" 2>&1 >/dev/null; }
+        word() { remuda submit --wait -- sh -c 'echo ${WORD:-none}' >/dev/null; remuda logs; }
+        restart --inherit-env | grep -c 'another PATH'
+        export WORD=kept; restart; word; restart --no-inherit-env; word"#,
+        "1\n0\n1\n0\n0\n1\n1\nkept\nnone\n");
+}
+
+#[test]
+fn get_reuses_no_task_whose_file_was_dropped_and_guesses_no_name() {
+    cluster("auto").prints(
+        r#"for unit in job rows; do
+            submit() { remuda submit --name $unit --reuse $unit --param n=1,2 --wait "$@" -- touch {n}.$unit; }
+            { submit; submit --get "out/{n}.$unit"; submit --get "out/{n}.$unit"; } | uniq | wc -l
+        done
+        remuda submit --get 'out/{task}.txt' -- touch other.txt 2>&1 | grep -o 'one has.*'
+        remuda get job:last --as other.txt=out/chosen; ls out | xargs"#,
+        "2\n2\none has other.txt\n1.job 1.rows 2.job 2.rows chosen\n");
+}
+
+#[test]
+fn get_fetches_no_file_that_every_task_has_rejected() {
+    cluster("auto").prints(
+        r#"mkdir p; cd p; echo 'echo bad >0.bam; grep -q good 0.bam && cp 0.bam $REMUDA_OUTPUTS; true' >check.sh
+        try() { remuda submit --get '../out/{task}.bam' "$@" >/dev/null || echo refused; }
+        try -- sh -c "$(cat check.sh)"; try --workdir . -- sh check.sh; try -- sh $PWD/check.sh
+        try --output 'good/*.bam' -- touch 0.bam; try --output good -- touch 0.bam; test ! -e ../out
+        try --output '*.log' -- touch 0.bam 0.log; ls ../out"#,
+        &format!("{}0.bam\n", "refused\n".repeat(5)));
+}

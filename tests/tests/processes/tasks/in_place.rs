@@ -1,0 +1,93 @@
+//! Tests that two attempts do not write into one folder of `--in-place` without a word.
+
+use crate::support::cluster::Frozen;
+use crate::support::lab::{Equipment, Lab};
+use rustix::process::Signal;
+
+#[test]
+fn a_task_in_place_stays_with_its_paused_worker_and_a_later_overlap_is_reported() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared");
+    // Attempt N of a job ends when the file JOB.N exists.
+    let submit = |lab: &Lab, name: &str, flags: &str| {
+        lab.site.ok(&format!(
+            "cd shared; remuda submit --name {name} {flags} --env HERE=$PWD -- sh -c 'cd $HERE; echo >>{name}
+               end={name}.$(wc -l <{name}); until test -e $end; do sleep 0.5; done'"
+        ));
+        lab.site.await_ok(&format!("test -s shared/{name}"));
+    };
+    for name in ["short", "first", "second"] {
+        submit(&lab, name, "--in-place");
+    }
+    submit(&lab, "elsewhere", "");
+    lab.serve("worker-2", "REMUDA_WORKER_SLOTS=4");
+
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.ok("touch shared/elsewhere.2; remuda wait elsewhere");
+    drop(paused);
+    lab.site.prints("touch shared/short.1; remuda wait short 2>&1; wc -l <shared/short", "1\n");
+
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.says("touch shared/second.2; remuda wait second", 0, "two attempts");
+    lab.site.ok("touch shared/first.1");
+    drop(paused);
+    lab.site.says("remuda wait first", 0, "two attempts");
+}
+
+#[test]
+fn a_task_in_place_stays_with_its_paused_worker_through_a_restart_of_the_balancer() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared; cd shared
+        echo >data; remuda submit --name long --in-place --input data -- sh -c 'echo >>runs; until test -e end; do sleep 0.5; done'");
+    lab.site.await_ok("test -s shared/runs");
+    lab.serve("worker-2", "");
+    let paused = Frozen::freeze(lab.site.pid("worker-1"));
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    // A new job outlasts the usual wait for the workers' lists, and that of the mount's watchdog.
+    lab.site.ok("submit -- sleep 13");
+    drop(paused);
+    lab.site.prints("touch shared/end; remuda wait long 2>&1; wc -l <shared/runs", "1\n");
+}
+
+#[test]
+fn a_retry_in_place_begins_after_the_last_write_of_the_cancelled_attempt() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok(r#"mkdir -m 777 shared; cd shared; remuda submit --name long --in-place --grace 1m -- sh -c '
+        if test -e log; then echo second >>log; exit; fi
+        trap "sleep 4; echo last >>log; exit 1" TERM; echo first >log; sleep 600 & wait'"#);
+    lab.site.await_ok("test -s shared/log");
+    lab.site.ok("remuda cancel long; remuda retry long --cancelled --wait");
+    lab.site.prints("cat shared/log", "first\nlast\nsecond\n");
+}
+
+#[test]
+fn a_new_balancer_does_not_wait_for_a_worker_that_has_stopped() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok("mkdir -m 777 shared; cd shared; submit -- true; remuda submit --name later --hold --in-place -- true");
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.ok("remuda release later");
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    lab.serve("worker-2", "");
+    lab.site.prints(
+        "remuda wait later >&2; remuda logs later 2>&1 | grep -c 'two attempts' || true",
+        "0\n",
+    );
+}
+
+#[test]
+fn a_new_balancer_learns_from_the_masters_that_an_attempt_in_place_was_lost() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok(
+        "mkdir -m 777 shared; cd shared
+        remuda submit --name long --in-place -- sh -c 'test -e runs || { echo >runs; sleep 600; }'",
+    );
+    lab.site.await_ok("test -s shared/runs");
+    // The masters do not record why an attempt was lost, so a stop can stand for a silence of 90 s.
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.restart("balancer-1");
+    lab.site.await_log("balancer-1", "under epoch 2");
+    lab.serve("worker-2", "");
+    lab.site.prints("remuda wait long 2>&1 | grep -c 'two attempts'", "1\n");
+}

@@ -1,0 +1,144 @@
+//! Tests that scripts can do with `job:` inputs and their streams what they could in release 0.3.0.
+
+use cluster_tests::needs::{Need, has};
+use rustix::process::Signal;
+
+use crate::support::cluster::Cluster;
+use crate::support::lab::{Equipment, Lab};
+
+fn with_results() -> Cluster {
+    let cluster = Cluster::small();
+    let script =
+        "submit --name made --array 0-1 -- sh -c 'cd $REMUDA_OUTPUTS; mkdir small; echo a >small/a
+        seq 400000 >data; seq 100000 | gzip >packed.gz'";
+    cluster.shell(script).ok();
+    cluster
+}
+
+#[test]
+fn a_task_of_root_changes_its_job_inputs_privately() {
+    if !has(Need::Root) {
+        return;
+    }
+    let cluster = with_results();
+    let steps = "head -n 1 data; gunzip packed.gz; sed -i 1d data; chmod +x data; mv data moved; touch moved.index; perl -e \"rename q(small), q(gone) or die\"; rm -r gone; ls | xargs";
+    for (input, folder) in [("job:made", "p/0"), ("job:made/0", "p"), ("job:made/{task}", "p")] {
+        cluster.prints(
+            &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'cd $REMUDA_INPUTS/{folder}; rm -f std*; {steps}'"),
+            &"1\nmoved moved.index packed\n".repeat(2),
+        );
+    }
+    for input in ["job:made/0/data", "job:made/{task}/data"] {
+        cluster.prints(
+            &format!("run --array 0-1 --at-most 1 --input p={input} -- sh -ec 'echo >>$REMUDA_INPUTS/p; wc -l <$REMUDA_INPUTS/p'"),
+            "400001\n400001\n",
+        );
+    }
+    cluster.prints("grep -c \"$PWD/.*/tasks/\" /proc/mounts || true", "0\n");
+}
+
+#[test]
+fn find_and_tar_see_the_files_of_input_folders() {
+    if !has(Need::Root) {
+        return;
+    }
+    let cluster = with_results();
+    cluster.shell("mkdir local; echo b >local/a").ok();
+    for input in ["job:made/0", "job:made/{task}", "job:made/{task}/small"] {
+        for flags in ["", "--checkpoint 1h", "--name rows --reuse=rows"] {
+            cluster.prints(
+                &format!("run --array 0-1 {flags} --input local --input p={input} -- sh -ec 'ln -s $REMUDA_INPUTS/local/a $REMUDA_OUTPUTS
+                    cd $REMUDA_INPUTS; find local p -type f -name a; tar -c p | tar -t | grep /a$' | sed s,small/,,
+                    remuda cat job:last/0/a"),
+                "local/a\np/a\np/a\nlocal/a\np/a\np/a\nb\n",
+            );
+        }
+    }
+}
+
+#[test]
+fn a_task_makes_hard_links_to_small_job_inputs() {
+    let cluster = with_results();
+    let steps = "ln -L $REMUDA_INPUTS/p x.gz; zcat <x.gz | wc -l";
+    for input in ["job:made/0/packed.gz", "job:made/{task}/packed.gz"] {
+        cluster.prints(
+            &format!("run --array 0-1 --input p={input} -- sh -ec '{steps}'"),
+            "100000\n100000\n",
+        );
+    }
+}
+
+fn with_ordinary_worker(way: &str) -> Lab {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    // In this namespace the worker has another user's ID.
+    let right_to_mount = if way == "mount" { "--mount --keep-caps" } else { "" };
+    lab.serve(
+        "worker-2",
+        &format!(
+            "REMUDA_WORKER_INPUTS={way} REMUDA_WORKER_MOUNT_WAY=plain \
+            unshare --map-user 1000 --map-group 1000 {right_to_mount}"
+        ),
+    );
+    lab
+}
+
+#[test]
+fn no_task_sees_what_another_has_written_into_a_fetched_job_input() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = with_ordinary_worker("materialise");
+    lab.site.ok("submit --name made -- sh -c 'echo old >$REMUDA_OUTPUTS/data'");
+    for (flags, file) in
+        [("--input p=job:made", "p/0/data"), ("--input p=job:made/0/data --at-most 1", "p")]
+    {
+        lab.site.prints(&format!("rm -f runs; run --array 0-2 {flags} --env HERE=$PWD -- sh -ec 'echo >>$HERE/runs; cd $REMUDA_INPUTS
+                ln -L {file} $OLDPWD/x; chmod u+w $OLDPWD/x; echo {{index}} >>$OLDPWD/x; sleep 1; xargs <{file}'"), "old 0\nold 1\nold 2\n");
+    }
+    // A task that was alone keeps its result.
+    lab.site.prints("wc -l <runs", "3\n");
+}
+
+#[test]
+fn job_inputs_are_folders_on_a_worker_that_is_not_root() {
+    if !has(Need::Root) || !has(Need::Fuse) {
+        return;
+    }
+    for way in ["mount", "materialise"] {
+        let lab = with_ordinary_worker(way);
+        lab.site.ok("echo b >local
+            submit --name made --array 0-1 -- sh -c 'echo printed; seq 400000 >$REMUDA_OUTPUTS/data'");
+        for input in ["job:made", "job:made/0", "job:made/{task}"] {
+            lab.site.prints(
+                &format!("run --array 0-1 --input local --input in/p={input} -- sh -ec 'cd $REMUDA_INPUTS
+                    ln -s $PWD/local $(find $PWD/in/p -type f -name data | head -n 1) $REMUDA_OUTPUTS
+                    cat local $(find in/p -type f -name stdout) | uniq; test $(tar -c in/p | wc -c) -gt 2000000'
+                    remuda cat job:last/0/local; remuda cat job:last/0/data | wc -l"),
+                "b\nprinted\nb\nprinted\nb\n400000\n",
+            );
+        }
+    }
+}
+
+#[test]
+fn the_report_names_the_settings_that_bring_hard_links_and_seekable_streams_back() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    let cluster = with_results();
+    for (setting, job) in [
+        (
+            "copy_job_inputs",
+            "--input p=job:made -- sh -c 'ln $REMUDA_INPUTS/p/0/data x || { echo failed >&2; exit 1; }; head -n 1 x'",
+        ),
+        (
+            "stream_files",
+            "-- python3 -c 'import os, sys; os.fsync(1); print(sys.stdout.tell() + 1)'",
+        ),
+    ] {
+        let advice = format!("remuda cluster setting {setting} 1");
+        cluster.says(&format!("submit {job} || remuda report last >&2"), 0, &advice);
+        cluster.prints(&format!("{advice} >&2; until run {job}; do sleep 0.2; done"), "1\n");
+    }
+}
