@@ -240,3 +240,22 @@ fn a_fresh_run_without_any_result_ends_no_older_ones() {
         submit --array 1-3 --reuse=tasks --wait; remuda status n | grep reused"#,
         "reused   2 of the done tasks\n");
 }
+
+#[test]
+fn other_batches_under_one_name_do_not_push_results_out() {
+    Cluster::small().says(
+        "batch() { submit --name j --reuse=rows --param sample=$1 -- echo {sample}; }
+         for sample in $(seq 10); do batch $sample; done 2>/dev/null; batch 1,2,new",
+        0,
+        "j: 2 of 3 tasks reused; 1 new",
+    );
+}
+
+#[test]
+fn a_dry_run_prints_the_plan_and_changes_no_name() {
+    Cluster::small().prints(
+        r#"plan() { remuda submit --dry-run --json "$@" -- true | tr -d ' \n' | grep -o '"tasks_to_run":{[^}]*}'; }
+        plan --reuse; submit --reuse --name old -- true >/dev/null; plan --reuse --name new
+        plan --reuse=tasks --name old --array 0-2; remuda status new >/dev/null || echo no job"#,
+        "\"tasks_to_run\":{\"new\":1}\n\"tasks_to_run\":{}\n\"tasks_to_run\":{\"new\":2}\nno job\n");
+}

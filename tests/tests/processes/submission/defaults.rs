@@ -105,3 +105,11 @@ fn get_fetches_no_file_that_every_task_has_rejected() {
         try --output '*.log' -- touch 0.bam 0.log; ls ../out"#,
         &format!("{}0.bam\n", "refused\n".repeat(5)));
 }
+
+#[test]
+fn a_code_silences_its_notes_and_no_others() {
+    cluster("auto").prints(
+        r#"notes() { REMUDA_SILENCE=$1 remuda submit --wait --array 5 -- touch left 2>&1 >/dev/null | cut -d' ' -f2 | xargs; }
+        notes later_code; notes array_text; notes dropped_files; notes 'array-text, dropped_files'"#,
+        "--array task\ntask\n--array\n\n");
+}
