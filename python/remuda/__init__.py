@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from . import _released_paths
+
 if TYPE_CHECKING:
     from ._client import Client
     from ._errors import (
@@ -86,6 +88,8 @@ _MODULES = {
     "gather": "._future",
     "wait": "._future",
 }
+
+_released_paths.install()
 
 if not TYPE_CHECKING:
 

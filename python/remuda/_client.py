@@ -12,23 +12,26 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _notebook, _remote, _resume, _reuse, _task
-from ._call import Call
+from . import _commands, _task
 from ._commands import CommandArguments, FileArguments, Input, JobName, PlanArguments, Request
 from ._connection import Connection, Connector, HasConnector, find_program
-from ._dispatcher import Dispatcher
+from ._display import _notebook
+from ._earlier import _resume, _reuse
+from ._earlier._generation import generation
 from ._errors import ClusterError, ClusterNotFound, say, tell, warn
 from ._future import Future, gather
-from ._generation import generation
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
+from ._on_worker._upstream import Source
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
+from ._packing import _remote
 from ._parts import Part, pieces_of, whole
+from ._sending._call import Call
+from ._sending._dispatcher import Dispatcher
+from ._sending._stream import Stream
+from ._sending._submission import Arguments, name_of, nested, prepare_map
 from ._stored import File, Ref, Stored, lowest_round, read_pieces
-from ._stream import Stream
-from ._submission import Arguments, name_of, nested, prepare_map
-from ._upstream import Source
 from ._values import Registers, Values
 
 if TYPE_CHECKING:

@@ -12,11 +12,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypedDict, Union
 
-from . import _remote
 from ._connection import Connection
 from ._declared import FORMS, JobArguments, LimitArguments, ProgramArguments
 from ._errors import warn
 from ._options import Options, StrPath, reused_unit
+from ._packing import _remote
 from ._stored import File
 
 

@@ -9,7 +9,7 @@ import threading
 from typing import Any, Protocol
 
 from . import _native
-from ._dashboard import Dashboard
+from ._display._dashboard import Dashboard
 from ._errors import ClusterNotFound
 
 # The environment that each open LocalCluster has inherited, by its address; the newest last.

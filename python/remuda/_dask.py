@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Any, Callable, TypeVar
 
 from . import _zarr
+from ._display._notebook import Daemon
 from ._future import Future
-from ._notebook import Daemon
 
 T = TypeVar("T")
 

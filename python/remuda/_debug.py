@@ -18,14 +18,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from . import _checkpoint, _draws, _modules, _native, _runner, _scope, _script, _settings, _task
+from . import _draws, _native, _runner, _scope, _task
 from ._connection import Connection, local_clusters
 from ._errors import CallFailed, ClusterError, warn
-from ._imports import Imports, imports
-from ._parcels import RESULT
-from ._pickler import ResultPickler
+from ._on_worker import _checkpoint, _script
+from ._on_worker._imports import Imports, imports
+from ._on_worker._parcels import RESULT
+from ._on_worker._upstream import ArgumentFailed
+from ._packing import _modules, _settings
+from ._packing._pickler import ResultPickler
 from ._rebuild import load_result
-from ._upstream import ArgumentFailed
 
 # This process's variables that a call keeps: those that a worker gives of its own, and those that
 # clients, libraries and debuggers need here.

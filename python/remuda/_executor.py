@@ -13,13 +13,13 @@ from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
 from . import _dask
-from ._call import Call
 from ._client import Client
-from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound, warn
 from ._future import Future, interrupt
 from ._job import Job, was_interrupted
 from ._options import OptionArguments
+from ._sending._call import Call
+from ._sending._dispatcher import Dispatcher
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

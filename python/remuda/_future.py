@@ -7,8 +7,8 @@ from collections.abc import Generator, Iterable, Iterator
 from concurrent import futures
 from typing import Any, Callable, Literal, Protocol, TypeVar
 
-from . import _parcels
 from ._job import Deadline, Job, returns_errors
+from ._on_worker import _parcels
 from ._output import TaskOutput
 from ._stored import current_packer
 

@@ -17,10 +17,11 @@ from collections.abc import AsyncIterator, Generator, Iterator, Sequence
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, Protocol, TypeVar, overload
 
-from . import _lookout, _native, _notebook, _progress, _task
+from . import _native, _task
 from ._commands import RetryArguments, RetryRequest
 from ._connection import Connection, Connector
-from ._echo import Echo
+from ._display import _lookout, _notebook, _progress
+from ._display._echo import Echo
 from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, tell, warn
 from ._options import Options, StrPath
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap

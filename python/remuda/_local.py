@@ -16,14 +16,15 @@ import time
 import weakref
 from concurrent import futures
 
-from . import _notebook, _source
 from ._client import Client
 from ._connection import Connector, find_program, local_clusters
-from ._dispatcher import interrupt_all
+from ._display import _notebook
 from ._errors import ClusterError, warn
 from ._executor import wait_at_exit
 from ._job import was_interrupted
 from ._options import StrPath
+from ._packing import _source
+from ._sending._dispatcher import interrupt_all
 
 # The cluster of a killed script needs a moment to free its folder.
 _HANDOVER_SECONDS = 15

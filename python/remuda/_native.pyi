@@ -3,7 +3,7 @@ from typing import final
 
 from ._commands import Request, RetryRequest
 from ._records import DebuggedCall, Listed, Outcome, Summary
-from ._submission import CallsJob
+from ._sending._submission import CallsJob
 
 __all__ = [
     "VERSION",

@@ -19,7 +19,7 @@ from typing import Any, Union
 
 from ._connection import Connection
 from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note, warn
-from ._parcels import ERROR, RESULT, Pointer
+from ._on_worker._parcels import ERROR, RESULT, Pointer
 from ._rebuild import load_result
 from ._records import Outcome
 from ._stored import File, Stored, read_pieces, read_whole

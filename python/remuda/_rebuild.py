@@ -16,8 +16,9 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, Callable, Optional
 
-from . import _modules, _scope
+from . import _scope
 from ._errors import warn
+from ._packing import _modules
 
 # A class's token, its name in the script, its qualified name, whether the script sent it, and the
 # result of `fields_of`.

@@ -13,17 +13,19 @@ import types
 from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
-from . import _checkpoint, _draws, _notices, _parcels, _script, _settings, _tally, _task
-from ._constant import ATOMS
+from . import _draws, _task
 from ._errors import ClusterError, NotPicklable
-from ._folder import Folder
-from ._imports import imports
-from ._parcels import CALL, ERROR, PACKED_BYTES, PICKLE, RESULT, WARNINGS, unpack
-from ._script import Script
+from ._on_worker import _checkpoint, _notices, _parcels, _script, _tally
+from ._on_worker._folder import Folder
+from ._on_worker._imports import imports
+from ._on_worker._parcels import CALL, ERROR, PACKED_BYTES, PICKLE, RESULT, WARNINGS, unpack
+from ._on_worker._script import Script
+from ._packing import _settings
+from ._packing._constant import ATOMS
 
 if TYPE_CHECKING:
-    from ._pickler import ResultPickler
-    from ._upstream import Reader
+    from ._on_worker._upstream import Reader
+    from ._packing._pickler import ResultPickler
 
 # The calls of `submit` in one job may come from several states of the script.
 _KEPT_SCRIPTS = 8
@@ -146,7 +148,7 @@ class Runner:
                 return data if len(data) <= PACKED_BYTES else (False, {RESULT: data})
             return self._pickled(value)
         except BaseException as error:
-            from ._report import report
+            from ._on_worker._report import report
 
             return True, {ERROR: report(error)}
 
@@ -212,7 +214,7 @@ class Runner:
     def _with_results(self, index: int, args: list[Any]) -> Any:
         """Adds the results of earlier jobs to the arguments of a call."""
         if self._readers is None:
-            from ._upstream import Reader
+            from ._on_worker._upstream import Reader
 
             self._readers = [Reader(self._agent, it) for it in unpack(self._header["sources"])]
         form = self._header["form"]
@@ -222,7 +224,7 @@ class Runner:
 
     def _pickled(self, value: Any) -> bytes | tuple[bool, dict[str, Any]]:
         if self._pickler is None:
-            from ._pickler import ResultPickler
+            from ._packing._pickler import ResultPickler
 
             self._pickler = ResultPickler(PACKED_BYTES + 1)
         try:

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from typing import Callable
 
-from . import _notebook
+from ._display import _notebook
 from ._errors import RemudaError
 
 

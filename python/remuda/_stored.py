@@ -11,11 +11,12 @@ import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Callable, TypeVar
 
-from . import _native, _parcels
+from . import _native
 from ._connection import Connection
 from ._errors import ClusterError, NotPicklable
-from ._parcels import STORED, Pointer
-from ._pickler import ArgumentsPickler, Needs, Pickler, ScatterPickler
+from ._on_worker import _parcels
+from ._on_worker._parcels import STORED, Pointer
+from ._packing._pickler import ArgumentsPickler, Needs, Pickler, ScatterPickler
 
 T = TypeVar("T")
 Store = Callable[[_native.Files], tuple[Pointer, _native.Stamp]]

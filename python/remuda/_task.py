@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, Protocol
 
-from . import _checkpoint
-from ._modules import attributes
+from ._on_worker import _checkpoint
+from ._packing._modules import attributes
 
 if TYPE_CHECKING:
     import pathlib

@@ -23,7 +23,7 @@ from fsspec.transaction import Transaction
 from . import _native
 from ._client import Client
 from ._errors import warn
-from ._parcels import Pointer
+from ._on_worker._parcels import Pointer
 from ._records import Listed
 from ._stored import lowest_round, read_whole
 

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Callable
 import joblib
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from ._call import Call
 from ._client import Client
-from ._dispatcher import Dispatcher
 from ._errors import warn
 from ._future import Future, interrupt
 from ._options import OptionArguments
+from ._sending._call import Call
+from ._sending._dispatcher import Dispatcher
 from ._stored import KnownArrays
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import calls
 import pytest
 
 import remuda
-from remuda import _submission
+from remuda._sending import _submission
 
 
 def test_what_cannot_be_pickled_raises_at_once(client):

@@ -217,7 +217,7 @@ def test_a_module_that_a_debugged_call_imports_keeps_its_logger(scripts):
     scripts.write({"kit/__init__.py": "", "kit/part.py": setup})
     printed = scripts.run("""
         import logging, kit
-        from remuda._settings import _logging_lent
+        from remuda._packing._settings import _logging_lent
         with _logging_lent():
             import kit.part
             logging.getLogger("kit").setLevel(7)

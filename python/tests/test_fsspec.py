@@ -189,7 +189,7 @@ def test_no_upload_takes_the_folder_of_a_cluster(client, tmp_path):
         fs.put(str(tmp_path), "project", recursive=True)
     assert fs.find("project") == ["project/kept.py"]
     assert client.options(workdir=tmp_path).submit(os.listdir).result() == ["kept.py"]
-    assert list(dict(remuda._layout._walk(str(tmp_path), "code", ()))) == ["code/kept.py"]
+    assert list(dict(remuda._packing._layout._walk(str(tmp_path), "code", ()))) == ["code/kept.py"]
 
 
 @pytest.mark.parametrize(

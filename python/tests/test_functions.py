@@ -206,7 +206,7 @@ def test_a_local_cluster_attaches_to_the_one_in_its_folder(scripts, tmp_path):
 def test_the_queue_of_an_executor_is_sent_at_exit_without_new_threads(scripts, tmp_path):
     scripts.run("""
         import atexit, threading
-        from remuda import _dispatcher
+        from remuda._sending import _dispatcher
         _dispatcher._TICK = 0.01
         executor = remuda.Executor(client, max_workers=1)
         executor.submit(time.sleep, 0.5)

@@ -10,8 +10,8 @@ import calls
 import pytest
 
 import remuda
-from remuda import _dispatcher
 from remuda._connection import find_program
+from remuda._sending import _dispatcher
 
 
 def test_all_arguments_are_the_functions_own(client):

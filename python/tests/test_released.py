@@ -2,6 +2,7 @@
 
 import json
 import os
+import pickle
 import subprocess
 import sys
 import zipfile
@@ -12,6 +13,7 @@ from outside import require
 
 import remuda
 from remuda._connection import find_program
+from remuda._packing import _pickler
 
 ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests" / "released"
@@ -233,3 +235,9 @@ def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(
                 lacking[0]
     finally:
         run([program, "dev", "stop", "--dir", tmp_path / "old"])
+
+
+def test_a_pickle_finds_a_moved_module_under_its_released_name():
+    assert pickle.loads(b"cremuda._pickler\nNeeds\n.") is _pickler.Needs
+    with pytest.raises(ModuleNotFoundError):
+        pickle.loads(b"cremuda._never\nNeeds\n.")

@@ -11,8 +11,8 @@ import calls
 import pytest
 
 import remuda
-from remuda import _fingerprint
 from remuda._connection import find_program
+from remuda._earlier import _fingerprint
 from remuda._parts import Part, joined
 
 SCRIPT = """

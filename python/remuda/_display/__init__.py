@@ -1,0 +1,1 @@
+"""Shows the user what a job does."""

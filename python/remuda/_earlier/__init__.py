@@ -1,0 +1,1 @@
+"""Recognises the work of earlier runs, for `resume` and `reuse`."""

@@ -1,0 +1,1 @@
+"""Serves `_runner.py` in an interpreter on a worker."""
