@@ -3,6 +3,7 @@
 import io
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import fsspec
 import pandas
@@ -166,3 +167,35 @@ def test_a_changed_file_of_the_cluster_counts(client, tmp_path, capsys):
     assert "2 of 2 calls reused" in capsys.readouterr().err
     with pytest.warns(Warning, match="the input remuda://"):
         run(*items, resume=True)
+
+
+def test_the_table_of_an_equal_map_says_that_its_calls_are_reused(client, tmp_path):
+    for is_reused in (False, True):
+        job = client.options(reuse="rows").map(abs, [1, 2], name=str(tmp_path))
+        job.wait()
+        assert [row["reused"] for row in job.table()] == [is_reused] * 2
+
+
+def test_a_sweep_under_one_name_is_reused_in_its_second_round(client, tmp_path):
+    def run(setting):
+        reusing = client.options(reuse="rows")
+        return list(reusing.map(lambda _: (setting, os.urandom(8)), [0], name=str(tmp_path)))
+
+    assert [run(setting) for setting in range(10)] == [run(setting) for setting in range(10)]
+
+
+def test_simultaneous_starts_of_a_map_make_one_job(client, tmp_path):
+    def start(_):
+        job = client.options(reuse="rows").map(os.urandom, [8, 9], name=str(tmp_path))
+        return job.id, tuple(job)
+
+    with ThreadPoolExecutor(4) as threads:
+        assert len(set(threads.map(start, range(4)))) == 1
+
+
+def test_a_warning_has_a_code_that_silences_it(client, monkeypatch, recwarn):
+    client.options(grace=1).map(abs, [1]).wait()
+    assert recwarn.pop(remuda.RemudaWarning).message.code == "ignored_option"
+    monkeypatch.setenv("REMUDA_SILENCE", "reused,ignored_option")
+    client.options(grace=1).map(abs, [1]).wait()
+    assert not [caught for caught in recwarn if caught.category is remuda.RemudaWarning]
