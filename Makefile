@@ -140,45 +140,45 @@ FILES_URL :=
 docs: ## build the manual as a site into target/site; a broken link is an error
 	@[ -x target/zensical/bin/pip ] || python3 -m venv target/zensical
 	@timeout 600 target/zensical/bin/pip install --quiet --disable-pip-version-check 'zensical>=0.1.6,<0.2'
-	@timeout 60 python3 scripts/copy_manual.py "$(FILES_URL)"
+	@timeout 60 python3 scripts/manual/copy_manual.py "$(FILES_URL)"
 	timeout 300 target/zensical/bin/zensical build --clean --strict --config-file mkdocs.yml
 
 pictures: setup-tests ## photograph each page of the dashboard into target/pictures, and renew the README's picture
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@scripts/develop target/debug
-	@timeout 900 .venv/bin/python scripts/pictures.py target/pictures docs/job-page.png
+	@timeout 900 .venv/bin/python scripts/manual/pictures.py target/pictures docs/job-page.png
 
 test-install: setup-tests wheel ## install the wheel with pip, and run the slow Python tests
-	@timeout 5400 scripts/test-install
+	@timeout 5400 scripts/systems/test-install
 
 test-source: ## install the git repository with cargo and with pip, and run each on a closed cluster
-	@timeout 5400 scripts/test-source
+	@timeout 5400 scripts/systems/test-source
 
 test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; needs root
 	@timeout $(BUILD_TIMEOUT) $(build_program)
-	@timeout 1800 scripts/test-snakemake
+	@timeout 1800 scripts/systems/test-snakemake
 
 test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda up`; needs root and openssh-server
 	@timeout $(BUILD_TIMEOUT) $(build_program)
-	@scripts/test-ssh target/debug/remuda
+	@scripts/systems/test-ssh target/debug/remuda
 
-test-kubernetes: setup-tests ## run the Helm chart in real pods; needs a Docker engine, and what scripts/in-kubernetes lists
+test-kubernetes: setup-tests ## run the Helm chart in real pods; needs a Docker engine, and what scripts/systems/in-kubernetes lists
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 1800 deploy/images/build target/debug/remuda test
 	@timeout 300 docker save --output target/kubernetes.tar remuda-kubernetes:test
-	@scripts/in-kubernetes scripts/test-kubernetes target/debug/remuda target/kubernetes.tar
+	@scripts/systems/in-kubernetes scripts/systems/test-kubernetes target/debug/remuda target/kubernetes.tar
 
 test-slurm: setup-tests ## start workers with sbatch, a pool and SlurmCluster; needs root, slurmctld, slurmd, slurm-client and munge
 	@timeout $(BUILD_TIMEOUT) $(build_program)
-	@scripts/test-slurm target/debug
+	@scripts/systems/test-slurm target/debug
 
 test-systemd: setup-tests ## run the units in a virtual Debian, with a reboot; needs root, mmdebstrap and qemu-system-x86
 	@timeout $(BUILD_TIMEOUT) $(build_program)
-	@timeout 2400 scripts/test-systemd target/debug/remuda
+	@timeout 2400 scripts/systems/test-systemd target/debug/remuda
 
-test-arm64: setup-tests ## cross-build for ARM64, and run an emulated worker; needs what scripts/test-arm64 lists
+test-arm64: setup-tests ## cross-build for ARM64, and run an emulated worker; needs what scripts/systems/test-arm64 lists
 	@timeout $(BUILD_TIMEOUT) $(build_program)
-	@timeout 3600 scripts/test-arm64 target/debug/remuda
+	@timeout 3600 scripts/systems/test-arm64 target/debug/remuda
 
 # The simulator runs one seed in full (SEED), fresh seeds for some time (MINUTES), or SEEDS seeds.
 SEEDS := 400
@@ -224,10 +224,10 @@ bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" s
 	@for figure in $(BENCH); do timeout 900 target/release/remuda bench $$figure; done
 
 compare: $(if $(WHEEL),,wheel) ## compare with a process pool, Ray, Dask, Snakemake, joblib, GNU parallel and HyperQueue; WHEEL=FILE measures that wheel
-	@timeout 7200 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
+	@timeout 7200 scripts/peers/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
 
 compare-run: build ## compare `remuda run` with xargs and GNU parallel; needs parallel and time; CASES="start files pipe"
-	@timeout 7200 python3 scripts/compare_run.py target/release/remuda $(CASES)
+	@timeout 7200 python3 scripts/peers/compare_run.py target/release/remuda $(CASES)
 
 # The tag of the container images.
 TAG := latest

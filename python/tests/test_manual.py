@@ -52,7 +52,7 @@ def test_a_guide_prints_what_it_shows(page, tmp_path):
 def test_the_reference_is_up_to_date(tmp_path):
     folder = ROOT / "docs/reference"
     written = folder if os.environ.get("UPDATE_EXPECT") else tmp_path
-    command = [sys.executable, ROOT / "scripts/reference.py", written]
+    command = [sys.executable, ROOT / "scripts/manual/reference.py", written]
     subprocess.run(command, env=ENV, timeout=100, check=True)
     for page in written.glob("*.md"):
         assert page.read_text() == (folder / page.name).read_text(), "run with UPDATE_EXPECT=1"

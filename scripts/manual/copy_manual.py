@@ -12,7 +12,7 @@ import shutil
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 DOCS, COPY = ROOT / "docs", ROOT / "target/manual"
 
 # The pages for developers would push those for users out of the first results.

@@ -13,7 +13,7 @@ from playwright.sync_api import Page
 
 import remuda
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "python/tests"))
+sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "python/tests"))
 from browsing import browser_page
 
 # The tasks take some time and memory, and a few fail in two ways.
