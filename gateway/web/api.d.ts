@@ -1,6 +1,7 @@
 // Generated from the views, by `UPDATE_EXPECT=1 make test-rust TESTS=typescript`.
 export type Accepted = {
   job: string;
+  note_codes: Array<string>;
   note_kinds: Array<string>;
   notes: Array<string>;
   tasks: number;
@@ -253,6 +254,7 @@ export type Plan = {
   max_fails: number | null;
   memory_bytes: number | null;
   name: string;
+  note_codes: Array<string>;
   notes: Array<string>;
   numbers: string | null;
   only_changed: boolean;
@@ -268,6 +270,7 @@ export type Plan = {
   stdin: string | null;
   step: number | null;
   tasks: number;
+  tasks_to_run: Record<string, unknown> | null;
   time_limit_seconds: number | null;
   time_request_seconds: number | null;
   upload_bytes: number;

@@ -513,6 +513,7 @@ struct hello {
     uint64_t place_uuid_lower;
     uint8_t is_temporary;
     uint64_t name_length;
+    uint32_t format;
 };
 
 /* Accepts a connection. */
@@ -3281,7 +3282,7 @@ static_assert(sizeof(struct file_request) == 41, "packed");
 static_assert(sizeof(struct file_request_extended) == 81, "packed");
 static_assert(sizeof(struct file_response) == 49, "packed");
 static_assert(sizeof(struct file_response_extended) == 89, "packed");
-static_assert(sizeof(struct hello) == 159, "packed");
+static_assert(sizeof(struct hello) == 163, "packed");
 static_assert(sizeof(struct hello_reply) == 122, "packed");
 static_assert(sizeof(struct error_reply) == 80, "packed");
 static_assert(sizeof(struct ping) == 57, "packed");
