@@ -32,19 +32,19 @@ def test_the_import_loads_nothing_large(scripts):
 
 def imported_names():
     """Yields a pattern for each name that a module imports for its own use."""
-    for path in (PYTHON / "remuda").glob("*.py"):
+    for path in (PYTHON / "remuda").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.ImportFrom) and path.stem != "__init__":
                 for it in node.names:
-                    yield rf"remuda\.{path.stem}\.{it.asname or it.name}(\..+)?"
+                    yield rf"remuda(\._\w+)?\.{path.stem}\.{it.asname or it.name}(\..+)?"
 
 
 def test_stubtest_accepts_the_types(tmp_path):
     # stubtest misreads private functions under `lru_cache`, and an alias of a `Literal`.
-    allowed = [r"remuda\._\w+\.(_\w+|uses|is_installed|platform|Form)"]
+    allowed = [r"remuda(\._\w+){1,2}\.(_\w+|uses|is_installed|platform|Form)"]
     if sys.version_info < (3, 10):
         # The last mypy for Python 3.9 also checks imports, and classes that it makes up itself.
-        allowed += [*imported_names(), r"remuda\.\w+\.<subclass of .+>"]
+        allowed += [*imported_names(), r"remuda(\.\w+){1,2}\.<subclass of .+>"]
     (tmp_path / "allowed").write_text("|".join(allowed))
     command = [
         sys.executable,

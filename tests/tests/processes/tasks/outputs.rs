@@ -141,7 +141,7 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let OutputContent::File { file, length } = of(1)[0].content else { panic!("it is packed") };
     assert_eq!(length, (200 << 20) + 1);
     assert_eq!(client.get_range(file, length - 3..length).unwrap(), b"\0\0x");
-    let reason = "remuda: the output pipe is a pipe and was left out\n";
+    let reason = "remuda: the output pipe is a pipe and was left out [odd_output]\n";
     assert_eq!(client.read_output(&of(2)[0]).unwrap(), reason.as_bytes());
     let stderr = of(3).remove(0);
     let bytes = client.read_output(&stderr).unwrap();
