@@ -34,7 +34,7 @@ pub(crate) fn owner() -> String {
     client::owner::of_this_process()
 }
 
-/// The attributes of `remuda._submission.CallsJob`.
+/// The attributes of `remuda._sending._submission.CallsJob`.
 #[derive(Debug, FromPyObject)]
 struct CallsJob {
     id: String,

@@ -1,7 +1,7 @@
 //! The request with which a task asks its worker for a checkpoint.
 //!
 //! The task connects to a socket in its folder, so it needs no key. It sends one byte, and reads one of
-//! two words or the reason of a failure. `python/remuda/_checkpoint.py` does the same.
+//! two words or the reason of a failure. `python/remuda/_on_worker/_checkpoint.py` does the same.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;

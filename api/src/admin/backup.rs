@@ -20,7 +20,7 @@ const RESTARTS: u32 = 5;
 /// Returns the masters' state, with the last piece that has carried it.
 pub fn fetch_state(client: &Client) -> Result<(BackupPiece, Vec<u8>)> {
     let mut attempts = (0..RESTARTS).map(|_| fetch_once(client));
-    let fetched = attempts.find(|it| !it.as_ref().is_err_and(ClientError::is_lapsed));
+    let fetched = attempts.find(|attempt| !attempt.as_ref().is_err_and(ClientError::is_lapsed));
     Ok(fetched.unwrap_or_else(|| fetch_once(client))?)
 }
 
@@ -50,7 +50,7 @@ pub fn with_hold<T, E: From<Error>>(
     client: &Client,
     work: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, E> {
-    let bits = node::random::bits().map_err(|it| Error::cannot("draw a UUID", &it))?;
+    let bits = node::random::bits().map_err(|error| Error::cannot("draw a UUID", &error))?;
     let hold = BackupHold { backup_uuid: WireUuid::new(bits), ..BackupHold::default() };
     client.ask(&hold, &[]).map_err(Error::from)?;
     std::thread::scope(|scope| {
@@ -74,7 +74,7 @@ pub fn await_turn(client: &Client, note: &mut dyn FnMut(&str)) -> Result<Lock> {
     let mut text =
         Some(format!("waiting for another backup with files, which has the lock {LOCK}"));
     while let LockStatus::Requested | LockStatus::Waiting = lock.wait_for(Duration::from_secs(2))? {
-        text.take().into_iter().for_each(|it| note(&it));
+        text.take().into_iter().for_each(|text| note(&text));
     }
     Ok(lock)
 }

@@ -208,7 +208,7 @@ impl Command {
 
     /// Adds arguments.
     pub fn args(&mut self, arguments: impl IntoIterator<Item: AsRef<OsStr>>) -> &mut Command {
-        self.arguments.extend(arguments.into_iter().map(|it| it.as_ref().to_owned()));
+        self.arguments.extend(arguments.into_iter().map(|argument| argument.as_ref().to_owned()));
         self
     }
 
@@ -326,12 +326,12 @@ impl Command {
                 return self.refuse("a line has a NUL byte or a byte order mark");
             }
             // The reader of a text would drop these, as the traces of an editor.
-            is_plain &=
-                !item.trim_ascii().is_empty() && !item.iter().any(|it| b"\r\n\x1a".contains(it));
+            is_plain &= !item.trim_ascii().is_empty()
+                && !item.iter().any(|byte| b"\r\n\x1a".contains(byte));
             text.extend(item.iter().chain(&[0]));
         }
         // Short items between NUL bytes would look like UTF-16.
-        text.iter_mut().filter(|it| is_plain && **it == 0).for_each(|it| *it = b'\n');
+        text.iter_mut().filter(|byte| is_plain && **byte == 0).for_each(|byte| *byte = b'\n');
         self.each_line_in(text)
     }
 
@@ -388,14 +388,14 @@ impl Command {
         name: impl Into<String>,
         values: impl IntoIterator<Item: AsRef<OsStr>>,
     ) -> &mut Command {
-        let values = values.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        let values = values.into_iter().map(|value| value.as_ref().to_owned()).collect();
         self.parameters.push((name.into(), values));
         self
     }
 
     /// Runs only some numbers, lines or rows, given by their positions from 0, in ascending order.
     pub fn only(&mut self, positions: impl IntoIterator<Item = Range<u64>>) -> &mut Command {
-        let runs: Vec<_> = positions.into_iter().filter(|it| !it.is_empty()).collect();
+        let runs: Vec<_> = positions.into_iter().filter(|run| !run.is_empty()).collect();
         if runs.is_empty() || runs.windows(2).any(|pair| pair[0].end > pair[1].start) {
             return self.refuse("the chosen positions are empty, overlap or are out of order");
         }

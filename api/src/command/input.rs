@@ -32,7 +32,7 @@ pub enum Input {
 
 impl<P: AsRef<Path>> From<P> for Input {
     fn from(path: P) -> Input {
-        match path.as_ref().to_str().filter(|it| is_url(it.as_bytes())) {
+        match path.as_ref().to_str().filter(|text| is_url(text.as_bytes())) {
             Some(url) => Input::Url(url.to_owned()),
             None => Input::Local(path.as_ref().to_owned()),
         }
@@ -101,9 +101,9 @@ impl Input {
 
     /// Returns true if each row names a file of its own: no folder holds them all.
     pub(crate) fn is_named_by_rows(&self, braces: Braces) -> bool {
-        let first = self.path().split(|it| *it == b'/').find(|it| !it.is_empty());
+        let first = self.path().split(|byte| *byte == b'/').find(|part| !part.is_empty());
         match self {
-            Input::Local(_) => first.is_some_and(|it| braces.are_in(it)),
+            Input::Local(_) => first.is_some_and(|part| braces.are_in(part)),
             Input::Url(url) => !url.starts_with("s3://") && braces.are_in(self.path()),
             Input::Stored(_) | Input::Job { .. } => false,
         }
@@ -145,9 +145,9 @@ impl Braces {
 
     /// Returns true if a path has a placeholder.
     pub(crate) fn are_in(self, path: &[u8]) -> bool {
-        let opened = path.split(|it| *it == b'{').skip(1);
+        let opened = path.split(|byte| *byte == b'{').skip(1);
         let mut words =
-            opened.filter_map(|rest| rest.get(..rest.iter().position(|it| *it == b'}')?));
+            opened.filter_map(|rest| rest.get(..rest.iter().position(|byte| *byte == b'}')?));
         words.any(|word| match self {
             Braces::Text => false,
             Braces::IndexAndLine => matches!(word, b"index" | b"line"),
@@ -157,7 +157,7 @@ impl Braces {
 
     /// Splits a URL before the first part of its path that has a placeholder.
     pub(crate) fn split_url(self, url: &str) -> (&str, &str) {
-        let shared = url.split_inclusive('/').take_while(|it| !self.are_in(it.as_bytes()));
+        let shared = url.split_inclusive('/').take_while(|part| !self.are_in(part.as_bytes()));
         url.split_at(shared.map(str::len).sum())
     }
 }

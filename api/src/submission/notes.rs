@@ -26,13 +26,14 @@ impl Command {
     /// Warns about the text of `--array`.
     pub(super) fn note_numbers(&mut self, text: &str) {
         let is_array = matches!(self.tasks, command::Tasks::Array { .. });
-        let single = text.parse::<u64>().ok().filter(|it| *it > 1 && is_array).map(|count| {
+        let single = text.parse::<u64>().ok().filter(|count| *count > 1 && is_array).map(|count| {
             format!(
                 "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
             )
         });
-        let padded =
-            text.split([',', '-', ':', '%']).find(|it| it.len() > 1 && it.starts_with('0'));
+        let padded = text
+            .split([',', '-', ':', '%'])
+            .find(|number| number.len() > 1 && number.starts_with('0'));
         let padded = padded.map(|padded| {
             format!(
                 "{{index}} drops the zeros of {padded}; to keep them: seq -w FIRST LAST | remuda submit --each-line - …"
@@ -67,9 +68,9 @@ impl Command {
         let program =
             if let Program::Path(path) = &self.program { Some(path.as_os_str()) } else { None };
         let words = program.into_iter().chain(self.arguments.iter().map(AsRef::as_ref));
-        let words: Vec<String> = words.map(|it| it.to_string_lossy().into_owned()).collect();
+        let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
         let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
-        if !has_lines && words.iter().any(|it| it.contains("{line}")) {
+        if !has_lines && words.iter().any(|word| word.contains("{line}")) {
             notes.push(
                 Code::UnfilledPlaceholder,
                 ["{line} is not replaced: that needs --each-line FILE".into()],
@@ -96,10 +97,10 @@ impl Command {
         notes.push(Code::MissingEntry, missing_entries(draft)?);
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
-        let first_line = draft.first_line().filter(|_| words.iter().any(|it| it == "{line}"));
-        let first_line = first_line.map(|it| String::from_utf8_lossy(&it).into_owned());
+        let first_line = draft.first_line().filter(|_| words.iter().any(|word| word == "{line}"));
+        let first_line = first_line.map(|line| String::from_utf8_lossy(&line).into_owned());
         let mut paths = arguments
-            .chain(shell_code.flat_map(|it| read_words(it.1)))
+            .chain(shell_code.flat_map(|(_, code)| read_words(code)))
             .chain(first_line.as_deref());
         let workdir = if let Start::CopyOf(folder) = &self.start { Some(&**folder) } else { None };
         if !matches!(self.start, Start::InPlace(_)) {
@@ -122,20 +123,20 @@ impl Command {
 /// Names the first task whose entry a local folder lacks, among the first 100,000.
 fn missing_entries(draft: &CheckedDraft) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for input in draft.draft().inputs.iter().filter(|it| !it.entry.is_empty()) {
+    for input in draft.draft().inputs.iter().filter(|input| !input.entry.is_empty()) {
         let client::InputFrom::Local(folder) = &input.from else { continue };
         let tasks = draft.tasks()?;
         let columns = draft.options().columns.as_deref();
         let entry = |origin| tasks.values(origin, columns).fill(input.entry.as_bytes(), PATH_BYTES);
         let entries = tasks.origins.iter().cloned().flatten().take(100_000).map(entry);
         let mut entries = entries
-            .map(|it| Path::new(OsStr::from_bytes(&it.unwrap_or_default())).to_owned())
+            .map(|entry| Path::new(OsStr::from_bytes(&entry.unwrap_or_default())).to_owned())
             .enumerate();
         let is_there = |path: &Path| {
-            let is_inside = path.is_relative() && path.iter().all(|it| it != "..");
+            let is_inside = path.is_relative() && path.iter().all(|part| part != "..");
             is_inside && path.file_name().is_some() && folder.join(path).exists()
         };
-        notes.extend(entries.find(|it| !is_there(&it.1)).map(|(task, path)| {
+        notes.extend(entries.find(|(_, path)| !is_there(path)).map(|(task, path)| {
             format!(
                 "task {task} will fail, because the folder {folder:?} of the input {:?} has no entry {path:?}; \
                  if the value begins with its placeholder, a row may name any path, or none",
@@ -152,7 +153,7 @@ fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
     let path = workdir.unwrap_or(Path::new("")).join(script);
     let is_of_windows = SHELLS.contains(&shell.as_str())
         && path.is_file()
-        && start_of(&path, 1 << 16).is_ok_and(|it| it.windows(2).any(|it| it == b"\r\n"));
+        && start_of(&path, 1 << 16).is_ok_and(|start| start.windows(2).any(|pair| pair == b"\r\n"));
     is_of_windows.then(|| {
         let file = node::text::quoted(script);
         format!(r"the lines of {script} end as on Windows (CR LF): sed -i 's/\r$//' {file}")
@@ -160,10 +161,10 @@ fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
 }
 
 fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
-    let Some(at) = draft.draft().inputs.iter().position(|it| it.name == WORKDIR_INPUT) else {
+    let Some(at) = draft.draft().inputs.iter().position(|input| input.name == WORKDIR_INPUT) else {
         return Ok(None);
     };
-    Ok(draft.survey()?.inputs[at].filter(|it| it.bytes > LARGE_BYTES).map(|size| {
+    Ok(draft.survey()?.inputs[at].filter(|size| size.bytes > LARGE_BYTES).map(|size| {
         format!(
             "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
             format_bytes(size.bytes)
@@ -173,10 +174,11 @@ fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
 
 /// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
 fn about_parallel(command: &str, draft: &CheckedDraft) -> Option<String> {
-    let mut words = command.split(|it: char| !it.is_alphanumeric());
-    let is_known = words.any(|it| ["parallel", "xargs", "find", "fd", "jq"].contains(&it));
-    let found =
-        ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"].into_iter().filter(|it| command.contains(it));
+    let mut words = command.split(|letter: char| !letter.is_alphanumeric());
+    let is_known = words.any(|word| ["parallel", "xargs", "find", "fd", "jq"].contains(&word));
+    let found = ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"]
+        .into_iter()
+        .filter(|placeholder| command.contains(placeholder));
     let found = found.collect::<Vec<_>>().join(" and ");
     (!found.is_empty() && !is_known).then(|| {
         let own = match has_file_columns(&draft.labels().header) {
@@ -190,8 +192,10 @@ fn about_parallel(command: &str, draft: &CheckedDraft) -> Option<String> {
 /// Returns the language and the code of a command such as `sh -c CODE`.
 fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
     words.iter().enumerate().find_map(|(at, word)| {
-        let name =
-            word.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let name = word
+            .rsplit('/')
+            .next()?
+            .trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
         let (language, letter) = match name {
             _ if SHELLS.contains(&name) => ("sh", 'c'),
             "python" | "pypy" => ("python", 'c'),
@@ -199,8 +203,10 @@ fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
             _ => return None,
         };
         let rest = &words[at + 1..];
-        let flag = rest.iter().position(|it| {
-            it.starts_with('-') && !it.starts_with("--") && it.to_lowercase().ends_with(letter)
+        let flag = rest.iter().position(|word| {
+            word.starts_with('-')
+                && !word.starts_with("--")
+                && word.to_lowercase().ends_with(letter)
         })?;
         Some((language, rest.get(flag + 1)?.as_str()))
     })
@@ -217,34 +223,35 @@ fn about_code(
         if has_file_columns(&draft.labels().header) { "{file}" } else { "" },
     );
     let mut notes = Vec::new();
-    let mut places = vec![("{index}".to_owned(), None)];
+    // Each has the fields of a row that fill it. A number needs no quotes, and has none.
+    let mut placeholders = vec![("{index}".to_owned(), None)];
     if matches!(draft.draft().tasks, Tasks::EachLine(_)) {
-        places.push(("{line}".to_owned(), Some(0..usize::MAX)));
+        placeholders.push(("{line}".to_owned(), Some(0..usize::MAX)));
     }
     let columns =
         draft.options().columns.iter().flatten().map(|(at, name)| (*at as usize, name.as_str()));
     // The path of a file ends with its name.
     let columns =
         columns.chain(has_file_columns(&draft.labels().header).then_some((1, FILE_INPUT)));
-    places.extend(columns.map(|(at, name)| (format!("{{{name}}}"), Some(at..at + 1))));
+    placeholders.extend(columns.map(|(at, name)| (format!("{{{name}}}"), Some(at..at + 1))));
     // Code that is only a placeholder is meant so.
-    places.retain(|(place, _)| code.contains(place) && code != place);
-    for (place, fields) in places {
-        if language == "sh" && code.contains(&format!("${place}")) {
-            notes.push(format!("${place} is not the shell's variable here, because {place} is replaced: rename the variable, or use `remuda run`"));
+    placeholders.retain(|(placeholder, _)| code.contains(placeholder) && code != placeholder);
+    for (placeholder, fields) in placeholders {
+        if language == "sh" && code.contains(&format!("${placeholder}")) {
+            notes.push(format!("${placeholder} is not the shell's variable here, because {placeholder} is replaced: rename the variable, or use `remuda run`"));
         } else if let Some(fields) = fields
             && needs_quotes(draft, &fields)?
         {
-            let safe = match (language, place.as_str()) {
+            let safe = match (language, placeholder.as_str()) {
                 ("sh", "{line}") => "write \"$REMUDA_LINE\"".to_owned(),
                 ("python", "{line}") => "write os.environ[\"REMUDA_LINE\"]".to_owned(),
                 (_, "{line}") => "read the variable REMUDA_LINE".to_owned(),
                 ("sh", _) => format!(
-                    "write \"$1\" there, and `sh {place}` after the code; `remuda run` quotes by itself"
+                    "write \"$1\" there, and `sh {placeholder}` after the code; `remuda run` quotes by itself"
                 ),
                 _ => "pass it as an argument after the code".to_owned(),
             };
-            notes.push(format!("{place} is read as program text here: {safe}"));
+            notes.push(format!("{placeholder} is read as program text here: {safe}"));
         }
     }
     if is_single && code.contains("{index}") {
@@ -271,8 +278,9 @@ fn needs_quotes(draft: &CheckedDraft, fields: &Range<usize>) -> Result<bool> {
 
 /// Splits shell code into words, omitting the targets of `>`.
 fn read_words(code: &str) -> impl Iterator<Item = &str> {
-    let commands = code.split([';', '|', '&', '\n']).filter_map(|it| it.split('>').next());
-    commands.flat_map(|it| it.split([' ', '<', '"', '\'']))
+    let commands =
+        code.split([';', '|', '&', '\n']).filter_map(|command| command.split('>').next());
+    commands.flat_map(|command| command.split([' ', '<', '"', '\'']))
 }
 
 fn about_path(
@@ -281,8 +289,9 @@ fn about_path(
     command: &Command,
     draft: &CheckedDraft,
 ) -> Option<String> {
-    let path =
-        Path::new(text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |it| it.1));
+    let path = Path::new(
+        text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |(_, value)| value),
+    );
     if let Some(workdir) = workdir {
         let is_outside = path.starts_with("..") && workdir.join(path).is_file();
         return is_outside.then(|| {
@@ -295,7 +304,7 @@ fn about_path(
     let name = path.strip_prefix(".").unwrap_or(path);
     if path.is_absolute()
         || !path.is_file()
-        || draft.settings().outputs.iter().any(|it| Path::new(it) == name)
+        || draft.settings().outputs.iter().any(|pattern| Path::new(pattern) == name)
     {
         return None;
     }

@@ -230,19 +230,19 @@ impl ResolvedCommand {
         known.extend(pending.values().map(|input| input_placeholder(&input.name)));
         known.extend(results.iter().map(|input| input_placeholder(&input.name)));
         let used =
-            input_placeholders(self.command.arguments.iter().map(|it| it.as_encoded_bytes()));
+            input_placeholders(self.command.arguments.iter().map(|word| word.as_encoded_bytes()));
         // In other jobs, such a text that names no input has always been plain text.
         let is_strict = options.fills_inputs
             || reuses_tasks
             || self.command.makes_rows()
             || !after_each.is_empty()
             || !options.row_inputs.is_empty();
-        if let Some(unknown) = used.iter().find(|it| is_strict && !known.contains(it)) {
+        if let Some(unknown) = used.iter().find(|name| is_strict && !known.contains(name)) {
             return Err(
                 Error::invalid(format!("{unknown} names no input of the job")).about("inputs")
             );
         }
-        options.fills_inputs |= used.iter().any(|it| known.contains(it));
+        options.fills_inputs |= used.iter().any(|name| known.contains(name));
         Ok(())
     }
 
@@ -289,7 +289,8 @@ impl ResolvedCommand {
             Program::Script(script) => DraftProgram::Script(script.clone()),
             Program::Path(path) => self.find_program(path, notes)?,
         };
-        let arguments = self.command.arguments.iter().map(|it| it.as_bytes().to_vec()).collect();
+        let arguments =
+            self.command.arguments.iter().map(|word| word.as_bytes().to_vec()).collect();
         Ok(Work::Command { program, arguments })
     }
 
@@ -303,7 +304,7 @@ impl ResolvedCommand {
         };
         let is_in_place = matches!(self.command.start, Start::InPlace(_));
         let is_in_copy = matches!(self.command.start, Start::CopyOf(_))
-            && program.components().all(|it| it != Component::ParentDir);
+            && program.components().all(|part| part != Component::ParentDir);
         if self.command.uploads_program || !(is_in_place || is_in_copy) {
             return Ok(DraftProgram::Local(path));
         }
@@ -492,11 +493,11 @@ fn look_up(program: &Path) -> Result<PathBuf> {
 /// Returns the current folder as the shell names it, because the target of a link such as `/home`
 /// differs between machines.
 fn current_folder() -> Result<PathBuf> {
-    let real =
-        std::env::current_dir().map_err(|it| Error::cannot("find the current folder", &it))?;
+    let real = std::env::current_dir()
+        .map_err(|error| Error::cannot("find the current folder", &error))?;
     let named = std::env::var_os("PWD").map(PathBuf::from);
     Ok(named
-        .filter(|it| it.is_absolute() && it.canonicalize().is_ok_and(|it| it == real))
+        .filter(|path| path.is_absolute() && path.canonicalize().is_ok_and(|target| target == real))
         .unwrap_or(real))
 }
 

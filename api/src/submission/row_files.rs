@@ -33,8 +33,11 @@ impl RowInput {
         let mut error_count = 0;
         for origin in tasks.origins.iter().cloned().flatten() {
             let values = tasks.values(origin, columns);
-            let mut used =
-                values.places().into_iter().filter(|it| template.contains(it.0)).peekable();
+            let mut used = values
+                .places()
+                .into_iter()
+                .filter(|(placeholder, _)| template.contains(placeholder))
+                .peekable();
             if used.peek().is_none() {
                 let header = tasks.header().unwrap_or_default();
                 let text = format!(
@@ -43,7 +46,7 @@ impl RowInput {
                 );
                 return Err(Error::invalid(text).about("inputs"));
             }
-            let cell = match used.any(|it| it.1.trim_ascii().is_empty()) {
+            let cell = match used.any(|(_, value)| value.trim_ascii().is_empty()) {
                 true if self.name == STDIN_INPUT => Err(Error::invalid("it is empty")),
                 true => Ok(Cell::Empty),
                 false => {
@@ -73,7 +76,7 @@ impl RowInput {
     }
 
     fn cell(&mut self, command: &Command, text: &[u8]) -> Result<Cell> {
-        let local = text.strip_prefix(b"file://").filter(|it| it.starts_with(b"/"));
+        let local = text.strip_prefix(b"file://").filter(|path| path.starts_with(b"/"));
         let path = if command.has_only_paths(&self.name) {
             OsStr::from_bytes(text).into()
         } else if is_url(text) && local.is_none() {
@@ -111,7 +114,7 @@ impl RowInput {
             return Err(Error::invalid(format!("{} is neither a file nor a folder", shown())));
         }
         std::fs::File::open(&path)
-            .map_err(|it| Error::invalid(format!("cannot read {}: {it}", shown())))?;
+            .map_err(|error| Error::invalid(format!("cannot read {}: {error}", shown())))?;
         let own = Extent::of_path(&path)?;
         self.extent =
             Extent { files: self.extent.files + own.files, bytes: self.extent.bytes + own.bytes };
@@ -120,7 +123,7 @@ impl RowInput {
 
     /// Returns true if some rows name URLs, which only workers can look at.
     pub(crate) fn has_urls(&self) -> bool {
-        self.cells.iter().any(|it| matches!(it.1, Cell::Url(_)))
+        self.cells.iter().any(|(_, cell)| matches!(cell, Cell::Url(_)))
     }
 
     /// Imports and stores the files, and returns their tree.
@@ -155,7 +158,7 @@ impl RowInput {
                     let place = format!("the input {:?} of row {}", self.name, index + 1);
                     Some(
                         stored_cell(cluster, &source, &mut folders)
-                            .map_err(|it| it.within(&place))?,
+                            .map_err(|error| error.within(&place))?,
                     )
                 }
             };
@@ -165,7 +168,7 @@ impl RowInput {
         let mut report = |so_far| watcher.stored(Transferred::of_folder(so_far));
         let (Pointer { file, .. }, notes) =
             client.put_row_files(rows.into_iter(), draft.keeps_links(), &mut report)?;
-        notes.iter().take(10).for_each(|it| watcher.note(Code::Upload, it));
+        notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
         Ok(file)
     }
 }
@@ -209,10 +212,10 @@ fn stored_cell(
 
 /// Returns the path that a cell means: as it is, or else as a shell, a URL or Windows would spell it.
 fn existing(text: &[u8], of_url: Option<&[u8]>) -> PathBuf {
-    let decoded = of_url.map(|it| Vec::from_iter(percent_encoding::percent_decode(it)));
+    let decoded = of_url.map(|path| Vec::from_iter(percent_encoding::percent_decode(path)));
     let own = with_home(decoded.as_deref().unwrap_or(text));
-    let slashed = Vec::from_iter(text.iter().map(|it| if *it == b'\\' { b'/' } else { *it }));
+    let slashed = Vec::from_iter(text.iter().map(|byte| if *byte == b'\\' { b'/' } else { *byte }));
     Some(with_home(&slashed))
-        .filter(|it| slashed != text && !own.exists() && it.exists())
+        .filter(|path| slashed != text && !own.exists() && path.exists())
         .unwrap_or(own)
 }

@@ -27,14 +27,15 @@ pub(crate) fn name_inputs(
     header: &[String],
 ) -> Result<()> {
     let is_of_files =
-        has_file_columns(header) && draft.options.row_inputs.iter().any(|it| it == FILE_INPUT);
+        has_file_columns(header) && draft.options.row_inputs.iter().any(|name| name == FILE_INPUT);
     if is_of_files {
-        arguments.iter_mut().for_each(|it| *it = with_path_of_file(it));
+        arguments.iter_mut().for_each(|word| *word = with_path_of_file(word));
     }
-    let results = draft.options.results.iter().map(|it| &it.name);
-    let names = Vec::from_iter(draft.description.inputs.iter().map(|it| &it.name).chain(results));
+    let results = draft.options.results.iter().map(|input| &input.name);
+    let names =
+        Vec::from_iter(draft.description.inputs.iter().map(|input| &input.name).chain(results));
     for used in input_placeholders(arguments.iter().map(Vec::as_slice)) {
-        if !names.iter().any(|it| input_placeholder(it) == used) {
+        if !names.iter().any(|name| input_placeholder(name) == used) {
             return Err(Error::invalid(format!("{used} names no input of the job")));
         }
         draft.options.fills_inputs = true;
@@ -47,7 +48,7 @@ pub(super) fn input_placeholders<'a>(arguments: impl Iterator<Item = &'a [u8]>) 
     let mut found = Vec::new();
     for word in arguments.map(String::from_utf8_lossy) {
         let opened = word.match_indices("{input:").map(|(at, _)| &word[at..]);
-        found.extend(opened.filter_map(|it| Some(it[..=it.find('}')?].to_owned())));
+        found.extend(opened.filter_map(|rest| Some(rest[..=rest.find('}')?].to_owned())));
     }
     found
 }
@@ -78,8 +79,9 @@ impl Command {
         let mut factors = Vec::new();
         if !self.file_patterns.is_empty() {
             header.extend(FILE_COLUMNS.map(String::from));
-            factors
-                .push(Vec::from_iter(self.matching_files()?.iter().map(|it| fields_of_file(it))));
+            factors.push(Vec::from_iter(
+                self.matching_files()?.iter().map(|file| fields_of_file(file)),
+            ));
             self.inputs.push((FILE_INPUT.into(), PATH_TEMPLATE.into()));
             for argument in &mut self.arguments {
                 *argument = OsString::from_vec(with_path_of_file(argument.as_bytes()));
@@ -89,14 +91,15 @@ impl Command {
             let wrong = |why: &str| Error::invalid(format!("--param {name} {why}"));
             if name.is_empty() || name.contains(['{', '}']) || header.contains(name) {
                 return Err(wrong("needs a name of its own, without braces"));
-            } else if values.is_empty() || values.iter().any(|it| it.as_bytes().contains(&0)) {
+            } else if values.is_empty() || values.iter().any(|value| value.as_bytes().contains(&0))
+            {
                 return Err(wrong("has no values, or one with a NUL byte"));
             }
             header.push(name.clone());
-            factors.push(values.iter().map(|it| it.as_bytes().to_vec()).collect());
+            factors.push(values.iter().map(|value| value.as_bytes().to_vec()).collect());
         }
         let count = factors.iter().try_fold(1_usize, |count, it| count.checked_mul(it.len()));
-        let Some(count) = count.filter(|it| *it <= ROWS) else {
+        let Some(count) = count.filter(|count| *count <= ROWS) else {
             return Err(Error::invalid(format!("the combinations are more than {ROWS}"))
                 .with_hint("use --array, and let each task compute its values"));
         };
@@ -151,11 +154,12 @@ impl Command {
 
 /// Warns of a file next to the matching ones whose name is not UTF-8, which no pattern can match.
 fn unmatched_names(files: &[PathBuf]) -> Option<String> {
-    let mut folders = Vec::from_iter(files.iter().filter_map(|it| it.parent()));
+    let mut folders = Vec::from_iter(files.iter().filter_map(|file| file.parent()));
     folders.dedup();
-    let entries =
-        folders.into_iter().flat_map(|it| std::fs::read_dir(std::path::Path::new(".").join(it)));
-    let odd = entries.flatten().flatten().find(|it| it.file_name().to_str().is_none())?;
+    let entries = folders
+        .into_iter()
+        .flat_map(|folder| std::fs::read_dir(std::path::Path::new(".").join(folder)));
+    let odd = entries.flatten().flatten().find(|entry| entry.file_name().to_str().is_none())?;
     Some(format!("{:?} is no task, because its name is not UTF-8: rename it", odd.path()))
 }
 

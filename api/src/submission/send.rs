@@ -114,14 +114,15 @@ impl Cluster {
         Ok(job)
     }
 
-    /// Gives a job its labels. An equal job of another name keeps the names of its columns, with a note.
+    /// Stores what only reports show, such as the names of the script and of the columns.
+    /// An equal job of another name keeps the names of its columns, with a note.
     fn label(
         &self,
         job: JobId,
         equal: Option<&JobSummary>,
         draft: &CheckedDraft,
     ) -> Option<String> {
-        let other = equal.filter(|it| it.name != draft.settings().name);
+        let other = equal.filter(|equal| equal.name != draft.settings().name);
         let header = other.and_then(|_| self.client().labels(job).ok()).unwrap_or_default().header;
         if header.is_empty() {
             self.client().label(job, draft.labels());
@@ -177,7 +178,7 @@ impl Cluster {
         }
         notes.push(Code::PartOfJob, self.part_notes(options));
         let mut unfollowed = options.results.clone();
-        unfollowed.retain(|it| !options.after_each.contains(&it.job));
+        unfollowed.retain(|input| !options.after_each.contains(&input.job));
         notes.push(Code::Pairing, client.pairing_notes(job, &unfollowed));
         if !options.after.is_empty()
             && let Err(stuck) = self.job_with_id(job.to_uuid()).check_dependencies()
@@ -188,7 +189,8 @@ impl Cluster {
         if settings.replica_count > 0
             && let Ok(answer) = client.ring()
         {
-            let node_count = answer.ring.members().iter().filter(|it| it.weight > 0).count();
+            let node_count =
+                answer.ring.members().iter().filter(|member| member.weight > 0).count();
             notes
                 .push(Code::TooFewNodes, client::too_few_nodes(settings.replica_count, node_count));
         }
@@ -200,8 +202,12 @@ impl Cluster {
         }
     }
 
+    /// Warns if no worker has the `second` size of `--mem 4G,32G`.
     pub(crate) fn second_size_note(&self, job: JobId, second: u64) -> Option<String> {
-        let largest = (second > 0).then(|| self.client().largest_memory_bytes(job))?.ok()?;
+        if second == 0 {
+            return None;
+        }
+        let largest = self.client().largest_memory_bytes(job).ok()?;
         (1..second).contains(&largest).then(|| {
             let [largest, second] = [largest, second].map(format_bytes);
             format!(
@@ -213,7 +219,7 @@ impl Cluster {
 
     fn size_note(&self, job: JobId) -> Option<String> {
         let reasons = self.client().explained_by_masters(job, None).ok()?.told;
-        if let Some(reason) = reasons.iter().find(|it| it.reason == Reason::TooLarge) {
+        if let Some(reason) = reasons.iter().find(|told| told.reason == Reason::TooLarge) {
             return Some(format!(
                 "no worker is large enough for these tasks: the largest has {}; they wait for a \
                  larger one (remuda explain {job})",
@@ -221,7 +227,7 @@ impl Cluster {
             ));
         }
         let text = "the cluster has no worker: the tasks wait for one that is large enough";
-        reasons.iter().any(|it| it.reason == Reason::NoWorker).then(|| text.to_owned())
+        reasons.iter().any(|told| told.reason == Reason::NoWorker).then(|| text.to_owned())
     }
 
     /// Names the jobs that a new one needs, but which stand for only a part of their whole.
@@ -230,9 +236,9 @@ impl Cluster {
             let job = self.job_with_id(id.to_uuid());
             let note = job.part_note().ok()??;
             // An input has all parts, as long as the first is there.
-            let is_read = options.results.iter().any(|it| it.job == id);
+            let is_read = options.results.iter().any(|input| input.job == id);
             let first = job.whole_job().ok()?.id;
-            let has_whole = is_read || options.needed_jobs().any(|it| it == first);
+            let has_whole = is_read || options.needed_jobs().any(|needed| needed == first);
             (!has_whole || first == id).then_some(note)
         };
         BTreeSet::from_iter(options.needed_jobs()).into_iter().filter_map(note).collect()

@@ -59,9 +59,9 @@ impl Client {
         let version =
             checkpoint_version(&draft.description, &draft.options, &draft.script)?.to_wire();
         let mut all = self.checkpoints(of, 0..u64::MAX)?;
-        all.retain(|it| retry.position(TaskIndex(it.origin)).is_some());
-        let usable = all.iter().filter(|it| it.is_for(version)).count();
-        let others = BTreeSet::from_iter(all.iter().map(|it| it.origin)).len() - usable;
+        all.retain(|saved| retry.position(TaskIndex(saved.origin)).is_some());
+        let usable = all.iter().filter(|saved| saved.is_for(version)).count();
+        let others = BTreeSet::from_iter(all.iter().map(|saved| saved.origin)).len() - usable;
         let notes = [
             (usable, "will go on from a checkpoint; --fresh starts from nothing"),
             (

@@ -81,10 +81,11 @@ impl Client {
     pub fn wholes(&self, jobs: &[JobSummary]) -> Result<Vec<Lineage>, ClientError> {
         let mut all = Vec::new();
         for jobs in jobs.chunks(PAGE as usize) {
-            let mut parts =
-                self.parts(&Vec::from_iter(jobs.iter().map(|it| it.job)))?.unwrap_or_default();
+            let mut parts = self
+                .parts(&Vec::from_iter(jobs.iter().map(|summary| summary.job)))?
+                .unwrap_or_default();
             for job in jobs {
-                let whole = parts.remove(&job.job).and_then(|it| self.join_parts(it).ok());
+                let whole = parts.remove(&job.job).and_then(|parts| self.join_parts(parts).ok());
                 all.push(whole.unwrap_or_else(|| Lineage::of(vec![plain_part(job.clone())])));
             }
         }
@@ -98,7 +99,7 @@ impl Client {
     /// So a search looks [`Client::LOOKED_AHEAD`] further before it takes an unknown one for the end.
     pub fn first_listed(&self, jobs: &[JobId]) -> Result<Option<usize>, ClientError> {
         let listed = self.parts(jobs)?.unwrap_or_default();
-        Ok(jobs.iter().position(|it| listed.contains_key(it)))
+        Ok(jobs.iter().position(|job| listed.contains_key(job)))
     }
 
     /// See [`Client::first_listed`].
@@ -115,7 +116,8 @@ impl Client {
         for (entry, status) in
             items_of(entries).unwrap_or_default().iter().zip(Records::of(statuses))
         {
-            let part = Part::new(status.and_then(|it| read_job(&it)).map_err(unreadable)?, *entry);
+            let part =
+                Part::new(status.and_then(|record| read_job(&record)).map_err(unreadable)?, *entry);
             if let Some(parts) = part.summary.retry_of.and_then(|first| all.get_mut(&first)) {
                 parts.push(part.clone());
             }
@@ -132,8 +134,8 @@ impl Client {
         let mut before = (is_cut_short || first.failed_count > 0).then_some(LogIndex(0));
         while let Some(index) = before {
             let page = self.jobs(index, PAGE)?;
-            before = page.next.filter(|_| page.items.iter().all(|it| it.job != job));
-            retries.extend(page.items.into_iter().filter(|it| it.retry_of == Some(job)));
+            before = page.next.filter(|_| page.items.iter().all(|listed| listed.job != job));
+            retries.extend(page.items.into_iter().filter(|listed| listed.retry_of == Some(job)));
         }
         Ok([first].into_iter().chain(retries.into_iter().rev()).map(plain_part).collect())
     }
@@ -144,12 +146,13 @@ impl Client {
         let task_count = first.summary.task_count;
         let first = first.id();
         let kept = || self.wholes.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = kept().iter().find(|it| it.id() == first).cloned();
-        let open_count = parts.iter().filter(|it| it.summary.finished.is_none()).count();
+        let before = kept().iter().find(|whole| whole.id() == first).cloned();
+        let open_count = parts.iter().filter(|part| part.summary.finished.is_none()).count();
         for (at, part) in parts.iter_mut().enumerate() {
-            let is_same =
-                |it: &&Part| (it.id(), it.summary.submitted) == (part.id(), part.summary.submitted);
-            let known = before.as_ref().and_then(|it| it.parts().get(at)).filter(is_same);
+            let is_same = |known: &&Part| {
+                (known.id(), known.summary.submitted) == (part.id(), part.summary.submitted)
+            };
+            let known = before.as_ref().and_then(|whole| whole.parts().get(at)).filter(is_same);
             part.numbering = match known {
                 Some(known) => Arc::clone(&known.numbering),
                 None if at == 0 => Arc::clone(&part.numbering),
@@ -157,7 +160,7 @@ impl Client {
             };
             let finished = part.summary.finished;
             if let Some(known) =
-                known.filter(|it| finished.is_some() && it.summary.finished == finished)
+                known.filter(|known| finished.is_some() && known.summary.finished == finished)
             {
                 (part.outcomes, part.overtaken) = (known.outcomes.clone(), known.overtaken.clone());
                 continue;
@@ -175,9 +178,9 @@ impl Client {
         };
         let mut kept = kept();
         let mut run_count = 0;
-        kept.retain(|it| {
-            run_count += it.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
-            it.id() != first && run_count <= KEPT_RUNS
+        kept.retain(|other| {
+            run_count += other.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
+            other.id() != first && run_count <= KEPT_RUNS
         });
         kept.insert(0, whole.clone());
         kept.truncate(KEPT_WHOLES);
@@ -191,8 +194,8 @@ impl Client {
         task_count: u64,
     ) -> Result<Numbering, ClientError> {
         let all = std::iter::once(0..task_count).collect();
-        let of_first = Numbering::of(self.retried_tasks(first)?.map_or(all, |it| it.tasks));
-        let runs = self.retried_tasks(retry)?.into_iter().flat_map(|it| it.tasks);
+        let of_first = Numbering::of(self.retried_tasks(first)?.map_or(all, |chosen| chosen.tasks));
+        let runs = self.retried_tasks(retry)?.into_iter().flat_map(|chosen| chosen.tasks);
         Ok(Numbering::of(runs.flat_map(|run| of_first.positions(run))))
     }
 
@@ -222,7 +225,7 @@ impl Client {
     /// Returns the task numbers of a job that has only a selection of an array, as with `--array
     /// 1,3,7`.
     pub fn chosen_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
-        Ok(self.retried_tasks(job)?.filter(|it| it.job.is_nil()))
+        Ok(self.retried_tasks(job)?.filter(|retry| retry.job.is_nil()))
     }
 
     pub fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
@@ -258,7 +261,7 @@ impl Client {
         let ranges: Vec<_> = runs.iter().map(TaskRange::of).collect();
         ranges
             .chunks(TaskRange::PER_REQUEST)
-            .try_for_each(|it| self.ask(request, &[bytes_of(it)]).map(drop))
+            .try_for_each(|chunk| self.ask(request, &[bytes_of(chunk)]).map(drop))
     }
 
     /// Makes `last` and a name, unless it is empty, lead to a first job that takes the place of a
@@ -269,7 +272,7 @@ impl Client {
             Err(error)
                 if matches!(error.code(), Some(ErrorCode::UnknownType | ErrorCode::TooLarge)) =>
             {
-                Ok(name.is_empty() || self.find_job(name).is_ok_and(|it| it.0 == job))
+                Ok(name.is_empty() || self.find_job(name).is_ok_and(|(named, _)| named == job))
             }
             reply => reply.map(|_| true),
         }

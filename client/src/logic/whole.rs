@@ -115,12 +115,12 @@ impl Part {
 
     /// Returns the log time of its last result that counts, or `None` if that may be yet to come.
     pub(crate) fn last_result(&self) -> Option<Duration> {
-        Some(Duration(self.entry.result_us)).filter(|it| it.0 > 0).or(self.summary.finished)
+        Some(Duration(self.entry.result_us)).filter(|time| time.0 > 0).or(self.summary.finished)
     }
 
     /// Returns the log time from which its tasks could start, or `None` if they never could.
     pub(crate) fn ready(&self) -> Option<Duration> {
-        let ready_us = Some(self.entry.ready_us).filter(|it| *it != u64::MAX)?;
+        let ready_us = Some(self.entry.ready_us).filter(|time_us| *time_us != u64::MAX)?;
         Some(self.summary.submitted.max(Duration(ready_us)))
     }
 }
@@ -132,7 +132,7 @@ impl Lineage {
     /// Joins parts, which are in the order of their submission. There is at least one.
     pub(crate) fn of(parts: Vec<Part>) -> Lineage {
         let mut by_end: Vec<usize> = (0..parts.len()).collect();
-        by_end.sort_by_key(|at| parts[*at].summary.finished.map_or(u64::MAX, |it| it.0));
+        by_end.sort_by_key(|at| parts[*at].summary.finished.map_or(u64::MAX, |time| time.0));
         let newest_first: Vec<usize> = (0..parts.len()).rev().collect();
         let mut ranks = [
             (Rank::Done, &by_end),
@@ -254,7 +254,7 @@ impl Lineage {
     /// Returns the number of a part's task in the whole, if that part counts for it.
     #[must_use]
     pub fn counted_number(&self, part: usize, task: u64) -> Option<u64> {
-        self.parts.get(part)?.numbering.number(task).filter(|it| self.part_of(*it) == part)
+        self.parts.get(part)?.numbering.number(task).filter(|number| self.part_of(*number) == part)
     }
 
     /// Divides tasks among the parts that count for them.
@@ -295,7 +295,7 @@ impl Lineage {
     /// them or still may. A task that an unfinished part has done stays out: with masters before
     /// 0.4.0, the part that ends first counts, so its result could change.
     pub(crate) fn repeatable(&self, job: JobId, tasks: Vec<Range<u64>>) -> (Vec<Range<u64>>, bool) {
-        let own = self.parts.iter().find(|it| it.id() == job && self.has_retries());
+        let own = self.parts.iter().find(|part| part.id() == job && self.has_retries());
         let Some(own) = own else { return (tasks, false) };
         let mut kept = Vec::new();
         let mut is_repeated = false;
@@ -372,7 +372,7 @@ impl Lineage {
         }
         let all = || self.parts.iter().map(|part| &part.summary);
         let [done_count, failed_count, open_count] =
-            [TaskState::Done, TaskState::Failed, TaskState::Queued].map(|it| self.count(it));
+            [TaskState::Done, TaskState::Failed, TaskState::Queued].map(|state| self.count(state));
         let has_failed = |(run, part): &(OutcomeRun, usize)| {
             run.state == TaskState::Failed && self.parts[*part].summary.state != JobState::Cancelled
         };
@@ -385,14 +385,14 @@ impl Lineage {
         };
         let exit_codes = self.in_state(TaskState::Failed).map(|run| run.exit_code);
         JobSummary {
-            name: all().rfind(|it| !it.name.is_empty()).unwrap_or(newest).name.clone(),
+            name: all().rfind(|part| !part.name.is_empty()).unwrap_or(newest).name.clone(),
             state,
             done_count,
             failed_count,
-            running_count: all().map(|it| it.running_count).sum::<u64>().min(open_count),
-            lost_attempts: all().map(|it| it.lost_attempts).sum(),
-            crashed_attempts: all().map(|it| it.crashed_attempts).sum(),
-            segment_count: all().map(|it| it.segment_count).sum(),
+            running_count: all().map(|part| part.running_count).sum::<u64>().min(open_count),
+            lost_attempts: all().map(|part| part.lost_attempts).sum(),
+            crashed_attempts: all().map(|part| part.crashed_attempts).sum(),
+            segment_count: all().map(|part| part.segment_count).sum(),
             finished: match state {
                 JobState::Done => self.last_result(),
                 _ => all().map(end_or_now).max().filter(|_| state.is_final()),
@@ -407,16 +407,16 @@ impl Lineage {
     /// Returns the log time of the last result that counts. A needless retry may run for longer.
     fn last_result(&self) -> Option<Duration> {
         let ends = self.runs.iter().map(|(_, at)| &self.parts[*at]);
-        ends.map(|it| it.last_result().unwrap_or(end_or_now(&it.summary))).max()
+        ends.map(|part| part.last_result().unwrap_or(end_or_now(&part.summary))).max()
     }
 
     /// Returns the time in which tasks could run: without the wait for other jobs, for a first
     /// release, and for retries.
     #[must_use]
     pub fn run_time(&self) -> Duration {
-        let end = self.summary().finished.map_or(u64::MAX, |it| it.0);
-        let span = |it: &Part| Some(it.ready()?.0..end_or_now(&it.summary).0.min(end));
-        let spans = self.parts.iter().filter_map(span).filter(|it| !it.is_empty());
+        let end = self.summary().finished.map_or(u64::MAX, |time| time.0);
+        let span = |part: &Part| Some(part.ready()?.0..end_or_now(&part.summary).0.min(end));
+        let spans = self.parts.iter().filter_map(span).filter(|span| !span.is_empty());
         Duration(joined(spans).iter().map(|span| span.end - span.start).sum())
     }
 }

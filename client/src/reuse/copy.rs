@@ -106,11 +106,11 @@ impl Client {
     }
 
     fn has_notices(&self, outputs: &[Output]) -> Result<bool, ClientError> {
-        let Some(stderr) = outputs.iter().find(|it| it.kind == OutputKind::Stderr) else {
+        let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
             return Ok(false);
         };
         let end = self.read_output_piece(stderr, output_length(stderr).saturating_sub(4_096))?;
-        let last = end.trim_ascii_end().rsplit(|it| *it == b'\n').next();
+        let last = end.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
         Ok(last.is_some_and(|line| line.starts_with(NOTICE_PREFIX.as_bytes())))
     }
 

@@ -39,6 +39,7 @@ pub(super) enum Decision {
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskPlan {
     pub(super) decisions: Vec<Decision>,
+    /// The earlier jobs, each with its retries.
     pub(super) sources: Vec<Lineage>,
     /// The first example of each reason.
     pub(super) examples: BTreeMap<RunReason, String>,
@@ -83,7 +84,7 @@ impl TaskPlan {
         used.min_by_key(|source| source.oldest_result_us())
     }
 
-    /// Returns the log time after which all reused results were computed, or 0 if there are none.
+    /// Returns the time on the masters' clock after which all reused results were computed, or 0 if there are none.
     pub(super) fn oldest_us(&self) -> u64 {
         self.oldest_source().map_or(0, Lineage::oldest_result_us)
     }

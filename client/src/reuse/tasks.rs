@@ -41,6 +41,7 @@ impl NewJob<'_> {
         let namesakes = self.client.namesakes(name, user)?;
         let mut plan = match namesakes.compared.first() {
             Some(newest) if self.is_replaced_by(newest)? => ReusePlan::take(newest),
+            // This text is a part of stored UUIDs. A fresh run begins a new series of them.
             _ => self.plan_whole(&format!(
                 " of {name:?} by {user:?}, since {}",
                 namesakes.fresh_run.unwrap_or_default()

@@ -72,11 +72,11 @@ impl<'a> Archive<'a> {
         for name in named("index") {
             let bytes = place.get(name)?.filter(|bytes| index_name(bytes) == *name);
             let packs: Vec<Pack> =
-                bytes.and_then(|it| postcard::from_bytes(&it).ok()).unwrap_or_default();
+                bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default();
             listed.extend(
                 packs
                     .into_iter()
-                    .map(|it| (it.name.clone(), Pack { index: Some(name.clone()), ..it })),
+                    .map(|pack| (pack.name.clone(), Pack { index: Some(name.clone()), ..pack })),
             );
         }
         let (packs, blocks, open, damaged) = Default::default();
@@ -157,13 +157,14 @@ impl<'a> Archive<'a> {
     /// Makes sure that every needed pack is there, and has an index. The new state may follow.
     pub(super) fn complete(&mut self) -> Result<()> {
         let lengths = self.place.list()?;
-        let needed = self.packs.iter().filter(|it| it.is_needed);
-        if let Some(gone) = needed.into_iter().find(|it| lengths.get(&it.name) != Some(&it.length))
+        let needed = self.packs.iter().filter(|pack| pack.is_needed);
+        if let Some(gone) =
+            needed.into_iter().find(|pack| lengths.get(&pack.name) != Some(&pack.length))
         {
             fail!("the pack {} was removed or changed during the backup", gone.name);
         }
         let mut rest =
-            self.packs.iter_mut().filter(|it| it.is_needed && it.index.is_none()).peekable();
+            self.packs.iter_mut().filter(|pack| pack.is_needed && pack.index.is_none()).peekable();
         while rest.peek().is_some() {
             let mut packs = Vec::new();
             let mut count = 0;
@@ -181,7 +182,7 @@ impl<'a> Archive<'a> {
 
     /// Deletes what only earlier backups needed, while `is_alone` holds. The new state must be durable.
     pub(super) fn prune(mut self, is_alone: impl Fn() -> bool) -> Result<()> {
-        for pack in self.packs.iter().filter(|it| it.is_needed) {
+        for pack in self.packs.iter().filter(|pack| pack.is_needed) {
             pack.index.iter().chain([&pack.name]).for_each(|name| _ = self.found.remove(name));
         }
         self.found.iter().take_while(|_| is_alone()).try_for_each(|name| self.place.remove(name))
@@ -195,7 +196,7 @@ impl Pack {
         let all = self
             .entries
             .iter()
-            .map_while(move |it| Some((*it, rest.split_off(..it.length as usize)?)));
+            .map_while(move |entry| Some((*entry, rest.split_off(..entry.length as usize)?)));
         all.filter(|(entry, content)| verify(entry.kind, entry.block, content).is_ok())
     }
 }
@@ -217,5 +218,6 @@ fn ending(name: &str) -> Option<&str> {
         ending.split('.').collect::<Vec<_>>()[..],
         ["pack" | "index"] | ["pack" | "index", _, "new"]
     );
-    (is_own && stem.len() == 32 && stem.bytes().all(|it| it.is_ascii_hexdigit())).then_some(ending)
+    (is_own && stem.len() == 32 && stem.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then_some(ending)
 }

@@ -91,7 +91,9 @@ impl<'a> Archive<'a> {
             self.close_pack()?.map(|(name, bytes)| scope.spawn(move || place.put(&name, bytes))),
         );
         let mut oldest = writers.drain(..writers.len().saturating_sub(most));
-        oldest.try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        oldest.try_for_each(|writer| {
+            writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
     /// Stores the blocks that the keepers miss. A tree that is back shows further ones, so this walks
@@ -130,8 +132,9 @@ impl<'a> Archive<'a> {
         tally: &mut Tally,
     ) -> Result<()> {
         let pack = &self.packs[at];
-        let has_any =
-            |missing: &BTreeSet<BlockId>| pack.entries.iter().any(|it| missing.contains(&it.block));
+        let has_any = |missing: &BTreeSet<BlockId>| {
+            pack.entries.iter().any(|entry| missing.contains(&entry.block))
+        };
         if !has_any(missing) {
             return Ok(());
         }

@@ -20,10 +20,10 @@ impl Place<'_> {
     pub(super) fn list(self) -> Result<BTreeMap<String, u64>> {
         let list = |folder: &Path| {
             let entries = optional(folder.read_dir())?.into_iter().flatten();
-            let entry = |it: std::fs::DirEntry| {
-                Ok((it.file_name().to_string_lossy().into(), it.path().metadata()?.len()))
+            let entry = |file: std::fs::DirEntry| {
+                Ok((file.file_name().to_string_lossy().into(), file.path().metadata()?.len()))
             };
-            entries.filter_map(|it| optional(it.and_then(entry)).transpose()).collect()
+            entries.filter_map(|listed| optional(listed.and_then(entry)).transpose()).collect()
         };
         match self {
             Place::Folder(folder) => at(folder, "", list),

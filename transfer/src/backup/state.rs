@@ -31,7 +31,7 @@ pub struct Address<'a> {
 impl Address<'_> {
     /// Opens the vault of a backup in S3, without reading its state.
     pub(super) fn vault(self) -> Result<Option<Vault>> {
-        match (self.folder.to_str().filter(|it| it.contains("://")), self.key) {
+        match (self.folder.to_str().filter(|text| text.contains("://")), self.key) {
             (None, None) => Ok(None),
             (None, Some(_)) => Err(Error::Invalid("--key is only for a backup in S3".into())),
             (Some(url), Some(key)) => Ok(Some(Vault::open(url, key)?)),
@@ -61,7 +61,7 @@ impl<'a> SavedState<'a> {
     pub fn open(address: Address<'a>) -> Result<SavedState<'a>> {
         let name = address.folder;
         let Some(vault) = address.vault()? else { return Ok(SavedState { name, remote: None }) };
-        let failed = |it| Error::cannot("copy the backup to a temporary folder", &it);
+        let failed = |error| Error::cannot("copy the backup to a temporary folder", &error);
         let folder = tempfile::tempdir().map_err(failed)?;
         for (name, bytes) in vault.read()?.iter().filter(|it| FILES.contains(&&**it.0)) {
             keys::write_private(&folder.path().join(name), bytes).map_err(failed)?;
@@ -70,11 +70,11 @@ impl<'a> SavedState<'a> {
     }
 
     fn folder(&self) -> &Path {
-        self.remote.as_ref().map_or(self.name, |it| it.1.path())
+        self.remote.as_ref().map_or(self.name, |(_, copy)| copy.path())
     }
 
     pub(super) fn place(&self) -> Place<'_> {
-        self.remote.as_ref().map_or(Place::Folder(self.name), |it| Place::S3(&it.0))
+        self.remote.as_ref().map_or(Place::Folder(self.name), |(vault, _)| Place::S3(vault))
     }
 
     /// Keys that may not list the place cannot have made a backup with files.
@@ -92,13 +92,15 @@ impl<'a> SavedState<'a> {
         })?;
         let backup = Backup::decode(&bytes).map_err(|why| unusable(why.into()))?;
         let key = Credentials::read(&self.folder().join(keys::NODE_FILE));
-        Ok((backup, key.map_err(|it| Error::cannot("read the key", &it))?))
+        Ok((backup, key.map_err(|error| Error::cannot("read the key", &error))?))
     }
 
     /// Fails if the place holds anything but an older backup of the same cluster.
     pub(super) fn refuse_other(&self, backup: &Backup) -> Result<()> {
         let [state, key] = FILES.map(|name| self.folder().join(name));
-        let (what, hint) = match std::fs::read(&state).ok().and_then(|it| Backup::decode(&it).ok())
+        let (what, hint) = match std::fs::read(&state)
+            .ok()
+            .and_then(|bytes| Backup::decode(&bytes).ok())
         {
             Some(it) if it.cluster != backup.cluster => ("other data", "choose an empty folder"),
             Some(it) if backup.is_restored_behind(&it) => (
@@ -122,13 +124,14 @@ impl<'a> SavedState<'a> {
     ) -> Result<Written> {
         let folder = self.folder();
         let bytes = backup.encode();
-        let failed = |it| Error::cannot(format!("write the backup to {}", folder.display()), &it);
+        let failed =
+            |error| Error::cannot(format!("write the backup to {}", folder.display()), &error);
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
         keys::write_private(&folder.join(STATE_FILE), &bytes).map_err(failed)?;
         if let Some(own) = client.credentials() {
             let nodes = client.nodes()?;
             if let Some(master) =
-                nodes.iter().find(|it| key_of(&it.address) == Some(own.key.public()))
+                nodes.iter().find(|node| key_of(&node.address) == Some(own.key.public()))
             {
                 let file =
                     KeyFile { addresses: vec![master.address.clone()], key: Some(own.key.clone()) };
@@ -145,8 +148,9 @@ impl<'a> SavedState<'a> {
         }
         if let Some((vault, _)) = &self.remote {
             let paths = FILES.into_iter().map(|name| (name, folder.join(name)));
-            let files =
-                paths.filter(|it| it.1.exists()).map(|it| Ok((it.0.into(), std::fs::read(it.1)?)));
+            let files = paths
+                .filter(|(_, path)| path.exists())
+                .map(|(name, path)| Ok((name.into(), std::fs::read(path)?)));
             vault.write(&files.collect::<std::io::Result<_>>().map_err(failed)?)?;
         }
         Ok(Written { byte_count: bytes.len() as u64, index: backup.index })

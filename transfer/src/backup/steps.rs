@@ -63,13 +63,14 @@ impl SavedState<'_> {
         });
         let (backup, Copied { tally, checkup }) = copied.inspect_err(|_| note(UNCHANGED))?;
         let written = self.replace(client, &backup, note)?;
-        let given_up = examples(checkup.harmed.iter().filter(|it| it.harm == Harm::GivenUp));
+        let given_up =
+            examples(checkup.harmed.iter().filter(|harmed| harmed.harm == Harm::GivenUp));
         if !given_up.is_empty() {
             note(&format!("the backup may lack data that was given up: {given_up}"));
         }
         // A damaged pack may have the last copies of lost files, and behind a lost tree, any pack may.
         let is_known = (given_up.is_empty() || archive.damaged.is_empty())
-            && checkup.harmed.iter().all(|it| !it.hides_more);
+            && checkup.harmed.iter().all(|harmed| !harmed.hides_more);
         if let Err(error) = archive.prune(|| is_known && turn.token().is_some()) {
             note(&format!("the backup is whole, but blocks of earlier ones stay: {error}"));
         }
@@ -85,8 +86,9 @@ fn copy_files(
 ) -> Result<Copied> {
     let keepers = backup.keepers().map_err(Error::Failed)?;
     let copied = archive.save(client, &keepers, &mut progress);
-    let copied = copied
-        .map_err(|it| it.hint("if a block is missing or damaged, see: remuda check --verify"))?;
+    let copied = copied.map_err(|error| {
+        error.hint("if a block is missing or damaged, see: remuda check --verify")
+    })?;
     refuse_missing(&copied, "the cluster misses")?;
     archive.complete()?;
     Ok(copied)
@@ -102,7 +104,7 @@ pub fn refill(
 ) -> Result<(Tally, Result<()>)> {
     let vault = address.vault()?;
     // A refill needs no state, but an unreadable one shows a wrong key.
-    vault.iter().filter_map(|it| it.read().err()).for_each(|it| note(&it.to_string()));
+    vault.iter().filter_map(|vault| vault.read().err()).for_each(|error| note(&error.to_string()));
     let mut archive =
         Archive::open(vault.as_ref().map_or(Place::Folder(address.folder), Place::S3), false)?;
     let (keepers, may_report) = client.keepers()?;
@@ -114,7 +116,7 @@ pub fn refill(
             Error::Failed("the cluster has no storage node".into()).hint("start them first")
         );
     }
-    let copied = archive.refill(client, &keepers, &mut move |it| _ = progress(it))?;
+    let copied = archive.refill(client, &keepers, &mut move |so_far| _ = progress(so_far))?;
     if may_report {
         client.report_checkup(&keepers, &copied.checkup)?;
     }
@@ -130,5 +132,8 @@ fn refuse_missing(copied: &Copied, who: &str) -> Result<()> {
 }
 
 fn note_damaged(archive: &Archive<'_>, note: &mut dyn FnMut(&str)) {
-    archive.damaged.iter().for_each(|it| note(&format!("blocks/{it} in the backup is damaged")));
+    archive
+        .damaged
+        .iter()
+        .for_each(|name| note(&format!("blocks/{name} in the backup is damaged")));
 }

@@ -54,7 +54,7 @@ impl Vault {
         let blocks = place.join(BLOCKS).join("");
         let wrong = |why: String| Error::Invalid(why).at(key_file.display());
         let hint = "make one with `openssl rand -base64 32`";
-        let key = node::text::read(key_file).map_err(|it| wrong(format!("{it}; {hint}")))?;
+        let key = node::text::read(key_file).map_err(|error| wrong(format!("{error}; {hint}")))?;
         if key.trim().len() < KEY_BYTES {
             return Err(wrong(format!("a key has at least {KEY_BYTES} characters; {hint}")));
         }
@@ -74,7 +74,7 @@ impl Vault {
 
     /// Returns no files if there is no backup.
     pub(super) fn read(&self) -> Result<Files> {
-        let Some(bytes) = self.fetch().map_err(|it| it.at(&self.location))? else {
+        let Some(bytes) = self.fetch().map_err(|error| error.at(&self.location))? else {
             return Ok(Files::new());
         };
         let opened = bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk).and_then(
@@ -114,7 +114,7 @@ impl Vault {
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).expect("it is below 256 GiB");
         let part = Part { key: self.location.key.clone(), of: None };
         let written = self.bucket.write(&part, [MAGIC, &salt, &bytes].concat());
-        written.map(drop).map_err(|it| it.at(&self.location))
+        written.map(drop).map_err(|error| error.at(&self.location))
     }
 }
 
@@ -123,10 +123,10 @@ impl Vault {
     /// Returns the names with their lengths before encryption.
     pub(super) fn list(&self) -> Result<BTreeMap<String, u64>> {
         let listing =
-            self.bucket.list(&self.blocks, usize::MAX).map_err(|it| it.at(&self.blocks))?;
-        let entry = |it: &Object| {
-            let name = it.key.strip_prefix(&self.blocks.key)?;
-            Some((name.to_owned(), it.length?.saturating_sub(OVERHEAD_BYTES)))
+            self.bucket.list(&self.blocks, usize::MAX).map_err(|error| error.at(&self.blocks))?;
+        let entry = |object: &Object| {
+            let name = object.key.strip_prefix(&self.blocks.key)?;
+            Some((name.to_owned(), object.length?.saturating_sub(OVERHEAD_BYTES)))
         };
         Ok(listing.objects.iter().filter_map(entry).collect())
     }
@@ -135,8 +135,8 @@ impl Vault {
     pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let location = self.blocks.join(name);
         let found = self.bucket.find(&location.key);
-        let sealed = found.and_then(|it| it.map(|object| self.download(&object)).transpose());
-        Ok(sealed.map_err(|it| it.at(&location))?.and_then(|sealed| {
+        let sealed = found.and_then(|found| found.map(|object| self.download(&object)).transpose());
+        Ok(sealed.map_err(|error| error.at(&location))?.and_then(|sealed| {
             let (salt, rest) = sealed.strip_prefix(PACK_MAGIC)?.split_first_chunk()?;
             let (nonce, rest) = rest.split_first_chunk()?;
             let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -162,12 +162,12 @@ impl Vault {
         let location = self.blocks.join(name);
         let part = Part { key: location.key.clone(), of: None };
         let written = self.bucket.write(&part, [PACK_MAGIC, &salt, &nonce, &bytes].concat());
-        written.map(drop).map_err(|it| it.at(&location))
+        written.map(drop).map_err(|error| error.at(&location))
     }
 
     pub(super) fn remove(&self, name: &str) -> Result<()> {
         let location = self.blocks.join(name);
-        self.bucket.delete(&location.key).map_err(|it| it.at(&location))
+        self.bucket.delete(&location.key).map_err(|error| error.at(&location))
     }
 
     fn pack_key(&self, salt: [u8; 16]) -> LessSafeKey {

@@ -117,7 +117,7 @@ struct DiskUsage {
 
 impl DiskUsage {
     fn of(found: &Stat) -> DiskUsage {
-        let number = |it: i64| u64::try_from(it).unwrap_or(u64::MAX);
+        let number = |signed: i64| u64::try_from(signed).unwrap_or(u64::MAX);
         DiskUsage { bytes: number(found.st_size), blocks: number(found.st_blocks) }
     }
 }
@@ -138,7 +138,7 @@ impl FileAttributes {
             links: found.st_nlink as _,
             space: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
             attributes: names.get(..length).unwrap_or_default().to_vec(),
-            flags: rustix::fs::ioctl_getflags(open).ok().map(|it| it.bits()),
+            flags: rustix::fs::ioctl_getflags(open).ok().map(|flags| flags.bits()),
         })
     }
 }
@@ -227,7 +227,9 @@ impl WatchedEntry {
     }
 
     fn is_at(&self, path: &Path, device: u64) -> io::Result<bool> {
-        lstat(path).map(|it| (it.st_dev, it.st_ino) == (device, self.was.inode)).map_err(Into::into)
+        lstat(path)
+            .map(|found| (found.st_dev, found.st_ino) == (device, self.was.inode))
+            .map_err(Into::into)
     }
 
     fn lists_only(&self, wanted: &[(&str, u64)]) -> io::Result<bool> {

@@ -40,18 +40,27 @@ use crate::logic::TaskEnd;
 use crate::logic::packing::add_notice;
 use crate::logic::verdict::Circumstances;
 
+/// The slot that runs some calls.
+#[derive(Clone, Copy)]
+pub(super) struct Slot {
+    pub(super) number: u32,
+    /// The time of day at which the clock read zero.
+    pub(super) epoch: Duration,
+}
+
 /// Runs `task` and as many of the following tasks as the interpreter starts in time.
 ///
-/// Returns the result of the last task and passes the others to `following`. `epoch` is the time of
-/// day at which the clock read zero.
+/// Returns the result of the last task and passes the others to `following`.
 pub(super) fn execute(
     context: &RuntimeContext,
-    (slot, epoch): (u32, Duration),
-    (task, calls): (&Task<'_>, &Calls),
+    slot: Slot,
+    task: &Task<'_>,
+    calls: &Calls,
     following: &mut dyn RemainingTasks,
-    (cancel, wake): (&Cancel, std::io::Result<Arc<OwnedFd>>),
+    cancel: &Cancel,
+    wake: std::io::Result<Arc<OwnedFd>>,
 ) -> TaskEnd {
-    let mut run = Run::new(context, slot, epoch, *task, following, cancel);
+    let mut run = Run::new(context, slot.number, slot.epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
         let environment = Environment::of(
             task,
@@ -114,7 +123,7 @@ fn ready_interpreter(
 ) -> Result<Interpreter, RunError> {
     let mut wait = ReadWait::default();
     loop {
-        let ready = warm_interpreter(context, (&run.task, calls), environment, cancel, wake)
+        let ready = warm_interpreter(context, &run.task, calls, environment, cancel, wake)
             .and_then(|mut interpreter| run.resume(&mut interpreter, wake).map(|()| interpreter));
         match ready {
             Err(RunError::Outage(_)) if wait.goes_on(context, cancel) => {}
@@ -126,7 +135,8 @@ fn ready_interpreter(
 /// Returns an idle interpreter with the job's environment, or starts a new one.
 fn warm_interpreter(
     context: &RuntimeContext,
-    (task, calls): (&Task<'_>, &Calls),
+    task: &Task<'_>,
+    calls: &Calls,
     environment: &Environment,
     cancel: &Cancel,
     wake: &OwnedFd,

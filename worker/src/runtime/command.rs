@@ -104,15 +104,17 @@ impl CommandRuntime {
         let view = prepared.view();
         let context = &self.context;
         let mut setup =
-            Setup::make((context, task), folder, prepared, stage, &mut self.startup, cancel)?;
+            Setup::make(context, task, folder, prepared, stage, &mut self.startup, cancel)?;
         listed.is_at(RunningStage::Executed);
         let mut notes = std::mem::take(&mut setup.notes);
         let old = || stage.sources.old.clone().unwrap_or_default();
-        let saver =
-            setup.resumed.take().map(|it| Saver::start((context, task), folder, it, old(), &wake));
+        let saver = setup
+            .resumed
+            .take()
+            .map(|resumed| Saver::start(context, task, folder, resumed, old(), &wake));
         let mut saver = saver.transpose()?;
         let software = setup.software.as_ref();
-        let invocation = setup.invocation((context, task), folder, view);
+        let invocation = setup.invocation(context, task, folder, view);
         let mut command = invocation.command()?;
         // A checkpoint needs the pipes, to know what the task has printed before it.
         command.has_stream_files =
@@ -242,7 +244,8 @@ impl CommandRuntime {
                 return Ending::of(TaskState::Lost, 0, disk_space::cause_of(&error));
             }
         };
-        let admitted = self.context.admit(task.spec, cancel).map(|it| folder.secrets = it);
+        let admitted =
+            self.context.admit(task.spec, cancel).map(|secrets| folder.secrets = secrets);
         let listed = self.context.running.begin(RunningTask {
             job: task.spec.job,
             task: task.index,

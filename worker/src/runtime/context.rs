@@ -111,7 +111,7 @@ impl RuntimeContext {
             interpreters,
             programs,
             program_copy: None,
-            account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
+            account: crate::spawn::account::variables(spawner.user().map(|user| user.uid)),
             leaves_at: None,
             runs_as_owners: false,
             inherited: Vec::new(),
@@ -158,7 +158,7 @@ impl RuntimeContext {
     /// Gives later tasks and the worker's client these masters. Another order of the same ones changes nothing.
     pub(crate) fn learn_masters(&self, masters: &[String]) {
         let mut known = self.cluster.lock();
-        if !masters.iter().all(|new| known.split(',').any(|it| it == new)) {
+        if !masters.iter().all(|new| known.split(',').any(|address| address == new)) {
             *known = masters.join(",");
             self.client.learn_masters(&known);
         }
@@ -193,7 +193,7 @@ impl RuntimeContext {
             (MACHINE_CREDENTIALS_VARIABLE.into(), has_machine_credentials.to_string().into()),
             (TRANSFER_TIMEOUT_VARIABLE.into(), timeout_s.to_string().into()),
         ];
-        let passed = std::env::vars_os().filter(|it| it.0.to_str().is_some_and(is_passed));
+        let passed = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed));
         self.for_transfers = passed.chain(settings).collect();
     }
 
@@ -201,14 +201,14 @@ impl RuntimeContext {
     pub(super) fn for_user(&self, name: &str) -> RuntimeContext {
         let person = (!name.is_empty()).then(|| TaskUser::of_owner(name)).transpose();
         let spawner = self.spawner.for_person(person.clone().unwrap_or_default());
-        let account = crate::spawn::account::variables(spawner.user().map(|it| it.uid));
+        let account = crate::spawn::account::variables(spawner.user().map(|user| user.uid));
         RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }
     }
 
     /// Returns the secrets of a job. Fails if this worker cannot run it as the right user.
     pub(super) fn admit(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Secrets, RunError> {
         self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))?;
-        self.secrets.of(spec, self.spawner.is_personal(), (&self.client, self.clock.now()), cancel)
+        self.secrets.of(spec, self.spawner.is_personal(), &self.client, self.clock.now(), cancel)
     }
 
     pub(super) fn provide(

@@ -2,6 +2,9 @@
 //!
 //! A try stores all files, and sends only the blocks that storage lacks. See `logic/patience.rs` for
 //! what follows a failed try.
+//!
+//! The *stamp* of a block is the round of garbage collection in which it was last stored. A block that no
+//! job refers to is safe for some rounds after that; then its stamp has *lapsed*.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -32,13 +35,13 @@ use crate::logic::AttemptId;
 use crate::logic::patience::{Obstacle, Patience};
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
-const UNDER_WAY: usize = 64;
+const CONCURRENT_UPLOADS: usize = 64;
 
-/// Up to this size, outputs are sent without a question for room. Their remains would fill no disk.
-const UNASKED_BYTES: u64 = 8 << 20;
+/// Up to this size, outputs are sent without a check of the free space. Their remains would fill no disk.
+const UNCHECKED_BYTES: u64 = 8 << 20;
 
 /// The interval at which a try after a failure looks whether storage is back.
-const LOOK: Duration = Duration::from_secs(10);
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The reason why an output was not collected.
 #[derive(Debug)]
@@ -158,7 +161,7 @@ pub(super) struct Delivery {
     pub(super) tree: Option<Vec<Output>>,
     /// The number of files that this try has begun.
     begun_count: usize,
-    under_way: VecDeque<Upload>,
+    uploads: VecDeque<Upload>,
     stamp: u64,
     /// The first failure of this try.
     failure: Option<OutputError>,
@@ -166,7 +169,7 @@ pub(super) struct Delivery {
     claim: Option<Claim>,
     has_waited: bool,
     /// While a wait is reported, the time to look whether it is over.
-    look_at: Option<Instant>,
+    recovery_check_at: Option<Instant>,
 }
 
 impl Delivery {
@@ -184,12 +187,12 @@ impl Delivery {
             bytes: 0,
             tree: None,
             begun_count: 0,
-            under_way: VecDeque::new(),
+            uploads: VecDeque::new(),
             stamp: u64::MAX,
             failure: None,
             claim: None,
             has_waited: false,
-            look_at: None,
+            recovery_check_at: None,
         }
     }
 
@@ -221,7 +224,7 @@ impl Delivery {
         let is_held = |file: &PlannedFile| file.place.is_private && file.open.is_some();
         self.has_begun_all()
             && self.tree.is_none()
-            && (1..=UNDER_WAY).contains(&self.files.len())
+            && (1..=CONCURRENT_UPLOADS).contains(&self.files.len())
             && self.files.iter().all(is_held)
     }
 
@@ -257,7 +260,7 @@ impl Delivery {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
             }
-            self.look_at = Some(self.storage.clock.now() + LOOK);
+            self.recovery_check_at = Some(self.storage.clock.now() + RECOVERY_CHECK_INTERVAL);
             self.begun_count = 0;
             self.stamp = u64::MAX;
         }
@@ -332,18 +335,18 @@ impl Delivery {
     }
 
     fn has_ample_room(&self) -> bool {
-        let is_small = self.bytes <= UNASKED_BYTES && !self.has_waited;
+        let is_small = self.bytes <= UNCHECKED_BYTES && !self.has_waited;
         is_small || self.storage.has_ample_room(self.bytes, self.replica_count)
     }
 
     fn begin_next(&mut self, cancel: &Cancel) -> Result<(), OutputError> {
-        self.await_uploads(UNDER_WAY - 1, cancel)?;
+        self.await_uploads(CONCURRENT_UPLOADS - 1, cancel)?;
         let file = &mut self.files[self.begun_count];
         // If the path leads to another file by now, storage refuses its bytes.
         let open = file.open.take().map_or_else(|| file.place.open(), Ok)?;
         let begun = self.client.begin_put_planned(file.plan.clone(), &path_of(&open));
         file.open = Some(open);
-        self.under_way.push_back(Upload { at: self.begun_count, begun });
+        self.uploads.push_back(Upload { at: self.begun_count, begun });
         self.begun_count += 1;
         Ok(())
     }
@@ -356,7 +359,7 @@ impl Delivery {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
             }
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(RECOVERY_CHECK_INTERVAL.to_std());
             self.end_wait_if_back();
             if let Some(claim) = &mut self.claim {
                 claim.renew_if_due(self.storage.clock.now());
@@ -368,19 +371,19 @@ impl Delivery {
     /// Takes back the report of a wait while a further try is sending, which may take hours.
     fn end_wait_if_back(&mut self) {
         let now = self.storage.clock.now();
-        if self.look_at.take_if(|at| *at <= now).is_none() {
+        if self.recovery_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         if self.storage.is_back() {
             self.storage.waits().remove(&self.attempt);
         } else {
-            self.look_at = Some(now + LOOK);
+            self.recovery_check_at = Some(now + RECOVERY_CHECK_INTERVAL);
         }
     }
 
     fn poll_uploads(&mut self, left: usize, waker: &Waker) -> Poll<()> {
-        while self.under_way.len() > left
-            && let Some(Upload { at, begun }) = self.under_way.front_mut()
+        while self.uploads.len() > left
+            && let Some(Upload { at, begun }) = self.uploads.front_mut()
         {
             let stored = ready!(Pin::new(begun).poll(&mut Context::from_waker(waker)));
             match stored.map_err(ClientError::Stopped).flatten() {
@@ -390,10 +393,10 @@ impl Delivery {
                         .get_or_insert(OutputError::of_client(&self.files[*at].place.name, &error));
                 }
             }
-            if self.files.len() > UNDER_WAY {
+            if self.files.len() > CONCURRENT_UPLOADS {
                 self.files[*at].open = None;
             }
-            self.under_way.pop_front();
+            self.uploads.pop_front();
         }
         Poll::Ready(())
     }

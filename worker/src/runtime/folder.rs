@@ -43,12 +43,13 @@ pub(super) struct TaskFolder {
     user: Option<TaskUser>,
     /// True if that user is the job's owner.
     pub(super) is_personal: bool,
-    /// The path of the temporary folder, and a short form of it.
-    temporary: (PathBuf, PathBuf),
+    temporary: PathBuf,
+    /// Another path of that folder, short enough for the address of a Unix socket.
+    short_temporary: PathBuf,
     /// The secrets of the task.
     pub(super) secrets: Secrets,
-    /// Standard output and standard error.
-    streams: [Stream; 2],
+    stdout_state: Stream,
+    stderr_state: Stream,
     /// True if even a long standard error is kept whole.
     pub(super) keeps_whole_stderr: bool,
     /// True if the worker has added a notice to the standard error.
@@ -81,7 +82,7 @@ impl TaskFolder {
         path: PathBuf,
         temporary: &super::temporary::TemporaryFolders,
     ) -> io::Result<TaskFolder> {
-        let temporary = temporary.next();
+        let (temporary, short_temporary) = temporary.next();
         if path.exists() {
             remove_folder(&path)?;
         }
@@ -90,14 +91,14 @@ impl TaskFolder {
         fs::set_permissions(&path, Permissions::from_mode(mode))?;
         let inner = ["inputs", "scratch", "scratch/outputs", "reports"].map(|name| path.join(name));
         // The task of another user may run next to this one.
-        inner.iter().try_for_each(|it| DirBuilder::new().mode(PRIVATE).create(it))?;
-        DirBuilder::new().mode(PRIVATE).create(&temporary.0)?;
+        inner.iter().try_for_each(|folder| DirBuilder::new().mode(PRIVATE).create(folder))?;
+        DirBuilder::new().mode(PRIVATE).create(&temporary)?;
         let files = ["stdout", "stderr", PID_FILE].map(|name| path.join(name));
         for file in &files {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
         }
         if let Some(TaskUser { uid, gid }) = user {
-            for path in inner.iter().chain(&files).chain([&temporary.0]) {
+            for path in inner.iter().chain(&files).chain([&temporary]) {
                 std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
             }
         }
@@ -105,14 +106,16 @@ impl TaskFolder {
             fs::create_dir(path.join(name))?;
             fs::set_permissions(path.join(name), Permissions::from_mode(0o755))?;
         }
-        let untouched = FolderBaseline::of(&path, &temporary.0)?;
+        let untouched = FolderBaseline::of(&path, &temporary)?;
         Ok(TaskFolder {
             path,
             user,
             is_personal: false,
             temporary,
+            short_temporary,
             secrets: Secrets::default(),
-            streams: Default::default(),
+            stdout_state: Stream::default(),
+            stderr_state: Stream::default(),
             keeps_whole_stderr: false,
             has_notice: false,
             has_given_stream: false,
@@ -134,7 +137,7 @@ impl TaskFolder {
     /// Prepares for a task that saves checkpoints.
     pub(super) fn allow_checkpoints(&mut self) -> io::Result<()> {
         self.has_checkpoints = true;
-        for pipe in [self.stdout(), self.stderr()].map(|it| named_pipe(&it)) {
+        for pipe in [self.stdout(), self.stderr()].map(|stream| named_pipe(&stream)) {
             mkfifoat(CWD, &pipe, Mode::from_raw_mode(0o600))?;
             give(&pipe, self.user)?;
         }
@@ -150,7 +153,8 @@ impl TaskFolder {
         let path = path_of(tasks, task);
         match renameat_with(CWD, &self.path, CWD, &path, RenameFlags::NOREPLACE) {
             Ok(()) => {
-                (self.path, self.secrets) = (path, Secrets::default());
+                self.path = path;
+                self.secrets = Secrets::default();
                 Ok(self)
             }
             Err(error) => {
@@ -165,7 +169,9 @@ impl TaskFolder {
         let temporary = remove_folder(self.temporary());
         // A task that runs as the worker's user may have removed the temporary folder.
         remove_folder(&self.path).and(
-            temporary.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) }),
+            temporary.or_else(|error| {
+                if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
+            }),
         )
     }
 
@@ -223,12 +229,12 @@ impl TaskFolder {
 
     /// Returns the task's folder for temporary files.
     pub(super) fn temporary(&self) -> &Path {
-        &self.temporary.0
+        &self.temporary
     }
 
     /// Returns the short path of the temporary folder, for `$TMPDIR`.
     pub(super) fn short_temporary(&self) -> &Path {
-        &self.temporary.1
+        &self.short_temporary
     }
 
     /// Appends a message from Remuda to the task's standard error.
@@ -249,13 +255,13 @@ impl TaskFolder {
     /// Frees the middle of a long standard error while the task runs.
     pub(super) fn thin_stderr(&mut self) -> io::Result<()> {
         let stderr = self.stderr();
-        if self.keeps_whole_stderr { Ok(()) } else { self.streams[1].thin(&stderr) }
+        if self.keeps_whole_stderr { Ok(()) } else { self.stderr_state.thin(&stderr) }
     }
 
     /// Drops the middle of a long standard output that is not a result.
     pub(super) fn cut_stdout(&mut self) -> io::Result<()> {
         let stdout = self.stdout();
-        self.streams[0].join(&stdout).map(drop)
+        self.stdout_state.join(&stdout).map(drop)
     }
 
     /// Cuts a long standard error after the task has ended, and hides its secrets in both streams.
@@ -263,10 +269,12 @@ impl TaskFolder {
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let stdout = self.stdout();
         let stderr = self.stderr();
-        let are_cut =
-            [self.streams[0].is_cut(), !self.keeps_whole_stderr && self.streams[1].join(&stderr)?];
-        self.streams[1].mask(&stderr, &self.secrets)?;
-        if self.streams[0].mask(&stdout, &self.secrets)? {
+        let are_cut = [
+            self.stdout_state.is_cut(),
+            !self.keeps_whole_stderr && self.stderr_state.join(&stderr)?,
+        ];
+        self.stderr_state.mask(&stderr, &self.secrets)?;
+        if self.stdout_state.mask(&stdout, &self.secrets)? {
             self.explain(&write_notice(Code::MaskedSecret, MASKED))?;
         }
         Ok(are_cut)
@@ -291,7 +299,9 @@ impl TaskFolder {
 
     /// Prepares for the next call of an interpreter, which begins with empty streams.
     pub(super) fn forget_cuts(&mut self) {
-        (self.streams, self.has_notice) = Default::default();
+        self.stdout_state = Stream::default();
+        self.stderr_state = Stream::default();
+        self.has_notice = false;
     }
 
     /// Returns how the task changed the folder. Assumes a change if a process of the task may
@@ -304,13 +314,13 @@ impl TaskFolder {
     }
 
     /// Cleans up after the outputs were collected. Returns the folder if it is like a new one, and
-    /// otherwise removes it. `trace` is `None` if a process or a mount of the task may remain.
-    pub(super) fn clear(mut self, trace: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
-        let is_clean = match trace.filter(|_| !self.has_given_stream && !self.has_checkpoints) {
+    /// otherwise removes it. `change` is `None` if a process or a mount of the task may remain.
+    pub(super) fn clear(mut self, change: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
+        let is_clean = match change.filter(|_| !self.has_given_stream && !self.has_checkpoints) {
             Some(FolderChange::Changed) => {
-                self.untouched.restore(&self.path, &self.temporary.0).unwrap_or(false)
+                self.untouched.restore(&self.path, &self.temporary).unwrap_or(false)
             }
-            trace => trace.is_some(),
+            change => change.is_some(),
         };
         if is_clean && self.untouched.clear_streams().unwrap_or(false) {
             self.forget_cuts();

@@ -74,7 +74,7 @@ impl Invocation<'_> {
         environment.extend(self.variables());
         environment.remove(OsStr::new(FOR_GET_VARIABLE));
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
-        let umask = umask.and_then(|it| u32::from_str_radix(it.to_str()?, 8).ok());
+        let umask = umask.and_then(|text| u32::from_str_radix(text.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());
         let (program, name) = match (program, fetched) {
             // The spawn helper runs the worker's build, even if its file has been replaced.
@@ -89,7 +89,8 @@ impl Invocation<'_> {
                 (OsStr::from_bytes(path).into(), path.clone())
             }
             (Program::Path(path), _) => {
-                let found = look_up(path, environment.get(OsStr::new("PATH")).map(|it| &**it));
+                let found =
+                    look_up(path, environment.get(OsStr::new("PATH")).map(|paths| &**paths));
                 (found.ok_or_else(|| not_installed(OsStr::from_bytes(path)))?, path.clone())
             }
             (Program::Inline | Program::File(_), Some(path)) => {
@@ -156,8 +157,8 @@ impl Invocation<'_> {
             ("REMUDA_INDEX", self.places.index.clone().into()),
             ("REMUDA_INPUTS", self.inputs.into()),
         ];
-        let parts = self.view.filter(|it| !it.results.is_empty());
-        let parts = parts.map(|it| ("REMUDA_PARTS", it.parts.clone().into()));
+        let parts = self.view.filter(|view| !view.results.is_empty());
+        let parts = parts.map(|view| ("REMUDA_PARTS", view.parts.clone().into()));
         let remudas = remudas.into_iter().chain(parts).map(|(name, value)| (name.into(), value));
         // The longest lines fit into an argument, but not after the name of a variable.
         let fits = |line: &Vec<u8>| "REMUDA_LINE=".len() + line.len() <= ARGUMENT_BYTES;
@@ -211,19 +212,22 @@ pub(super) fn shared_environment(
     if folder.user().is_some() {
         // The worker's home belongs to another user.
         let own = context.account.iter().find(|(name, _)| folder.is_personal && *name == "HOME");
-        variables.insert("HOME", own.map_or_else(|| folder.scratch().into(), |it| it.1.clone()));
+        variables.insert(
+            "HOME",
+            own.map_or_else(|| folder.scratch().into(), |(_, value)| value.clone()),
+        );
     }
     let places = [
         ("TMPDIR", folder.short_temporary().into()),
         (OUTPUTS_VARIABLE, folder.outputs().into()),
         ("REMUDA_PROGRESS", progress(folder).into()),
     ];
-    let cluster = Some(context.cluster()).filter(|it| !it.is_empty());
+    let cluster = Some(context.cluster()).filter(|address| !address.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
     let named = |(name, value): (&str, OsString)| (name.into(), value);
     let mut all =
         context.inherited.iter().cloned().chain(variables.into_iter().map(named)).collect();
-    software.inspect(|it| it.startup.set_variables(&mut all, folder.scratch()));
+    software.inspect(|software| software.startup.set_variables(&mut all, folder.scratch()));
     let socket = folder
         .has_checkpoints
         .then(|| (crate::checkpoint::VARIABLE, folder.checkpoint_socket().into()));

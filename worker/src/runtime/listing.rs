@@ -182,15 +182,16 @@ impl<'a> Listing<'a> {
 
     /// Removes the matches that have not changed. They count for no pattern.
     fn leave_out(&mut self, old: &BTreeMap<Vec<u8>, Stamp>, first_match: usize) {
-        let is_old = |it: &mut Listed| old.get(&it.name) == self.stamps.get(&it.name);
+        let is_old = |output: &mut Listed| old.get(&output.name) == self.stamps.get(&output.name);
         if self.listed.extract_if(first_match.., is_old).count() == 0 {
             return;
         }
         for (pattern, is_met) in &mut self.patterns {
-            let paths =
-                self.listed[first_match..].iter().map(|it| Path::new(OsStr::from_bytes(&it.name)));
-            let paths = paths.flat_map(Path::ancestors).map(|it| it.as_os_str().as_bytes());
-            *is_met = paths.filter(|it| !it.is_empty()).any(|it| pattern.matches(it));
+            let paths = self.listed[first_match..]
+                .iter()
+                .map(|output| Path::new(OsStr::from_bytes(&output.name)));
+            let paths = paths.flat_map(Path::ancestors).map(|path| path.as_os_str().as_bytes());
+            *is_met = paths.filter(|path| !path.is_empty()).any(|path| pattern.matches(path));
         }
     }
 
@@ -271,9 +272,9 @@ impl<'a> Listing<'a> {
                     Choice::All => Some(0),
                 },
             };
-            let read = |it: &Path| {
+            let read = |entry: &Path| {
                 let opened =
-                    open_inside(folder.as_fd(), it.as_os_str().as_bytes(), OFlags::empty());
+                    open_inside(folder.as_fd(), entry.as_os_str().as_bytes(), OFlags::empty());
                 opened.ok().map(Into::into)
             };
             if !self.is_in_scratch
@@ -314,7 +315,7 @@ impl<'a> Listing<'a> {
         self.add_to_report(&visit.name, &found);
         let kind = match FileType::from_raw_mode(found.st_mode) {
             _ if visit.name.len() > PATH_BYTES
-                || visit.name.split(|it| *it == b'/').count() >= TREE_DEPTH =>
+                || visit.name.split(|byte| *byte == b'/').count() >= TREE_DEPTH =>
             {
                 let name = shown(&visit.name);
                 self.lose(format!("the path of the output {name:.200} is too long or too deep: put it into an archive"));
@@ -352,11 +353,11 @@ impl<'a> Listing<'a> {
 
     /// Returns true if a link is relative and its target is also an output.
     fn is_internal_link(&self, link: &Visit, target: &[u8]) -> bool {
-        let mut parts: Vec<&[u8]> = link.name.split(|it| *it == b'/').collect();
+        let mut parts: Vec<&[u8]> = link.name.split(|byte| *byte == b'/').collect();
         let floor = parts.len().saturating_sub(link.kept_above.unwrap_or(0));
         parts.pop();
         let mut lowest = parts.len();
-        for part in target.split(|it| *it == b'/').filter(|it| !matches!(*it, b"" | b".")) {
+        for part in target.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b".")) {
             match part {
                 b".." if parts.pop().is_none() => return false,
                 b".." => lowest = lowest.min(parts.len()),
@@ -392,7 +393,7 @@ impl<'a> Listing<'a> {
         let base = own.parent().filter(|_| is_input).unwrap_or(&own);
         let root = self.root(base, is_input)?;
         let path = target.strip_prefix(base).unwrap_or(&target).as_os_str().as_bytes().to_vec();
-        let cut = path.iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1);
+        let cut = path.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
         let above = &path[..cut];
         let part = if cut < path.len() { &path[cut..] } else { b"." };
         let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
@@ -406,7 +407,7 @@ impl<'a> Listing<'a> {
 
     fn root(&mut self, path: &Path, is_input: bool) -> io::Result<usize> {
         if let Some(at) =
-            self.roots.iter().position(|it| it.path == path && it.is_input == is_input)
+            self.roots.iter().position(|root| root.path == path && root.is_input == is_input)
         {
             return Ok(at);
         }
@@ -438,7 +439,7 @@ impl<'a> Listing<'a> {
         let mut folders = BTreeSet::new();
         for Listed { name, kind, .. } in &mut self.listed {
             let mut free = Vec::new();
-            let mut parts = name.split(|it| *it == b'/').peekable();
+            let mut parts = name.split(|byte| *byte == b'/').peekable();
             while let Some(part) = parts.next() {
                 let is_last = parts.peek().is_none();
                 let is_taken =

@@ -63,7 +63,7 @@ impl LiveSetRuntime {
 
     /// Reports the bytes of each person, if they have changed.
     fn report_bytes(&self, checkup: &Checkup) -> Result<(), ClientError> {
-        for person in self.client.owners()?.iter().filter(|it| it.entry.is_person == 1) {
+        for person in self.client.owners()?.iter().filter(|owner| owner.entry.is_person == 1) {
             let byte_count = checkup.owner_bytes.get(&person.name).copied().unwrap_or(0);
             if byte_count != person.entry.byte_count {
                 let report = OwnerBytes { byte_count, ..OwnerBytes::default() };

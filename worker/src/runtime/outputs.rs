@@ -274,7 +274,8 @@ impl<'a> Gathering<'a> {
     /// Replaces the outputs with a tree. The result of a call stays outside, because its reader
     /// expects it in the list.
     fn move_into_tree(&mut self) {
-        let is_result = |it: &mut Output| it.name == RESULT_OUTPUT && it.kind == OutputKind::File;
+        let is_result =
+            |output: &mut Output| output.name == RESULT_OUTPUT && output.kind == OutputKind::File;
         let mut all = std::mem::take(&mut self.outputs);
         self.outputs.extend(all.extract_if(.., is_result));
         self.delivery.tree = Some(all);

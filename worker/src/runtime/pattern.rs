@@ -11,7 +11,7 @@ pub(super) fn fill(text: &str, places: &[(&str, &[u8])]) -> Result<String, Strin
     let filled = substitute(text.as_bytes(), &places, 2 * PATH_BYTES);
     let filled = filled.ok_or_else(|| format!("--output {text} is too long for this task"))?;
     let filled = String::from_utf8_lossy(&filled);
-    let parts: Vec<&str> = filled.split('/').filter(|it| !matches!(*it, "" | ".")).collect();
+    let parts: Vec<&str> = filled.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     if filled.starts_with('/') || parts.is_empty() || parts.contains(&"..") {
         return Err(format!(
             "--output {text} is {filled:?} for this task, which is not a path inside its working folder"

@@ -127,13 +127,13 @@ impl PerTaskInputs {
                 make_open_folder(&around)
                     .and_then(|()| copy(&own.path, &own.shown, folder.user(), cancel))
                     .and_then(|()| give(&around, folder.user()))
-                    .map_err(|it| cannot_copy(&own.name, &it, cancel))?;
+                    .map_err(|error| cannot_copy(&own.name, &error, cancel))?;
             }
         }
         let found = PerTaskInputs(found);
-        for copy in found.paths().filter(|it| it.starts_with(folder.path())) {
-            dates.backdate(copy).map_err(|it| {
-                InputError::Trouble(format!("cannot set the time of an input: {it}"))
+        for copy in found.paths().filter(|path| path.starts_with(folder.path())) {
+            dates.backdate(copy).map_err(|error| {
+                InputError::Trouble(format!("cannot set the time of an input: {error}"))
             })?;
         }
         Ok(found)
@@ -165,9 +165,9 @@ impl PerTaskInputs {
     /// Adds the path of each input to a task's placeholders. An input that its row does not name has an
     /// empty path.
     pub(super) fn add_paths(&self, spec: &JobSpec, inputs: &Path, places: &mut PlaceholderValues) {
-        let results = spec.options.results.iter().map(|it| &it.name);
-        for name in spec.description.inputs.iter().map(|it| &it.name).chain(results) {
-            let path = match self.0.iter().find(|it| it.name == *name) {
+        let results = spec.options.results.iter().map(|input| &input.name);
+        for name in spec.description.inputs.iter().map(|input| &input.name).chain(results) {
+            let path = match self.0.iter().find(|own| own.name == *name) {
                 Some(own) => own.shown.clone(),
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
                 None => inputs.join(name),
@@ -178,20 +178,20 @@ impl PerTaskInputs {
 
     /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        self.0.iter().map(|it| (Path::new(&it.name), it.path.as_path()))
+        self.0.iter().map(|own| (Path::new(&own.name), own.path.as_path()))
     }
 
     /// Returns all paths under which a task may read these inputs.
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.0.iter().flat_map(|it| [&*it.path, &*it.shown])
+        self.0.iter().flat_map(|own| [&*own.path, &*own.shown])
     }
 
     /// Returns the name and path of each input that the task has a writable copy of already.
     pub(super) fn writable(&self) -> impl Iterator<Item = (&Path, &Path)> {
         self.0
             .iter()
-            .filter(|it| it.is_writable)
-            .map(|it| (Path::new(&it.name), it.shown.as_path()))
+            .filter(|own| own.is_writable)
+            .map(|own| (Path::new(&own.name), own.shown.as_path()))
     }
 
     /// Shows all inputs in one folder of the mount, if the worker could otherwise give only a link to a
@@ -296,7 +296,7 @@ fn entry(
     }
     let name = Path::new(OsStr::from_bytes(path)).file_name();
     let Some(name) = name.filter(|_| view.spec.options.fills_inputs) else {
-        return view.entry(input, path, at, cancel).map(|it| Some((it.clone(), it)));
+        return view.entry(input, path, at, cancel).map(|found| Some((found.clone(), found)));
     };
     make_open_folder(&at).map_err(trouble)?;
     at.push(name);
@@ -310,7 +310,8 @@ fn entry(
             at = shown.path.join(name);
             mounted.push(shown);
         } else {
-            copy(&found, &at, None, cancel).map_err(|it| cannot_copy(&input.name, &it, cancel))?;
+            copy(&found, &at, None, cancel)
+                .map_err(|error| cannot_copy(&input.name, &error, cancel))?;
         }
     }
     Ok(Some((found, at)))

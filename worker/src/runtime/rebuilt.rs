@@ -73,8 +73,8 @@ impl Rebuilding {
         context.inherited.clone_from(&self.variables);
         let cancel = Cancel::new(std::thread::current());
         let prepared =
-            context.inputs.prepare(&self.spec, &cancel).map_err(|it| described(it.into()))?;
-        let spec = prepared.view().map_or(&self.spec, |it| &it.spec);
+            context.inputs.prepare(&self.spec, &cancel).map_err(|error| described(error.into()))?;
+        let spec = prepared.view().map_or(&self.spec, |view| &view.spec);
         let memory_bytes = spec.description.memory_bytes;
         let task = Task {
             spec,
@@ -89,7 +89,8 @@ impl Rebuilding {
             TaskFolder::make_at(&context.spawner, context.spawner.folder().join("task"))?;
         let mut stage = Stage::new(&spec.description.outputs);
         let setup = Setup::make(
-            (&context, &task),
+            &context,
+            &task,
             &mut folder,
             &prepared,
             &mut stage,
@@ -99,12 +100,12 @@ impl Rebuilding {
         .map_err(described)?;
         let invocation = Invocation {
             looks_up: false,
-            ..setup.invocation((&context, &task), &folder, prepared.view())
+            ..setup.invocation(&context, &task, &folder, prepared.view())
         };
         let mut command = invocation.command().map_err(described)?;
         let mut notes = setup.notes.texts().to_vec();
         command.environment.push((crate::checkpoint::VARIABLE.into(), Vec::new()));
-        if setup.resumed.as_ref().is_some_and(|it| it.unchanged.is_some()) {
+        if setup.resumed.as_ref().is_some_and(|resumed| resumed.unchanged.is_some()) {
             notes.push(
                 "the files are those of the task's last checkpoint; --fresh leaves it out"
                     .to_owned(),
@@ -113,10 +114,11 @@ impl Rebuilding {
         let path = command
             .environment
             .iter()
-            .find(|it| it.0 == b"PATH")
-            .map(|it| OsStr::from_bytes(&it.1));
+            .find(|(name, _)| name == b"PATH")
+            .map(|(_, value)| OsStr::from_bytes(value));
         if setup.software.is_none()
-            && look_up(&command.program, path).is_none_or(|it| !setup.start.join(it).exists())
+            && look_up(&command.program, path)
+                .is_none_or(|program| !setup.start.join(program).exists())
         {
             notes.push(format!(
                 "this machine lacks the program {:?}",
@@ -136,7 +138,7 @@ impl RebuiltTask<'_> {
     /// Returns the file of `--stdin`.
     #[must_use]
     pub fn stdin(&self) -> Option<PathBuf> {
-        self.command.stdin.clone().map(|it| OsString::from_vec(it).into())
+        self.command.stdin.clone().map(|path| OsString::from_vec(path).into())
     }
 
     /// Runs the task's command, with the standard input that it has on a worker.
@@ -158,7 +160,7 @@ impl RebuiltTask<'_> {
         };
         shell
             .environment
-            .extend(std::env::var_os("TERM").map(|it| (b"TERM".into(), it.into_vec())));
+            .extend(std::env::var_os("TERM").map(|value| (b"TERM".into(), value.into_vec())));
         self.start(shell)
     }
 
@@ -190,8 +192,8 @@ fn move_links(path: &Path, moves: &[(&Path, &Path)]) -> io::Result<()> {
     let Ok(target) = fs::read_link(path) else { return Ok(()) };
     let moved = moves.iter().find_map(|(old, new)| Some(new.join(target.strip_prefix(old).ok()?)));
     moved
-        .filter(|it| it.exists())
-        .map_or(Ok(()), |it| fs::remove_file(path).and_then(|()| symlink(it, path)))
+        .filter(|target| target.exists())
+        .map_or(Ok(()), |target| fs::remove_file(path).and_then(|()| symlink(target, path)))
 }
 
 fn described(error: RunError) -> io::Error {

@@ -102,7 +102,15 @@ impl Runtimes {
         };
         let task = Task { spec, started: self.context.clock.now(), ..task };
         let wake = self.wake.register_with(cancel);
-        calls::execute(&self.context, (slot, epoch), (&task, calls), following, (cancel, wake))
+        calls::execute(
+            &self.context,
+            calls::Slot { number: slot, epoch },
+            &task,
+            calls,
+            following,
+            cancel,
+            wake,
+        )
     }
 
     /// Executes a task and measures its times. `epoch` is the time of day at which the clock read

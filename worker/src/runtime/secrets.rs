@@ -38,7 +38,8 @@ impl SecretCache {
         &self,
         spec: &JobSpec,
         has_own_user: bool,
-        (client, now): (&client::Client, Instant),
+        client: &client::Client,
+        now: Instant,
         cancel: &Cancel,
     ) -> Result<Secrets, RunError> {
         if spec.options.secret_names().next().is_none() {

@@ -42,7 +42,8 @@ pub(super) struct Setup {
 impl Setup {
     /// Fills a task's folder, and provides its inputs and software. `startup` is that of the slot's last task.
     pub(super) fn make(
-        (context, task): (&RuntimeContext, &Task<'_>),
+        context: &RuntimeContext,
+        task: &Task<'_>,
         folder: &mut TaskFolder,
         prepared: &Prepared,
         stage: &mut Stage,
@@ -55,10 +56,11 @@ impl Setup {
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
         if options.fills_outputs {
-            let filled = description.outputs.iter().map(|it| pattern::fill(it, &places.places()));
+            let filled =
+                description.outputs.iter().map(|given| pattern::fill(given, &places.places()));
             let filled = filled.collect::<Result<_, _>>();
             stage.sources.patterns =
-                filled.map_err(|it| RunError::Task(Cause::OutputFailed, it))?;
+                filled.map_err(|error| RunError::Task(Cause::OutputFailed, error))?;
         }
         let view = prepared.view();
         let mut input_gaps = Vec::new();
@@ -124,14 +126,14 @@ impl Setup {
         {
             old.retain(|name, _| unchanged.contains(name));
         }
-        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|it| &*it.inputs));
+        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|view| &*view.inputs));
         Ok(Setup {
             places,
             inputs,
             start: stage.sources.start.clone().unwrap_or_else(|| folder.scratch()),
             mount: mount.map(Path::to_owned).unwrap_or_default(),
             software: Wish::of(task.spec)?
-                .map(|it| context.provide(&it, startup, cancel))
+                .map(|wish| context.provide(&wish, startup, cancel))
                 .transpose()?,
             resumed,
             notes,
@@ -140,7 +142,8 @@ impl Setup {
 
     pub(super) fn invocation<'a>(
         &'a self,
-        (context, task): (&'a RuntimeContext, &'a Task<'a>),
+        context: &'a RuntimeContext,
+        task: &'a Task<'a>,
         folder: &'a TaskFolder,
         view: Option<&'a JobInputs>,
     ) -> Invocation<'a> {
@@ -153,11 +156,12 @@ impl Setup {
 }
 
 fn surroundings(folder: &TaskFolder, view: Option<&JobInputs>) -> Surroundings {
-    let of_job =
-        view.map(|it| [&*it.inputs, &*it.parts, it.program.as_deref().unwrap_or(Path::new(""))]);
+    let of_job = view.map(|view| {
+        [&*view.inputs, &*view.parts, view.program.as_deref().unwrap_or(Path::new(""))]
+    });
     let places = folder.places().into_iter().chain(of_job.into_iter().flatten());
     let mut around = Surroundings::new(places);
-    for input in view.iter().flat_map(|it| &it.results) {
+    for input in view.iter().flat_map(|view| &view.results) {
         around.add_source(&input.reader.whole(), input.gap.clone());
     }
     around

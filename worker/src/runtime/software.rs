@@ -46,8 +46,8 @@ impl Wish {
             .description
             .inputs
             .iter()
-            .find(|it| it.name == name)
-            .map(|it| &it.source)
+            .find(|input| input.name == name)
+            .map(|input| &input.source)
         {
             _ if !spec.options.is_software(name) => Ok(None),
             Some(&InputSource::Tree { tree, length }) => {
@@ -65,9 +65,10 @@ impl Wish {
         let conda = tree(CONDA_INPUT)?;
         let start = &spec.options.start;
         let place = || match start {
-            Start::InPlace(path) => {
-                Path::new(OsStr::from_bytes(path)).metadata().ok().map(|it| [it.dev(), it.ino()])
-            }
+            Start::InPlace(path) => Path::new(OsStr::from_bytes(path))
+                .metadata()
+                .ok()
+                .map(|found| [found.dev(), found.ino()]),
             _ => None,
         };
         Ok(image.or(conda).map(|_| Wish { image, conda, start: start.clone(), place: place() }))
@@ -89,7 +90,7 @@ impl Wish {
         let mut trees = Vec::new();
         let mut root = Root::default();
         for (tree, path) in [(self.image, &mut root.image), (self.conda, &mut root.conda)] {
-            if let Some((prepared, at)) = tree.map(|it| inputs.show(it, cancel)).transpose()? {
+            if let Some((prepared, at)) = tree.map(|tree| inputs.show(tree, cancel)).transpose()? {
                 trees.push(prepared);
                 *path = Some(at);
             }
@@ -112,13 +113,14 @@ impl Wish {
 
     /// Returns the folders of this machine that tasks in an image need.
     fn folders(&self, spawner: &Spawner, cluster: &str) -> Result<Vec<PathBuf>, RunError> {
-        let sockets =
-            cluster.strip_prefix("ipc://").and_then(|it| Path::new(it.split(',').next()?).parent());
+        let sockets = cluster
+            .strip_prefix("ipc://")
+            .and_then(|paths| Path::new(paths.split(',').next()?).parent());
         let own = [spawner.folder().parent(), spawner.temporary().link(), sockets];
         let mut folders: Vec<_> = own.into_iter().flatten().map(Path::to_owned).collect();
         if let Start::InPlace(path) = &self.start {
             let found = folder_in_place(path, spawner.user())?;
-            if std::env::split_paths(DEFAULT_PATH).any(|it| it.starts_with(&found)) {
+            if std::env::split_paths(DEFAULT_PATH).any(|folder| folder.starts_with(&found)) {
                 let text =
                     format!("--in-place in {} would cover the image's programs", found.display());
                 return Err(RunError::Task(Cause::NotStarted, text));

@@ -138,7 +138,7 @@ impl Stage {
             ));
         }
         if spec.description.writable_inputs {
-            let copies = own.writable().filter_map(|it| it.1.parent());
+            let copies = own.writable().filter_map(|(_, copy)| copy.parent());
             self.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
         }
         Ok(inputs)
@@ -186,7 +186,7 @@ impl Stage {
 /// Returns the folder of `--in-place`, if this worker sees it and the task's user may enter it.
 pub(super) fn folder_in_place(path: &[u8], user: Option<TaskUser>) -> Result<PathBuf, RunError> {
     let path = PathBuf::from(OsStr::from_bytes(path));
-    let found = path.canonicalize().ok().filter(|it| it.is_dir());
+    let found = path.canonicalize().ok().filter(|real| real.is_dir());
     let found = found.ok_or(RunError::NoFolder(path))?;
     if let Some(closed) = user.map(|user| user.closed(&found)).transpose()?.flatten() {
         let text = format!(

@@ -58,14 +58,15 @@ impl Startup {
         if root
             .conda
             .as_ref()
-            .is_some_and(|it| matches!(it.join("conda-meta").try_exists(), Ok(false)))
+            .is_some_and(|conda| matches!(conda.join("conda-meta").try_exists(), Ok(false)))
         {
             let text = "--conda names no conda environment: store one with `remuda put --conda`";
             return Err(RunError::Task(Cause::InputFailed, text.into()));
         }
 
         let has = |tree: &Path, path: &str| {
-            resolve(tree, path.as_ref()).is_some_and(|it| tree.join(it).symlink_metadata().is_ok())
+            resolve(tree, path.as_ref())
+                .is_some_and(|real| tree.join(real).symlink_metadata().is_ok())
         };
         let mut startup = Startup::default();
         if let Some(image) = &root.image {
@@ -97,7 +98,8 @@ impl Startup {
             // The others describe this machine's software.
             let kept = ["USER", "LOGNAME", "TZ", "CUDA_DEVICE_ORDER"];
             all.retain(|name, _| {
-                kept.iter().any(|it| name == it) || name.as_bytes().ends_with(b"_VISIBLE_DEVICES")
+                kept.iter().any(|kept| name == kept)
+                    || name.as_bytes().ends_with(b"_VISIBLE_DEVICES")
             });
             all.extend([pair(("PATH", DEFAULT_PATH)), ("HOME".into(), home.into())]);
             // The scripts of a .sif would take a default for the user's wish.
@@ -123,9 +125,9 @@ impl Startup {
                 let list = command
                     .environment
                     .iter()
-                    .find(|it| it.0 == name.as_bytes() && !it.1.is_empty());
-                let list = list.map(|it| [&it.1[..], b":"].concat()).unwrap_or_default();
-                command.environment.retain(|it| it.0 != name.as_bytes());
+                    .find(|(key, value)| key == name.as_bytes() && !value.is_empty());
+                let list = list.map(|(_, value)| [&value[..], b":"].concat()).unwrap_or_default();
+                command.environment.retain(|(key, _)| key != name.as_bytes());
                 command
                     .environment
                     .push((name.as_bytes().into(), [&list, folder.as_bytes()].concat()));
@@ -135,7 +137,7 @@ impl Startup {
         let own = command
             .environment
             .iter()
-            .filter(|it| it.0.starts_with(b"REMUDA_") || it.0 == b"TMPDIR")
+            .filter(|(name, _)| name.starts_with(b"REMUDA_") || name == b"TMPDIR")
             .cloned();
         let own = own.map(|(name, value)| (OsString::from_vec(name), OsString::from_vec(value)));
         let of_job = Variables::from_iter(own.chain(of_job.clone()));
@@ -176,7 +178,7 @@ impl Startup {
 fn exports(command: &mut Command, variables: &Variables) -> String {
     let is_word = |name: &&str| {
         !name.starts_with(char::is_numeric)
-            && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let lines = variables.iter().filter_map(|(name, value)| {
         let name = name.to_str().filter(is_word)?;
@@ -192,9 +194,9 @@ fn home_of_sif(image: &Path) -> io::Result<Option<PathBuf>> {
     let script = read_in(image, &format!("{SIF_SCRIPTS}/90-environment.sh"))?;
     let script = String::from_utf8_lossy(&script).replace(['"', '\'', ';'], "");
     let words =
-        script.lines().filter_map(|it| it.split('#').next()).flat_map(str::split_whitespace);
-    let home = words.rev().find_map(|it| it.strip_prefix("HOME="));
-    Ok(home.filter(|it| it.starts_with('/') && !it.contains('$')).map(PathBuf::from))
+        script.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
+    let home = words.rev().find_map(|word| word.strip_prefix("HOME="));
+    Ok(home.filter(|path| path.starts_with('/') && !path.contains('$')).map(PathBuf::from))
 }
 
 fn pair((name, value): (&str, &str)) -> (OsString, OsString) {
@@ -207,7 +209,7 @@ fn read_in(tree: &Path, path: &str) -> io::Result<Vec<u8>> {
     // A link could lead to a file that only the worker may read.
     let Some(path) = resolve(tree, path.as_ref()) else { return Ok(bytes) };
     let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW).open(tree.join(path));
-    match file.and_then(|it| it.take(VARIABLES_BYTES).read_to_end(&mut bytes)) {
+    match file.and_then(|file| file.take(VARIABLES_BYTES).read_to_end(&mut bytes)) {
         Err(error)
             if !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ELOOP | libc::EISDIR)) =>
         {
@@ -218,9 +220,9 @@ fn read_in(tree: &Path, path: &str) -> io::Result<Vec<u8>> {
 }
 
 fn pairs(variables: &[u8]) -> impl Iterator<Item = (OsString, OsString)> {
-    variables.split(|it| *it == 0).filter_map(|pair| {
+    variables.split(|byte| *byte == 0).filter_map(|pair| {
         let mut halves =
-            pair.splitn(2, |it| *it == b'=').map(|it| OsStr::from_bytes(it).to_owned());
+            pair.splitn(2, |byte| *byte == b'=').map(|half| OsStr::from_bytes(half).to_owned());
         halves.next().zip(halves.next())
     })
 }

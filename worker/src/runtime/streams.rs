@@ -112,7 +112,8 @@ pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File
     };
     // A part of a copy must not keep the disk full.
     let copy = |name, is_whole| copy(name, is_whole).inspect_err(|_| _ = fs::remove_file(&path));
-    let ((stdout, is_masked), (stderr, _)) = (copy("stdout", true)?, copy("stderr", false)?);
+    let (stdout, is_masked) = copy("stdout", true)?;
+    let (stderr, _) = copy("stderr", false)?;
     if is_masked {
         stderr.write_all_at(
             format!("{NOTICE_PREFIX}{}\n", write_notice(Code::MaskedSecret, MASKED)).as_bytes(),

@@ -277,7 +277,7 @@ impl<'a> Supervision<'a> {
                 let late = self.time_limit.filter(|limit| *limit <= now).map(|_| Cause::TimeLimit);
                 let Some(cause) = cancelled.or(late).or(excess) else { return Ok(()) };
                 if grace != Duration::ZERO {
-                    saver.inspect(|it| it.expect_end());
+                    saver.inspect(|saver| saver.expect_end());
                     self.running.terminate();
                 }
                 (cause, now + grace)

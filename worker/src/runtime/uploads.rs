@@ -230,6 +230,7 @@ impl Drop for Background {
 fn room_beside(folder: &Path) -> u64 {
     /// NFS and FUSE keep a removed file that is open under another name, so its folder would stay.
     const RENAMING: [u64; 2] = [0x6969, 0x6573_5546];
-    let disk = rustix::fs::statfs(folder).ok().filter(|it| !RENAMING.contains(&(it.f_type as u64)));
-    disk.map_or(0, |it| BYTES.min(it.f_bavail.saturating_mul(it.f_bsize as u64) / FREE_PART))
+    let disk =
+        rustix::fs::statfs(folder).ok().filter(|disk| !RENAMING.contains(&(disk.f_type as u64)));
+    disk.map_or(0, |disk| BYTES.min(disk.f_bavail.saturating_mul(disk.f_bsize as u64) / FREE_PART))
 }

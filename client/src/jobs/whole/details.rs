@@ -32,8 +32,9 @@ impl Client {
         let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Details::default()) };
         let (details, [labels, trouble, noticed, retried, overtaken]) =
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
-        let [noticed, retried, overtaken] = [noticed, retried, overtaken]
-            .map(|it| items_of(it).unwrap_or_default().iter().map(TaskRange::tasks).collect());
+        let [noticed, retried, overtaken] = [noticed, retried, overtaken].map(|bytes| {
+            items_of(bytes).unwrap_or_default().iter().map(TaskRange::tasks).collect()
+        });
         let labels = Labels::decode(labels);
         let trouble = trouble.to_vec();
         Ok(Details {

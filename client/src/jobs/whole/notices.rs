@@ -62,7 +62,7 @@ impl Client {
 
     /// Returns the last reason that a worker has given for losing an attempt of a job.
     pub fn trouble(&self, job: proto::ids::JobId) -> Result<Option<String>, ClientError> {
-        Ok(Some(plain(&self.details(job)?.trouble)).filter(|it| !it.is_empty()))
+        Ok(Some(plain(&self.details(job)?.trouble)).filter(|reason| !reason.is_empty()))
     }
 
     /// Works like [`Client::notices`], but says nothing of repairs.
@@ -133,11 +133,11 @@ impl Client {
             && let Some(section) = sections.next_section()?
         {
             for task in section.outputs()? {
-                let stderr = task.outputs.iter().find(|it| it.kind == OutputKind::Stderr);
+                let stderr = task.outputs.iter().find(|output| output.kind == OutputKind::Stderr);
                 let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
                 let length = output_length(stderr);
                 let end = self.read_output_piece(stderr, length.saturating_sub(END_BYTES))?;
-                let lines = end.trim_ascii_end().rsplit(|it| *it == b'\n');
+                let lines = end.trim_ascii_end().rsplit(|byte| *byte == b'\n');
                 for line in lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())) {
                     let line = String::from_utf8_lossy(line);
                     let (code, text) = read_notice(&line);
@@ -164,7 +164,9 @@ impl Client {
     fn mixture(&self, whole: &Lineage) -> Result<Option<String>, ClientError> {
         let versions = if whole.has_retries() { self.versions(whole)? } else { Vec::new() };
         let mut counts = BTreeMap::<u32, u64>::new();
-        for (run, part) in whole.outcomes(0..u64::MAX).filter(|it| it.0.state == TaskState::Done) {
+        for (run, part) in
+            whole.outcomes(0..u64::MAX).filter(|(run, _)| run.state == TaskState::Done)
+        {
             *counts.entry(versions[part]).or_default() += run.tasks.end - run.tasks.start;
         }
         let each = counts

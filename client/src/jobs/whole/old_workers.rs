@@ -38,6 +38,7 @@ impl Client {
     pub fn doubt(&self, whole: &Lineage) -> Result<Option<Doubt>, ClientError> {
         let mut doubt: Option<Doubt> = None;
         for (_, part) in whole.counted_parts() {
+            // The masters count the tasks that newer workers have done. Reused ones were checked before.
             let trusted_count = part.entry.current_count + part.entry.reused_count;
             let task_count = part.summary.done_count.saturating_sub(trusted_count);
             if task_count == 0 {
@@ -63,10 +64,12 @@ impl Client {
         let mut open = self.sources(whole)?;
         let mut seen = BTreeSet::new();
         while let Some(job) = open.pop().filter(|_| seen.len() < SOURCES) {
-            let source = match seen.insert(job).then(|| self.whole(job)).transpose() {
-                Ok(Some(source)) => source,
-                Err(error) if !error.is_of_missing_job() => return Err(error),
-                _ => continue,
+            if !seen.insert(job) {
+                continue;
+            }
+            let source = match self.whole(job) {
+                Err(error) if error.is_of_missing_job() => continue,
+                source => source?,
             };
             if let Some(doubt) = self.doubt(&source)? {
                 return Ok(Some((job, doubt)));
@@ -87,7 +90,7 @@ impl Client {
         let options = full.options();
         Ok(match full.description.runtime {
             Runtime::Calls(_) => options.needed_jobs().collect(),
-            _ => options.results.iter().map(|it| it.job).collect(),
+            _ => options.results.iter().map(|input| input.job).collect(),
         })
     }
 
@@ -107,7 +110,8 @@ impl Client {
         }
         for input in &options.results {
             let Some(tasks) = tasks_with_stdout(input) else { continue };
-            match self.lineage(input.job).and_then(|it| self.has_cut_stdout(&it, &[tasks])) {
+            match self.lineage(input.job).and_then(|source| self.has_cut_stdout(&source, &[tasks]))
+            {
                 Ok(false) => {}
                 Err(error) if !error.is_of_missing_job() => return Err(error),
                 // Nobody can tell any more what a forgotten job has printed.
@@ -118,7 +122,7 @@ impl Client {
     }
 
     fn has_sif(&self, job: &JobDescription) -> Result<bool, ClientError> {
-        match job.inputs.iter().find(|it| it.name == IMAGE_INPUT).map(|it| &it.source) {
+        match job.inputs.iter().find(|input| input.name == IMAGE_INPUT).map(|input| &input.source) {
             Some(InputSource::Tree { tree, .. }) => {
                 Ok(self.read_tree(*tree)?.entry(SIF_FOLDER).is_some())
             }
@@ -134,5 +138,6 @@ fn tasks_with_stdout(input: &ResultsInput) -> Option<Range<u64>> {
     let (task, inside) = input.path.split_once('/').unwrap_or((&input.path, ""));
     let may_be_stdout =
         matches!(inside, "" | "stdout") || inside.starts_with('{') && inside.ends_with('}');
-    may_be_stdout.then(|| task.parse().map_or(0..u64::MAX, |it: u64| it..it.saturating_add(1)))
+    may_be_stdout
+        .then(|| task.parse().map_or(0..u64::MAX, |task: u64| task..task.saturating_add(1)))
 }

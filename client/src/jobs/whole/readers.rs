@@ -127,7 +127,9 @@ impl Client {
             return self.failure_counts(whole.id(), sample_count);
         }
         let mut groups = BTreeMap::<_, (u64, Vec<Range<u64>>)>::new();
-        for (run, _) in whole.outcomes(0..u64::MAX).filter(|it| it.0.state == TaskState::Failed) {
+        for (run, _) in
+            whole.outcomes(0..u64::MAX).filter(|(run, _)| run.state == TaskState::Failed)
+        {
             let (count, runs) = groups.entry((run.exit_code, run.cause.to_wire())).or_default();
             *count += run.tasks.end - run.tasks.start;
             runs.push(run.tasks);
@@ -155,8 +157,9 @@ fn in_order<T>(
 ) -> impl Iterator<Item = Result<T, ClientError>> {
     let mut readers: Vec<_> = readers.map(Iterator::peekable).collect();
     std::iter::from_fn(move || {
-        let next =
-            readers.iter_mut().filter_map(|it| Some((it.peek()?.as_ref().ok().map(task), it)));
+        let next = readers
+            .iter_mut()
+            .filter_map(|reader| Some((reader.peek()?.as_ref().ok().map(task), reader)));
         next.min_by_key(|(task, _)| *task)?.1.next()
     })
 }

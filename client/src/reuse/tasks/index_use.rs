@@ -65,9 +65,9 @@ impl SharedFiles {
 
     fn add_named(&mut self, text: &[u8]) {
         // A name may follow a flag at once, as in `awk -fprogram`.
-        let attached = words(text).filter_map(|it| it.strip_prefix(b"-")?.get(1..));
+        let attached = words(text).filter_map(|word| word.strip_prefix(b"-")?.get(1..));
         let paths = words(text).chain(attached).chain([text]);
-        for name in paths.filter_map(|it| it.rsplit(|it| *it == b'/').next()) {
+        for name in paths.filter_map(|path| path.rsplit(|byte| *byte == b'/').next()) {
             self.to_read.extend(self.others.remove(name).unwrap_or_default());
         }
     }
@@ -84,8 +84,8 @@ impl Version<'_> {
         let Runtime::Command { arguments, .. } = &self.job.runtime else { return Ok(true) };
         let outputs = self.job.outputs.iter().map(String::as_bytes);
         let mut patterns = arguments.iter().map(Vec::as_slice).chain(outputs);
-        Ok(patterns.any(|it| has(it, "{index}"))
-            || self.tasks.list.as_ref().is_some_and(|it| number_in(&it.text).is_some())
+        Ok(patterns.any(|pattern| has(pattern, "{index}"))
+            || self.tasks.list.as_ref().is_some_and(|list| number_in(&list.text).is_some())
             || mentions(&self.job, &self.options, script, &NUMBERS, trees)? != Some(false))
     }
 }
@@ -119,11 +119,11 @@ fn mentions(
     trees: &mut Trees<'_>,
 ) -> Result<Option<bool>, ClientError> {
     let Runtime::Command { program, arguments } = &job.runtime else { return Ok(None) };
-    let has_one = |text: &[u8]| variables.iter().any(|it| has(text, it));
-    let values = job.environment.iter().map(|it| it.1.as_bytes());
+    let has_one = |text: &[u8]| variables.iter().any(|name| has(text, name));
+    let values = job.environment.iter().map(|(_, value)| value.as_bytes());
     let mut texts =
         Vec::from_iter(arguments.iter().map(Vec::as_slice).chain(values).chain([script]));
-    if texts.iter().any(|it| has_one(it)) {
+    if texts.iter().any(|text| has_one(text)) {
         return Ok(Some(true));
     }
     let mut files = shared_files(job, options, trees)?;
@@ -132,7 +132,7 @@ fn mentions(
         Program::Path(path) => texts.push(path),
         _ => {}
     }
-    texts.iter().for_each(|it| files.add_named(it));
+    texts.iter().for_each(|text| files.add_named(text));
     let mut read_count = 0;
     while let Some(&file) = files.to_read.get(read_count) {
         if files.to_read.len() > READ_FILES {
@@ -156,14 +156,14 @@ fn shared_files(
     trees: &mut Trees<'_>,
 ) -> Result<SharedFiles, ClientError> {
     let mut files = SharedFiles::default();
-    let is_shared = |it: &&Input| it.entry.is_empty() && !options.is_software(&it.name);
+    let is_shared = |input: &&Input| input.entry.is_empty() && !options.is_software(&input.name);
     for input in job.inputs.iter().filter(is_shared) {
         match input.source {
             InputSource::File { file, length, .. } if length <= SCRIPT_BYTES => {
                 files.to_read.push(file)
             }
             InputSource::Tree { tree, .. } => {
-                match trees.tree(tree).and_then(|it| files.add_folder(trees, &it, 0, false)) {
+                match trees.tree(tree).and_then(|root| files.add_folder(trees, &root, 0, false)) {
                     Err(error) if !error.is_of_gone_data() => return Err(error),
                     _ => {}
                 }

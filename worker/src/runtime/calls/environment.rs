@@ -73,7 +73,8 @@ impl Environment {
     /// Returns the programs to try, in order. `own_folder` is the folder of the worker's
     /// executable, which pip installs next to the interpreter of its virtual environment.
     pub(super) fn candidates(&self, own_folder: Option<&Path>) -> Vec<PathBuf> {
-        let in_folders = |name: String| search_path(own_folder).map(move |it| it.join(&name));
+        let in_folders =
+            |name: String| search_path(own_folder).map(move |folder| folder.join(&name));
         if self.interpreter.contains('/') {
             return vec![self.interpreter.clone().into()];
         }
@@ -118,7 +119,8 @@ impl Environment {
         tried.iter().for_each(|line| text += &format!("\n  {line}"));
         let mut versions: Vec<String> = (6..30).map(|minor| format!("3.{minor}")).collect();
         versions.retain(|version| {
-            search_path(own_folder).any(|it| is_executable(&it.join(format!("python{version}"))))
+            search_path(own_folder)
+                .any(|folder| is_executable(&folder.join(format!("python{version}"))))
         });
         let versions = if versions.is_empty() { "none".to_owned() } else { versions.join(", ") };
         format!(
@@ -135,7 +137,7 @@ impl Environment {
             let others = devices.iter().filter(|(other, _)| other == name);
             others
                 .flat_map(|(_, list)| list.split(','))
-                .any(|it| own.split(',').any(|own| own == it))
+                .any(|device| own.split(',').any(|own| own == device))
         })
     }
 }

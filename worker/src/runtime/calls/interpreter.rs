@@ -75,7 +75,7 @@ impl Interpreter {
         let software = environment
             .software
             .as_ref()
-            .map(|it| context.provide(it, &mut Default::default(), cancel))
+            .map(|wish| context.provide(wish, &mut Default::default(), cancel))
             .transpose()?;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
@@ -103,15 +103,15 @@ impl Interpreter {
             arguments.push(path);
         }
         command.arguments =
-            arguments.into_iter().map(|it| it.into_os_string().into_vec()).collect();
+            arguments.into_iter().map(|word| word.into_os_string().into_vec()).collect();
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let cgroup = spawner.cgroup(environment.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         // Each interpreter gets a new helper, which sees the mounts of its code.
-        let enclosed = software
-            .as_ref()
-            .map(|it| it.enclose(&mut command, &environment.variables(), spawner, &agent));
+        let enclosed = software.as_ref().map(|software| {
+            software.enclose(&mut command, &environment.variables(), spawner, &agent)
+        });
         let spawner = enclosed.as_ref().unwrap_or(spawner);
         let running =
             spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
@@ -205,7 +205,7 @@ impl Interpreter {
         let all = self.code.iter().chain(of_job).chain(&self.files);
         let of_files = all.map(|shown| shown.prepared.failed_reads() - shown.failed_before);
         of_files
-            .chain(self.software.as_ref().map(|it| it.failed_reads()))
+            .chain(self.software.as_ref().map(|software| software.failed_reads()))
             .chain([self.reads.failed()])
             .sum()
     }
@@ -251,7 +251,7 @@ impl Interpreter {
         let count = if self.is_open { 3 } else { 2 };
         // If a signal interrupts the wait, the caller waits again.
         let _ = poll(&mut polled[..count], Some(&timespec(timeout)));
-        let [has_answer, is_woken, _] = polled.map(|it| !it.revents().is_empty());
+        let [has_answer, is_woken, _] = polled.map(|polled| !polled.revents().is_empty());
         if is_woken {
             // Reset the eventfd, which may be reset already.
             let _ = rustix::io::read(wake, &mut [0; 8]);

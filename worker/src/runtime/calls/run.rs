@@ -156,11 +156,13 @@ impl<'a> Run<'a> {
     ) -> Result<(), RunError> {
         if interpreter.environment.has_checkpoints {
             let folder = interpreter.folder();
-            let of = (self.context, &self.task);
-            let fresh = Resumed::fresh(of.1, Surroundings::new(folder.places()))?;
-            let mut resumed = fresh.restore(&of.0.client, folder, self.cancel)?;
+            let fresh = Resumed::fresh(&self.task, Surroundings::new(folder.places()))?;
+            let mut resumed = fresh.restore(&self.context.client, folder, self.cancel)?;
             let note = resumed.note.take();
-            self.saver = Some((Saver::start(of, folder, resumed, Default::default(), wake)?, note));
+            self.saver = Some((
+                Saver::start(self.context, &self.task, folder, resumed, Default::default(), wake)?,
+                note,
+            ));
         }
         Ok(())
     }
@@ -212,12 +214,13 @@ impl<'a> Run<'a> {
         if let Some(run) = runs.find(|run| run.contains(&first)) {
             count = count.min(run.end - first);
         }
-        let (offsets, text) = match interpreter.loaded.as_ref().and_then(|it| it.items.as_ref()) {
-            Some(items) => patiently(self.context, self.cancel, || {
-                items.items(first..first + count, BATCH_BYTES, self.cancel)
-            })?,
-            None => (vec![0; count as usize + 1], Vec::new()),
-        };
+        let (offsets, text) =
+            match interpreter.loaded.as_ref().and_then(|loaded| loaded.items.as_ref()) {
+                Some(items) => patiently(self.context, self.cancel, || {
+                    items.items(first..first + count, BATCH_BYTES, self.cancel)
+                })?,
+                None => (vec![0; count as usize + 1], Vec::new()),
+            };
         let batch = Batch { first, offsets, text };
         let next = self.task.index.0 + 1;
         self.following.give_back(next + batch.count() - 1..next + self.claimed);
@@ -287,8 +290,12 @@ impl<'a> Run<'a> {
             }
             let now = self.context.clock.now();
             let imports = if self.is_preparing { START } else { Duration::ZERO };
-            let limit =
-                self.task.spec.description.time_limit.map(|it| self.limit_from + it + imports);
+            let limit = self
+                .task
+                .spec
+                .description
+                .time_limit
+                .map(|limit| self.limit_from + limit + imports);
             interpreter.sampled_bytes = 0;
             let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;
             if let Some(call) = &mut self.long_call {
@@ -296,7 +303,9 @@ impl<'a> Run<'a> {
                 call.peak_bytes = call.peak_bytes.max(interpreter.sampled_bytes);
             }
             let cause = cause.or(exit_code.map(|_| Cause::Signal));
-            if let Some(cause) = cause.or(limit.filter(|it| *it <= now).map(|_| Cause::TimeLimit)) {
+            if let Some(cause) =
+                cause.or(limit.filter(|deadline| *deadline <= now).map(|_| Cause::TimeLimit))
+            {
                 return self.abort(interpreter, cause, wake);
             }
             if has_reported && self.claimed >= MANY {
@@ -318,7 +327,7 @@ impl<'a> Run<'a> {
         let Some((saver, _)) = &mut self.saver else { return Ok(()) };
         saver.expect_end();
         // The process may have exited already.
-        _ = interpreter.process.as_ref().map(|it| it.signal(Signal::TERM));
+        _ = interpreter.process.as_ref().map(|process| process.signal(Signal::TERM));
         let clock = self.context.clock;
         let grace = self.task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let mut until = clock.now() + grace;

@@ -49,9 +49,12 @@ pub(super) fn fetch(
         next = arrival.tasks.end;
         let mut written = arrival.outputs.into_iter().peekable();
         for task in arrival.tasks {
-            let outputs = written.next_if(|it| it.task_index == task).map(|it| it.outputs);
+            let outputs = written
+                .next_if(|written| written.task_index == task)
+                .map(|written| written.outputs);
             let mut outputs = outputs.unwrap_or_default();
-            let has_fetched = pack(&context.client, &mut outputs).map_err(|it| failed(&it))?;
+            let has_fetched =
+                pack(&context.client, &mut outputs).map_err(|error| failed(&error))?;
             wire::add_outputs(&mut reply, &outputs);
             if has_fetched && reply.len() >= REPLY_BYTES {
                 return Ok(reply);
@@ -63,11 +66,14 @@ pub(super) fn fetch(
 
 /// Fetches the stored parts of one result, if it is small. Returns true if there were any.
 fn pack(client: &Client, outputs: &mut [Output]) -> Result<bool, ClientError> {
-    let is_stored = |it: &&mut Output| {
-        it.name.starts_with(RESULT_OUTPUT) && matches!(it.content, OutputContent::File { .. })
+    let is_stored = |output: &&mut Output| {
+        output.name.starts_with(RESULT_OUTPUT)
+            && matches!(output.content, OutputContent::File { .. })
     };
     let mut stored: Vec<&mut Output> = outputs.iter_mut().filter(is_stored).collect();
-    if stored.iter().map(|it| output_length(it)).fold(0, u64::saturating_add) > FETCHED_BYTES {
+    if stored.iter().map(|output| output_length(output)).fold(0, u64::saturating_add)
+        > FETCHED_BYTES
+    {
         return Ok(false);
     }
     for output in &mut stored {

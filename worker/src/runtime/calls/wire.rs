@@ -12,6 +12,9 @@ use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 use proto::time::Duration;
 
+/// The letter and the length.
+const HEADER_BYTES: usize = 5;
+
 /// The encoded size of a [`Usage`]: three numbers.
 const USAGE_BYTES: usize = 24;
 
@@ -33,7 +36,7 @@ pub(super) enum Report {
     /// `V`: the call returned this small pickle and has no other outputs.
     Value(Usage, Vec<u8>),
     /// `E`: the call has ended, and its result and other outputs are in the folder. The agent waits
-    /// for a reply.
+    /// for a reply. `is_spent` says that the interpreter must run no further call.
     Ended { usage: Usage, has_failed: bool, is_spent: bool },
     /// `X`: the batch with this deadline is over, and its remaining calls have not started.
     Paused { deadline_ns: u64 },
@@ -41,7 +44,7 @@ pub(super) enum Report {
     File(Pointer),
     /// `R`: asks for the outputs of tasks of another job.
     Results(JobId, Range<u64>),
-    /// `L`: asks to lend the slot.
+    /// `L`: asks that other tasks may use the slot while the call waits for them.
     Lend,
     /// `U`: ends the loan.
     Reclaim,
@@ -53,8 +56,10 @@ pub(super) struct Garbled;
 
 /// Decodes the first message and returns it with its length, or `None` if it is incomplete.
 pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
-    let Some((&[kind, a, b, c, d], rest)) = bytes.split_first_chunk() else { return Ok(None) };
-    let length = u32::from_le_bytes([a, b, c, d]) as usize;
+    let Some((&[kind, ref length @ ..], rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_le_bytes(*length) as usize;
     if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEXFRLU".contains(&kind) {
         return Err(Garbled);
     }
@@ -78,7 +83,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
         b'L' => Report::Lend,
         _ => Report::Reclaim,
     };
-    Ok(Some((report, 5 + length)))
+    Ok(Some((report, HEADER_BYTES + length)))
 }
 
 fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], Garbled> {
@@ -103,7 +108,11 @@ fn usage(body: &mut &[u8]) -> Result<Usage, Garbled> {
 fn message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     // The largest body is a batch of a few megabytes.
-    [&[&[kind][..], &(length as u32).to_le_bytes()], parts].concat().concat()
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + length);
+    bytes.push(kind);
+    bytes.extend((length as u32).to_le_bytes());
+    parts.iter().for_each(|part| bytes.extend_from_slice(part));
+    bytes
 }
 
 /// Encodes `J`: the following batches belong to this job.
@@ -134,7 +143,8 @@ impl Batch {
     /// Encodes `B`: run these calls. Only the first may start after the deadline, which is a time
     /// on `CLOCK_MONOTONIC`.
     pub(super) fn message(&self, attempt: u64, deadline_ns: u64) -> Vec<u8> {
-        let offsets: Vec<u8> = self.offsets.iter().flat_map(|it| it.to_le_bytes()).collect();
+        let offsets: Vec<u8> =
+            self.offsets.iter().flat_map(|offset| offset.to_le_bytes()).collect();
         let first = self.first.to_le_bytes();
         let count = (self.count() as u32).to_le_bytes();
         let attempt = attempt.to_le_bytes();
@@ -154,7 +164,7 @@ pub(super) fn reply(reply: Result<&[u8], &str>) -> Vec<u8> {
 /// Appends the files of one task to a reply to `R`: their number, then for each the lengths of its
 /// name and its content, whether it is stored, its name, and its bytes or its UUID.
 pub(super) fn add_outputs(reply: &mut Vec<u8>, outputs: &[Output]) {
-    let files = || outputs.iter().filter(|it| it.kind == OutputKind::File);
+    let files = || outputs.iter().filter(|output| output.kind == OutputKind::File);
     reply.extend((files().count() as u32).to_le_bytes());
     for Output { name, content, .. } in files() {
         let (length, is_stored, bytes) = match content {

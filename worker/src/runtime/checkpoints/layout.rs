@@ -28,7 +28,7 @@ pub(super) struct Facts {
     pub(super) hard_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// What an attempt finds around its own files.
+/// The paths and inputs of an attempt that may be others in the next one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::runtime) struct Surroundings {
     /// The paths that links may lead into, in the same order for all attempts of a task.
@@ -47,13 +47,13 @@ impl Surroundings {
     }
 
     pub(in crate::runtime) fn add_places<'a>(&mut self, more: impl IntoIterator<Item = &'a Path>) {
-        self.places.extend(more.into_iter().map(|it| it.as_os_str().as_bytes().to_vec()));
+        self.places.extend(more.into_iter().map(|path| path.as_os_str().as_bytes().to_vec()));
     }
 
     /// Adds a job whose results are an input.
     pub(in crate::runtime) fn add_source(&mut self, whole: &Lineage, gap: Option<String>) {
-        let retries = whole.parts()[1..].iter().filter(|it| it.summary.done_count > 0);
-        self.sources.push((whole.id(), retries.map(|it| it.id()).collect()));
+        let retries = whole.parts()[1..].iter().filter(|part| part.summary.done_count > 0);
+        self.sources.push((whole.id(), retries.map(|part| part.id()).collect()));
         self.gaps.extend(gap);
     }
 
@@ -63,9 +63,9 @@ impl Surroundings {
         later: &Surroundings,
         client: &Client,
     ) -> Result<bool, ClientError> {
-        for (job, retries) in self.sources.iter().filter(|it| !it.1.is_empty()) {
+        for (job, retries) in self.sources.iter().filter(|(_, retries)| !retries.is_empty()) {
             let now = client.lineage(*job)?;
-            if !retries.iter().all(|retry| now.parts().iter().any(|it| it.id() == *retry)) {
+            if !retries.iter().all(|retry| now.parts().iter().any(|part| part.id() == *retry)) {
                 return Ok(false);
             }
         }
@@ -74,10 +74,12 @@ impl Surroundings {
 
     /// Returns the target that a link of this attempt must have in a later one.
     pub(super) fn moved(&self, target: &[u8], later: &Surroundings) -> Vec<u8> {
-        let pairs = self.places.iter().zip(&later.places).filter(|it| !it.0.is_empty());
+        let pairs = self.places.iter().zip(&later.places).filter(|(old, _)| !old.is_empty());
         let rests = pairs.filter_map(|(old, new)| Some((target.strip_prefix(&old[..])?, new)));
-        let nearest =
-            rests.filter(|it| matches!(it.0, [] | [b'/', ..])).min_by_key(|it| it.0.len());
+        // The places lie inside each other, and the longest match counts.
+        let nearest = rests
+            .filter(|(rest, _)| matches!(rest, [] | [b'/', ..]))
+            .min_by_key(|(rest, _)| rest.len());
         nearest.map_or_else(|| target.to_vec(), |(rest, new)| [new, rest].concat())
     }
 }

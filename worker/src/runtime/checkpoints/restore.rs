@@ -1,13 +1,13 @@
 //! Puts a task's last checkpoint into its folder: all of it, or nothing.
 //!
-//! The tree is fetched into a folder that only the worker may enter. A personal worker may have made it,
-//! so none of its links is followed.
+//! The tree is fetched into a folder that only the worker may enter. A worker on a user's own machine may
+//! have made it, so none of its links is followed.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
@@ -35,7 +35,7 @@ use crate::runtime::task::Task;
 use crate::spawn::TaskUser;
 
 /// The interval at which a slot that waits for a checkpoint looks for its cancellation.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(50);
+const CANCEL_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The state in which an attempt of a job with `--checkpoint` begins.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl Resumed {
             job_uuid: spec.job.to_wire(),
             task_index: task.index.0,
             origin: origin(&spec.description, task.index)?.0,
-            version_uuid: version.map_err(|it| unfetched(&it))?.to_wire(),
+            version_uuid: version.map_err(|error| fetch_error(&error))?.to_wire(),
             ..CheckpointSave::default()
         };
         let inputs_time = time_ago(Duration::ZERO);
@@ -76,7 +76,8 @@ impl Resumed {
         client: &Client,
         cancel: &Cancel,
     ) -> Result<ModificationTime, RunError> {
-        self.inputs_time = self.clone().fetched(client, None, cancel)?.0.inputs_time;
+        let (found, _) = self.clone().fetch_unless_cancelled(client, None, cancel)?;
+        self.inputs_time = found.inputs_time;
         Ok(self.inputs_time)
     }
 
@@ -90,9 +91,13 @@ impl Resumed {
         let private = folder.path().join("restored");
         DirBuilder::new().mode(OWN_FOLDER).create(&private)?;
         let tree = private.join("tree");
-        let (mut resumed, facts) = self.fetched(client, Some(tree.clone()), cancel)?;
+        let (mut resumed, facts) =
+            self.fetch_unless_cancelled(client, Some(tree.clone()), cancel)?;
         if let Some(facts) = facts {
-            facts.hard_links.iter().try_for_each(|(path, first)| link_again(&tree, path, first))?;
+            facts
+                .hard_links
+                .iter()
+                .try_for_each(|(path, first)| restore_hard_link(&tree, path, first))?;
             move_in(&tree, folder)?;
             resumed.unchanged = Some(facts.unchanged);
         }
@@ -100,20 +105,22 @@ impl Resumed {
     }
 
     /// Waits for [`Resumed::fetch_latest`], or for the task's cancellation.
-    fn fetched(
+    fn fetch_unless_cancelled(
         mut self,
         client: &Client,
         to: Option<PathBuf>,
         cancel: &Cancel,
     ) -> Result<(Resumed, Option<Facts>), RunError> {
-        let (client, (sender, result)) = (client.with_replicas(0), channel());
+        // The thread needs a handle of its own.
+        let client = client.with_replicas(0);
+        let (sender, result) = channel();
         // A download cannot be cancelled, but it fails once the task's folder is gone.
         std::thread::Builder::new().name("checkpoints".to_owned()).spawn(move || {
             let facts = self.fetch_latest(&client, to.as_deref());
             _ = sender.send(facts.map(|facts| (self, facts)));
         })?;
         loop {
-            match result.recv_timeout(LOOK) {
+            match result.recv_timeout(CANCEL_CHECK_INTERVAL) {
                 Ok(fetched) => return Ok(fetched?),
                 Err(_) if cancel.is_cancelled() => return Err(RunError::Cancelled),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -132,8 +139,9 @@ impl Resumed {
         let origin = proto::ids::TaskIndex(self.record.origin);
         let mut lost = None;
         let reason = loop {
-            let all = client.latest_checkpoints(job, origin).map_err(|it| unfetched(&it))?;
-            let own = all.iter().find(|it| it.is_for(self.record.version_uuid));
+            let all =
+                client.latest_checkpoints(job, origin).map_err(|error| fetch_error(&error))?;
+            let own = all.iter().find(|saved| saved.is_for(self.record.version_uuid));
             let Some(own) = own else {
                 if all.is_empty() {
                     return Ok(None);
@@ -145,7 +153,8 @@ impl Resumed {
             if lost == Some(own.tree_uuid) {
                 break "storage has lost its checkpoint; see `remuda check`";
             }
-            match self.fetch(client, own.tree_uuid.into(), to).map_err(|it| unfetched(&it)) {
+            match self.fetch(client, own.tree_uuid.into(), to).map_err(|error| fetch_error(&error))
+            {
                 Ok(None) => break "a job that it reads has other results than at its checkpoint",
                 // Another attempt may have replaced it meanwhile.
                 Err(InputError::Job(..)) => lost = Some(own.tree_uuid),
@@ -183,7 +192,7 @@ impl Resumed {
     }
 }
 
-fn unfetched(error: &ClientError) -> InputError {
+fn fetch_error(error: &ClientError) -> InputError {
     missing("the task's checkpoint", error)
 }
 
@@ -209,36 +218,39 @@ fn with_links(
 }
 
 /// Makes the file at `path` of a fetched tree another name of the one at `first`.
-fn link_again(tree: &Path, path: &[u8], first: &[u8]) -> io::Result<()> {
+fn restore_hard_link(tree: &Path, path: &[u8], first: &[u8]) -> io::Result<()> {
     let root = open_root(tree)?;
-    let [new, old] = [path, first].map(|path| {
-        let path = Path::new(OsStr::from_bytes(path));
-        let is_inside = path.components().all(|it| matches!(it, Component::Normal(_)));
-        let (above, name) = path
-            .parent()
-            .zip(path.file_name())
-            .filter(|_| is_inside)
-            .ok_or(io::ErrorKind::InvalidData)?;
-        open_inside(root.as_fd(), above.as_os_str().as_bytes(), OFlags::DIRECTORY)
-            .map(|it| (File::from(it), name))
-    });
-    let new = new?;
-    let old = old?;
-    while_writable(&new.0, || {
-        unlinkat(&new.0, new.1, AtFlags::empty())?;
-        Ok(linkat(&old.0, old.1, &new.0, new.1, AtFlags::empty())?)
+    let (new_folder, new_name) = open_parent(root.as_fd(), path)?;
+    let (old_folder, old_name) = open_parent(root.as_fd(), first)?;
+    while_writable(&new_folder, || {
+        unlinkat(&new_folder, new_name, AtFlags::empty())?;
+        Ok(linkat(&old_folder, old_name, &new_folder, new_name, AtFlags::empty())?)
     })
+}
+
+/// Opens the folder of a path inside `root`, and returns it with the last name of the path.
+fn open_parent<'a>(root: BorrowedFd<'_>, path: &'a [u8]) -> io::Result<(File, &'a OsStr)> {
+    let path = Path::new(OsStr::from_bytes(path));
+    if path.components().all(|part| matches!(part, Component::Normal(_)))
+        && let Some(parent) = path.parent()
+        && let Some(name) = path.file_name()
+    {
+        let folder = open_inside(root, parent.as_os_str().as_bytes(), OFlags::DIRECTORY)?;
+        return Ok((File::from(folder), name));
+    }
+    Err(io::ErrorKind::InvalidData.into())
 }
 
 /// Moves a fetched tree into the task's folder. An interpreter may have the scratch folder and the
 /// streams open already, so those are filled and not replaced.
 fn move_in(tree: &Path, folder: &TaskFolder) -> io::Result<()> {
     let root = open_root(tree)?;
-    for name in
-        FOLDERS.into_iter().filter(|it| *it == SCRATCH || tree.join(it).symlink_metadata().is_ok())
+    for name in FOLDERS
+        .into_iter()
+        .filter(|name| *name == SCRATCH || tree.join(name).symlink_metadata().is_ok())
     {
         let open = File::from(open_inside(root.as_fd(), name.as_bytes(), OFlags::DIRECTORY)?);
-        give_all(&tree.join(name), folder.user())?;
+        chown_all(&tree.join(name), folder.user())?;
         while_writable(&open, || match name {
             WORK => fs::rename(tree.join(name), folder.work()),
             _ => move_entries(&tree.join(name), &folder.scratch()),
@@ -276,9 +288,9 @@ fn while_writable(folder: &File, change: impl FnOnce() -> io::Result<()>) -> io:
     folder.set_permissions(modes)
 }
 
-fn give_all(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
+fn chown_all(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
     if user.is_some() && path.symlink_metadata()?.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| give_all(&entry?.path(), user))?;
+        fs::read_dir(path)?.try_for_each(|entry| chown_all(&entry?.path(), user))?;
     }
     give(path, user)
 }

@@ -75,7 +75,8 @@ pub(in crate::runtime) struct Saver {
 impl Saver {
     /// Starts to listen in the task's folder. `old` is that of `--only-changed`, and `wake` wakes the slot.
     pub(in crate::runtime) fn start(
-        (context, task): (&RuntimeContext, &Task<'_>),
+        context: &RuntimeContext,
+        task: &Task<'_>,
         folder: &TaskFolder,
         Resumed { record, surroundings, inputs_time, .. }: Resumed,
         old: BTreeMap<Vec<u8>, Stamp>,
@@ -84,15 +85,16 @@ impl Saver {
         let socket = folder.checkpoint_socket();
         let clock = context.clock;
         let options = &task.spec.options;
-        let listener = by_short_path(&socket, |it| UnixListener::bind(it))?;
+        let listener = by_short_path(&socket, |path| UnixListener::bind(path))?;
         fs::set_permissions(&socket, Permissions::from_mode(0o600))?;
         give(&socket, folder.user())?;
         let end =
             context.leaves_at.map(|at| Instant(at.0.saturating_sub(options.warning_time().0)));
-        let ((sender, news), is_ending) = (channel(), Arc::<AtomicBool>::default());
+        let (sender, news) = channel();
+        let is_ending = Arc::<AtomicBool>::default();
         let user = folder.user();
         let secrets = folder.secrets.clone();
-        let limit = task.spec.description.time_limit.map(|it| clock.now() + it);
+        let limit = task.spec.description.time_limit.map(|limit| clock.now() + limit);
         let first_end = end.into_iter().chain(limit).min();
         let server = Server {
             clock,
@@ -238,7 +240,7 @@ impl Server {
             return Err(io::Error::other("the task did not wait for the save"));
         }
         let client = self.client.protecting();
-        let stored_round = client.ring().map_err(|it| unstored(&it))?.sweep_round;
+        let stored_round = client.ring().map_err(|error| unstored(&error))?.sweep_round;
         let StoredTree { root: (tree, tree_length), size_bytes } = snapshot.store(&client)?;
         let (approval, answer) = channel();
         self.tell(News::Stored(approval));
@@ -256,7 +258,7 @@ impl Server {
             stored_round: client.renewed(stored_round),
             ..self.record
         };
-        self.client.ask(&record, &[]).map(drop).map_err(|it| unstored(&it))
+        self.client.ask(&record, &[]).map(drop).map_err(|error| unstored(&error))
     }
 
     /// Sends news to the slot, unless that has left the task.

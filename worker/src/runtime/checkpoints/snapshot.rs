@@ -76,7 +76,7 @@ impl TaskFiles {
         std::thread::sleep(SETTLING);
         let stamps = self.stamps()?;
         let now = time_of_day();
-        let pause = stamps.values().map(|it| it.rest_of_tick(now)).max();
+        let pause = stamps.values().map(|stamp| stamp.rest_of_tick(now)).max();
         std::thread::sleep(pause.unwrap_or_default().to_std());
         Ok(Snapshot { files: self, stamps, streams: copy_streams(&self.folder, &self.secrets)? })
     }
@@ -96,9 +96,9 @@ impl TaskFiles {
 
     fn walk(&self, visit: Visit<'_>) -> io::Result<Vec<Entry>> {
         let root = open_root(&self.folder)?;
-        let present = FOLDERS.into_iter().filter(|it| self.folder.join(it).exists());
+        let present = FOLDERS.into_iter().filter(|name| self.folder.join(name).exists());
         present
-            .filter_map(|it| entry_of(root.as_fd(), b"", it.as_bytes(), visit).transpose())
+            .filter_map(|name| entry_of(root.as_fd(), b"", name.as_bytes(), visit).transpose())
             .collect()
     }
 
@@ -108,7 +108,7 @@ impl TaskFiles {
         [rustix::fs::lstat(&path), rustix::fs::stat(&path)]
             .iter()
             .flatten()
-            .any(|it| Stamp::of(it) == old)
+            .any(|found| Stamp::of(found) == old)
     }
 }
 
@@ -125,10 +125,10 @@ fn entry_of(
         None => error,
     };
     let state = statat(above, OsStr::from_bytes(name), AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(|it| failed(it.into()))?;
+        .map_err(|error| failed(error.into()))?;
     let node = if FileType::from_raw_mode(state.st_mode) != FileType::Directory {
         visit(Found { above, name, path: &path, state: &state }).map_err(failed)?
-    } else if path.split(|it| *it == b'/').count() >= TREE_DEPTH {
+    } else if path.split(|byte| *byte == b'/').count() >= TREE_DEPTH {
         return Err(io::Error::other(format!(
             "the folder {:.200} is too deep",
             shown(inner(&path))
@@ -156,7 +156,7 @@ fn entry_of(
 
 /// Returns a path as the task knows it.
 fn inner(path: &[u8]) -> &[u8] {
-    path.splitn(2, |it| *it == b'/').last().unwrap_or(path)
+    path.splitn(2, |byte| *byte == b'/').last().unwrap_or(path)
 }
 
 fn changed(path: &[u8]) -> io::Error {
@@ -174,7 +174,7 @@ impl Snapshot<'_> {
         // A change also explains a failure.
         let before = &self.stamps;
         let after = self.files.stamps()?;
-        match before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it)) {
+        match before.keys().chain(after.keys()).find(|name| before.get(*name) != after.get(*name)) {
             Some(path) => Err(changed(path)),
             None => stored,
         }
@@ -211,7 +211,7 @@ impl Storing<'_> {
                     let open = fstat(&file)?;
                     // Some systems let a task make a hard link to a file that it may not read.
                     if open.st_mode != state.st_mode
-                        || files.user.is_some_and(|it| it.uid != open.st_uid)
+                        || files.user.is_some_and(|user| user.uid != open.st_uid)
                     {
                         return Err(io::Error::from_raw_os_error(libc::EACCES));
                     }
@@ -236,8 +236,9 @@ impl Storing<'_> {
         let (file, length) = self.bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
         let facts = own(FACTS.as_bytes(), Node::File { file, length });
         entries.push(Entry { modified: Some(files.inputs_time), ..facts });
-        let encoded = Folder::new(entries).and_then(|it| it.encode()).map_err(io::Error::other)?;
-        encoded.folders.into_iter().try_for_each(|it| self.bytes(it.bytes).map(drop))?;
+        let encoded =
+            Folder::new(entries).and_then(|folder| folder.encode()).map_err(io::Error::other)?;
+        encoded.folders.into_iter().try_for_each(|inner| self.bytes(inner.bytes).map(drop))?;
         let root = self.bytes(encoded.root.bytes)?;
         self.wait(0)?;
         Ok(StoredTree { root, size_bytes: self.size_bytes })
@@ -246,7 +247,7 @@ impl Storing<'_> {
     fn file(&mut self, open: fs::File) -> io::Result<Node> {
         let path = path_of(&open);
         let (file, length, begun) =
-            self.client.begin_put_file(&path).map_err(|it| unstored(&it))?;
+            self.client.begin_put_file(&path).map_err(|error| unstored(&error))?;
         self.size_bytes += length;
         self.under_way.push_back((begun, Some(open)));
         self.wait(UNDER_WAY).map(|()| Node::File { file, length })
@@ -254,7 +255,8 @@ impl Storing<'_> {
 
     fn bytes(&mut self, content: Vec<u8>) -> io::Result<(FileId, u64)> {
         let length = content.len() as u64;
-        let (file, begun) = self.client.begin_put_bytes(content).map_err(|it| unstored(&it))?;
+        let (file, begun) =
+            self.client.begin_put_bytes(content).map_err(|error| unstored(&error))?;
         self.under_way.push_back((begun, None));
         self.wait(UNDER_WAY).map(|()| (file, length))
     }
@@ -262,7 +264,11 @@ impl Storing<'_> {
     /// Waits until at most `most` files are not durable.
     fn wait(&mut self, most: usize) -> io::Result<()> {
         for (begun, _open) in self.under_way.drain(..self.under_way.len().saturating_sub(most)) {
-            begun.wait().map_err(ClientError::Stopped).flatten().map_err(|it| unstored(&it))?;
+            begun
+                .wait()
+                .map_err(ClientError::Stopped)
+                .flatten()
+                .map_err(|error| unstored(&error))?;
         }
         Ok(())
     }
