@@ -1,6 +1,6 @@
 //! Reads the outputs of tasks as they end, for any number of jobs and with bounded memory.
 //!
-//! This file keeps the `job_watch` requests open. `results/followed.rs` tracks the remaining tasks
+//! This file keeps the `job_watch` requests open. `arrivals/followed.rs` tracks the remaining tasks
 //! of one job and reads their segments.
 
 mod followed;

@@ -24,7 +24,7 @@ fn promised_items(text: &str) -> Vec<String> {
             is_hidden |= code == "#[doc(hidden)]";
             continue;
         }
-        if line.starts_with("impl") {
+        if line.starts_with("impl") && !line.ends_with("{}") {
             let name =
                 words(line).find(|word| word.len() > 1 && word.starts_with(char::is_uppercase));
             owner = format!("{}::", name.unwrap_or_default());
