@@ -27,6 +27,9 @@ use crate::logic::replicated::people::access::{Access, LocalKeys};
 /// How long a new master waits for a reply from one address before it tries the next.
 const DISCOVERY: Duration = Duration::from_secs(2);
 
+/// How long the founder of a new cluster may take to start, before the others advise a restore.
+const FOUNDING: Duration = Duration::from_secs(30);
+
 pub(crate) fn consensus_folder(folder: &Path) -> PathBuf {
     folder.join("consensus")
 }
@@ -253,6 +256,7 @@ fn discover(
         stop.on_request(move || waker.wake());
     }
     let mut refusal = None;
+    let warning_due = clock.now() + FOUNDING;
     loop {
         for address in masters {
             network.perform(NetworkEffect::Open { link: Link(0), address: address.clone() });
@@ -276,11 +280,14 @@ fn discover(
             }
         }
         match limit {
-            SearchLimit::UntilStopped(stop) if !stop.is_requested() => tracing::warn!(
+            _ if is_stopped() => return Err(MasterError::Stopped),
+            SearchLimit::UntilStopped(_) if clock.now() < warning_due => tracing::info!(
+                "this master has no log, and waits for another master to give it one"
+            ),
+            SearchLimit::UntilStopped(_) => tracing::warn!(
                 "this master has no log, and waits for another master to give it one; if none is \
                  left, empty the data folder and run `remuda cluster restore BACKUP`"
             ),
-            SearchLimit::UntilStopped(_) => return Err(MasterError::Stopped),
             SearchLimit::OneRound => {
                 let asked = || MasterError::NoAnswer(masters.join(", "));
                 return Err(refusal.map_or_else(asked, MasterError::NotAdmitted));
