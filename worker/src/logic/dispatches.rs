@@ -1,6 +1,7 @@
 //! Handles dispatches, recalls and kill orders from balancers, and returns tasks to them.
 
 use node::logic::network::{Link, NetworkEffect, Peer};
+use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
 use proto::description::{DEFAULT_GRACE, Runtime};
 use proto::ids::{Epoch, FileId, JobId};
@@ -11,7 +12,7 @@ use proto::status::{Cause, ErrorCode, Order, TaskState};
 use proto::time::Instant;
 use proto::wire::bytes_of;
 
-use super::inventory::{WaitingRun, task_run, tasks_of};
+use super::inventory::{WaitingRun, task_run};
 use super::job::JobSpec;
 use super::results::Outcome;
 use super::storing::SegmentKind;
@@ -150,7 +151,7 @@ impl Worker {
         let mut returned = Vec::new();
         for run in runs {
             let job = run.job_uuid.into();
-            let pieces = self.held.recall(job, &tasks_of(run), run.attempt);
+            let pieces = self.held.recall(job, &range_of(run), run.attempt);
             returned.extend(pieces.iter().map(|piece| task_run(job, piece, run.attempt, 0)));
         }
         self.send_returned(link, &returned, network);
@@ -165,7 +166,7 @@ impl Worker {
         let is_killed = |outcome: &Outcome| {
             kills.clone().any(|run| {
                 (run.job_uuid, run.attempt) == (outcome.job.to_wire(), outcome.attempt)
-                    && tasks_of(run).contains(&outcome.tasks.start)
+                    && range_of(run).contains(&outcome.tasks.start)
             })
         };
         let is_stuck = |outcome: &Outcome| self.waits.contains_key(&outcome.first_attempt());
@@ -175,7 +176,7 @@ impl Worker {
         }
         for run in kills {
             let job = run.job_uuid.into();
-            let tasks = tasks_of(run);
+            let tasks = range_of(run);
             self.held.recall(job, &tasks, run.attempt);
             let slots = self.held.kill(job, &tasks, run.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));

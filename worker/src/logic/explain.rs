@@ -4,10 +4,10 @@
 //! Only the slots know the stage of a running task, so the caller supplies it.
 
 use node::logic::explanations::TaskReason;
+use node::logic::ranges::range_of;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
-use super::inventory::tasks_of;
 use super::results::AttemptId;
 use super::worker::Worker;
 
@@ -56,7 +56,7 @@ impl Worker {
         // The inventory lists waiting tasks in start order, then running tasks, then finished ones.
         let mut before = 0u64;
         for run in self.held().inventory() {
-            let tasks = tasks_of(&run);
+            let tasks = range_of(&run);
             let count = tasks.end - tasks.start;
             let attempt = run.attempt;
             let is_it = JobId::from(run.job_uuid) == job;

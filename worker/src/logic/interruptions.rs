@@ -9,12 +9,12 @@
 
 use std::collections::BTreeMap;
 
+use node::logic::ranges::range_of;
 use proto::ids::JobId;
 use proto::messages::task::TaskRun;
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::inventory::tasks_of;
 use super::packing::Written;
 
 /// The exit codes of a process killed by SIGTERM, and of a shell that reports such a child.
@@ -88,7 +88,7 @@ impl Interruptions {
     pub(super) fn order_wait<'a>(&mut self, now: Instant, runs: impl Iterator<Item = &'a TaskRun>) {
         self.orders.retain(|_, until| now < *until);
         for run in runs {
-            let key = (run.job_uuid.into(), run.attempt, run.first_task, tasks_of(run).end);
+            let key = (run.job_uuid.into(), run.attempt, run.first_task, range_of(run).end);
             if self.orders.len() < ORDERS || self.orders.contains_key(&key) {
                 self.orders.insert(key, now + ORDERED_WAIT);
             }

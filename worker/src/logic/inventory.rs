@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use node::logic::range_set::RangeSet;
-use node::logic::ranges::without;
+use node::logic::ranges::{range_of, without};
 use proto::ids::JobId;
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
@@ -65,11 +65,6 @@ pub(super) fn task_run(job: JobId, tasks: &Range<u64>, attempt: u64, state: u8) 
 /// Returns the keys in `TaskInventory::ended` for an attempt of a job, under any assignment.
 fn under_any(job: JobId, attempt: u64) -> RangeInclusive<(JobId, u64, u64)> {
     (job, attempt, 0)..=(job, attempt, u64::MAX)
-}
-
-/// Returns the task range of a run from a message.
-pub(super) fn tasks_of(run: &TaskRun) -> Range<u64> {
-    run.first_task..run.first_task.saturating_add(run.task_count)
 }
 
 impl TaskInventory {
@@ -325,7 +320,7 @@ impl TaskInventory {
         let mut held: Vec<(JobId, u64, u64, u64)> = self
             .inventory()
             .iter()
-            .map(|run| (run.job_uuid.into(), run.attempt, run.first_task, tasks_of(run).end))
+            .map(|run| (run.job_uuid.into(), run.attempt, run.first_task, range_of(run).end))
             .collect();
         held.sort_unstable();
         for pair in held.windows(2) {
@@ -362,7 +357,7 @@ mod tests {
                 }
                 held.check_invariants();
             }
-            let listed: Vec<u64> = held.inventory().iter().flat_map(tasks_of).collect();
+            let listed: Vec<u64> = held.inventory().iter().flat_map(range_of).collect();
             let mut listed_in_order = listed.clone();
             listed_in_order.sort_unstable();
             let expected: Vec<u64> = (0..80).filter(|&task| plain[task as usize]).collect();

@@ -5,7 +5,7 @@ use std::ops::Range;
 use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
 use node::logic::pace::Stretch;
-use node::logic::ranges::without;
+use node::logic::ranges::{range_of, without};
 use node::logic::refusal::Refusal;
 use proto::ids::Epoch;
 use proto::messages::node::{NodeRegister, NodeRegistered, RingQuery};
@@ -16,7 +16,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::balancers::Membership;
-use super::inventory::{task_run, tasks_of};
+use super::inventory::task_run;
 use super::results::Outcome;
 use super::storing::{SegmentKind, UploadResult};
 use super::worker::{Effect, Worker};
@@ -202,7 +202,7 @@ impl Worker {
                 .filter(|run| {
                     (run.job_uuid, run.attempt) == (outcome.job.to_wire(), outcome.attempt)
                 })
-                .map(tasks_of)
+                .map(range_of)
                 .collect();
             let accepted = without(outcome.tasks.clone(), &holes);
             let settled = Verdict::Final.to_wire();

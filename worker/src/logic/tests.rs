@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
+use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
 use proptest::prelude::*;
 use proto::description::{JobDescription, Noop, Runtime};
@@ -32,7 +33,7 @@ use proto::wire::{bytes_of, items_of};
 use self::fixture::{
     ASSIGNMENT, AUXILIARY, Dispatch, EPOCH, Fixture, JOB, PRIMARY, dispatch, heartbeats,
 };
-use super::inventory::{WaitingRun, task_run, tasks_of};
+use super::inventory::{WaitingRun, task_run};
 use super::job::JobSpec;
 use super::packing::OUTPUT_BYTES;
 use super::reports::FRAME_PAUSE;
@@ -572,7 +573,7 @@ fn live(steps: Vec<Step>) {
                 let waiting = fixture.worker.held.inventory();
                 let waiting =
                     waiting.iter().filter(|held| held.state == 0 && { held.attempt } == attempt);
-                let killed = waiting.flat_map(tasks_of).filter(|task| tasks.contains(task));
+                let killed = waiting.flat_map(range_of).filter(|task| tasks.contains(task));
                 known.gone.extend(killed.map(|task| (task, attempt)));
                 fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[run]);
                 // Killed tasks that a slot gives up later are gone too.
@@ -604,7 +605,7 @@ fn live(steps: Vec<Step>) {
             .held
             .inventory()
             .iter()
-            .flat_map(|run| tasks_of(run).map(|task| (task, run.attempt)))
+            .flat_map(|run| range_of(run).map(|task| (task, run.attempt)))
             .collect();
         for task in known.dispatched.difference(&known.gone) {
             assert!(

@@ -229,7 +229,7 @@ impl Fixture {
             let [runs] = record.parts::<1>().unwrap();
             items_of::<TaskRun>(runs).unwrap().to_vec()
         });
-        parts.map(|run| (tasks_of(&run), run.attempt, run.state)).collect()
+        parts.map(|run| (range_of(&run), run.attempt, run.state)).collect()
     }
 
     /// Returns the number of the last status frame sent, and its task ranges with their states.
