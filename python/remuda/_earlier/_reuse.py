@@ -163,9 +163,15 @@ class ReusingMap:
                 if job == earlier.newest:
                     earlier.changes = "the earlier job ran without reuse"
                 continue
-            before = Record(**json.loads(self._read(mark["record"])))
-            differences, edits = record.changes_for_reuse(before)
-            differences = differences or packages.changes_since(job).all()
+            try:
+                before = Record(**json.loads(self._read(mark["record"])))
+                differences, edits = record.changes_for_reuse(before)
+                differences = differences or packages.changes_since(job).all()
+            except ClusterError as error:
+                # The loss of one old job's files must not stop all later maps. An outage does stop this one.
+                if error.code != "deleted":
+                    raise
+                continue
             if not differences:
                 earlier.equal[job] = mark
                 earlier.edits += edits
