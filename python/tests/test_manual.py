@@ -65,7 +65,7 @@ def test_the_navigation_has_every_page():
 
 
 def test_the_reference_has_every_variable():
-    sources = [*ROOT.glob("*/src/**/*.rs"), *ROOT.glob("python/remuda/*.py")]
+    sources = [*ROOT.glob("*/src/**/*.rs"), *ROOT.glob("python/remuda/**/*.py")]
     texts = (
         it.read_text() for it in sources if not re.search("test|build", str(it.relative_to(ROOT)))
     )

@@ -106,8 +106,11 @@ def test_no_modules_import_each_other_in_a_circle():
     def imported(path):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.ImportFrom) and node.level:
-                yield from [node.module] if node.module else (it.name for it in node.names)
+                last = (node.module or "").rpartition(".")[2]
+                is_package = (PYTHON / "remuda" / last).is_dir()
+                yield from (it.name for it in node.names) if is_package else [last]
 
-    imports = {path.stem: set(imported(path)) for path in PYTHON.glob("remuda/*.py")}
+    imports = {path.stem: set(imported(path)) for path in PYTHON.glob("remuda/**/*.py")}
     order = list(graphlib.TopologicalSorter(imports).static_order())
     assert order.index("_connection") < order.index("_client")
+    assert "_pickler" in imports["_setup"] and "_resume" in imports["_client"]

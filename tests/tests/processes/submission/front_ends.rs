@@ -136,7 +136,7 @@ fn python(local: &Cluster, code: &str) -> String {
     let (package, module) = (package.display(), module.display());
     local
         .shell(&format!(
-            "mkdir remuda; cp '{package}'/*.py remuda; ln -s '{module}' remuda/_native.so"
+            "mkdir remuda; (cd '{package}'; cp --parents *.py */*.py \"$OLDPWD/remuda\"); ln -s '{module}' remuda/_native.so"
         ))
         .ok();
     let code = format!("import os, remuda\nclient = remuda.Client({:?})\n{code}", local.folder());
