@@ -105,7 +105,6 @@ impl Client {
     }
 
     /// In an open cluster, a user keeps their results when they log in to another machine.
-    #[doc(hidden)]
     #[must_use]
     pub fn user_of<'a>(&self, owner: &'a str) -> &'a str {
         match owner.split_once('@') {

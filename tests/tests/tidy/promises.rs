@@ -49,14 +49,18 @@ fn promised_items(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_is_new_in_the_client_is_internal() {
+fn the_client_promises_exactly_what_is_released() {
     let released = std::fs::read_to_string(root().join("tests/released/client-items.txt")).unwrap();
-    let released = BTreeSet::from_iter(released.lines());
+    let released = BTreeSet::from_iter(released.lines().map(str::to_owned));
     let files = tree().into_iter().filter(|file| file.path.starts_with("client/src/"));
-    let items = files.flat_map(|file| promised_items(&file.text));
+    let items = BTreeSet::from_iter(files.flat_map(|file| promised_items(&file.text)));
     none(
         "a new public item of `client` without #[doc(hidden)]",
-        items.filter(|item| !released.contains(item.as_str())).collect(),
+        items.difference(&released).cloned().collect(),
+    );
+    none(
+        "a released item of `client` that is gone or hidden",
+        released.difference(&items).cloned().collect(),
     );
 }
 
