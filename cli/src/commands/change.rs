@@ -77,9 +77,8 @@ fn forget_all(cluster: &Cluster, as_json: bool) -> Result<(), Failure> {
     let mut jobs = cluster.jobs(JobFilter::All, usize::MAX)?.jobs;
     // A finished retry holds results of its whole job, and goes only with that.
     let retries = BTreeSet::from_iter(jobs.iter().flat_map(|job| job.retries.clone()));
-    let is_own =
-        |owner: &str| cluster.client().user_of(owner) == cluster.client().user_of(&own_name);
-    jobs.retain(|job| is_own(&job.owner) && job.state.is_final() && !retries.contains(&job.job));
+    // Unlike reuse, this compares the host too: people on other machines may have the same login name.
+    jobs.retain(|job| job.owner == own_name && job.state.is_final() && !retries.contains(&job.job));
     let mut forgotten = Vec::new();
     let mut failures = Vec::new();
     for job in jobs {
