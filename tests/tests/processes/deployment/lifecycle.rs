@@ -164,7 +164,8 @@ impl Drop for Ended<'_> {
 
 #[test]
 fn a_copy_of_a_local_cluster_runs_only_while_the_original_is_stopped() {
-    let (cluster, ports) = (Cluster::small(), crate::support::ports::Ports::claim());
+    let cluster = Cluster::small();
+    let ports = crate::support::ports::Ports::claim();
     let script = format!(
         "trap 'remuda dev stop --dir copy' EXIT
          remuda kv put word kept; remuda dev stop; cp -a .remuda copy
