@@ -89,7 +89,8 @@ impl Default for Results {
 
 impl Results {
     /// Adds tasks of an accepted job, as ascending runs. Each task arrives once: in order if
-    /// `in_order` is true, and otherwise as soon as it has ended. Add each job only once.
+    /// `in_order` is true, and otherwise as soon as it has ended. No arrival spans two runs. Add each
+    /// job only once.
     pub fn add(&self, job: JobId, tasks: &[Range<u64>], in_order: bool) {
         lock(&self.inbox.added).0.push(Followed::new(job, tasks, in_order));
         self.inbox.clone().wake();

@@ -1,11 +1,12 @@
 //! Tracks the tasks of one job that a reader has not returned yet, and their segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use node::logic::range_set::RangeSet;
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
+use proto::limits::TASKS_PER_JOB;
 use proto::messages::job::{JobNews, WatchedJob};
 use proto::record::Record;
 use proto::segment::TaskOutputs;
@@ -30,6 +31,8 @@ pub(super) struct Followed {
     has_ended: bool,
     /// The tasks that have no segment yet.
     open: RangeSet,
+    /// The ends of the runs that the reader has named. Between two, it may turn to another job.
+    given_ends: BTreeSet<u64>,
     /// The ends and segments of the other runs, by their first tasks.
     found: BTreeMap<u64, (u64, FileId)>,
     /// The number of runs in `found` for each segment.
@@ -39,11 +42,15 @@ pub(super) struct Followed {
 
 impl Followed {
     pub(super) fn new(job: JobId, tasks: &[Range<u64>], in_order: bool) -> Followed {
+        // Tasks that no job can have arrive at its end, and need no list of its segments.
+        let needs_segments = tasks.iter().any(|run| run.start < TASKS_PER_JOB);
+        let interest = if needs_segments { Interest::Segments } else { Interest::End };
         Followed {
-            known: WatchedJob { ended_count: u64::MAX, ..watched(job, Interest::Segments) },
+            known: WatchedJob { ended_count: u64::MAX, ..watched(job, interest) },
             in_order,
             has_ended: false,
             open: tasks.iter().cloned().collect(),
+            given_ends: tasks.iter().map(|run| run.end).collect(),
             found: BTreeMap::new(),
             run_counts: BTreeMap::new(),
             segments: SegmentCache::new(job),
@@ -114,6 +121,12 @@ impl Followed {
         }
     }
 
+    /// Returns where an arrival that begins with this task must end.
+    fn latest_end(&self, start: u64) -> u64 {
+        let of_run = self.given_ends.range(start + 1..).next().copied();
+        of_run.unwrap_or(u64::MAX).min(start + ARRIVAL_TASKS)
+    }
+
     fn read_listed(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
         let job = self.id();
         let open = self.open.first();
@@ -122,7 +135,7 @@ impl Followed {
         let found = self.found.first_key_value().filter(|(start, _)| is_next(**start));
         let Some((&start, &(end, segment))) = found else {
             let Some(open) = open.filter(|_| self.has_ended) else { return Ok(None) };
-            let tasks = open.start..open.end.min(open.start + ARRIVAL_TASKS);
+            let tasks = open.start..open.end.min(self.latest_end(open.start));
             self.open.remove(tasks.clone());
             return Ok(Some(Arrival { job, tasks, outputs: Vec::new() }));
         };
@@ -130,8 +143,9 @@ impl Followed {
             let next = self.found.iter().take_while(|(start, _)| is_next(**start));
             self.segments.fetch_ahead(client, next.map(|(_, (_, segment))| *segment));
         }
+        let latest_end = self.latest_end(start);
         let (outputs, part_end) = self.segments.load(client, segment, start, all_outputs)?;
-        let tasks = start..end.min(part_end).min(start + ARRIVAL_TASKS);
+        let tasks = start..end.min(part_end).min(latest_end);
         let at = |task| outputs.partition_point(|it| it.task_index < task);
         let places = at(tasks.start)..at(tasks.end);
         // Each task is read once.

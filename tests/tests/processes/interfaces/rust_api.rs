@@ -303,3 +303,20 @@ fn the_async_api_stores_plans_controls_and_inspects() {
         Ok(())
     });
 }
+
+#[test]
+fn results_in_order_take_turns_between_a_job_and_its_retry() {
+    let local = Cluster::small();
+    // Cancelled tasks always arrive together, and done ones if they share a segment.
+    let script = "remuda submit --name turns --hold --array 0-39 -- echo {index}
+        for task in $(seq 1 2 39); do remuda cancel turns/$task; done; remuda release turns
+        remuda wait turns || true; remuda cancel $(remuda retry turns --cancelled --mem 900G)";
+    for script in [script, "remuda retry turns --cancelled --mem 50M; remuda wait turns"] {
+        local.shell(script).ok();
+        with_api(&local, async |cluster| {
+            let results = cluster.job("turns").await?.results_in_order().collect().await?;
+            assert_eq!(Vec::from_iter(results.iter().map(|it| it.task)), Vec::from_iter(0..40));
+            Ok(())
+        });
+    }
+}
